@@ -4,13 +4,13 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use http_body_util::BodyExt as _;
 use krakend_gateway::parsers::{convert, rewrite_json};
-use krakend_gateway::{Encoding, OutputEncoding};
+use krakend_gateway::{BackendEncoding, OutputEncoding};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::Target;
+use crate::FuzzTarget;
 
-pub const JSON: Target = Target {
+pub const JSON: FuzzTarget = FuzzTarget {
     name: "json",
     check: check_json,
     seeds: &[
@@ -19,7 +19,7 @@ pub const JSON: Target = Target {
     ],
 };
 
-pub const MARKUP: Target = Target {
+pub const MARKUP: FuzzTarget = FuzzTarget {
     name: "markup",
     check: check_markup,
     seeds: &[
@@ -42,17 +42,17 @@ fn check_json(input: &[u8]) {
     if let Some(rewritten) = rewritten {
         assert!(str::from_utf8(&rewritten).is_ok() && is_json(&rewritten));
         assert_eq!(rewrite_json(&rewritten), Some(rewritten));
-        convert_to_all(&input, Encoding::SafeJson);
+        convert_to_all(&input, BackendEncoding::SafeJson);
     }
 }
 
 fn check_markup(input: &[u8]) {
-    for encoding in [Encoding::Xml, Encoding::Rss] {
+    for encoding in [BackendEncoding::Xml, BackendEncoding::Rss] {
         convert_to_all(&Bytes::copy_from_slice(input), encoding);
     }
 }
 
-fn convert_to_all(input: &Bytes, from: Encoding) {
+fn convert_to_all(input: &Bytes, from: BackendEncoding) {
     for to in [
         OutputEncoding::Json,
         OutputEncoding::Xml,

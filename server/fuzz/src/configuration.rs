@@ -1,11 +1,11 @@
 //! Configuration documents in all three formats, and the routes that they define.
 
 use krakend_document::ConfigFormat;
-use krakend_gateway::{RouteTable, Strictness, check, parse};
+use krakend_gateway::{CheckStrictness, RouteTable, check, parse};
 
-use crate::Target;
+use crate::FuzzTarget;
 
-pub const CONFIGURATION: Target = Target {
+pub const CONFIGURATION: FuzzTarget = FuzzTarget {
     name: "configuration",
     check: check_document,
     seeds: &[
@@ -33,13 +33,13 @@ fn check_json(document: &[u8]) {
         .iter()
         .filter(|it| matches!(it, b'\n' | b'\r'))
         .count();
-    let findings = check(document, Strictness::Lenient).findings;
+    let findings = check(document, CheckStrictness::Lenient).findings;
     assert!(
         findings
             .iter()
             .all(|it| (1..=lines).contains(&it.line) && !it.message.is_empty())
     );
-    match parse(document, Strictness::Strict) {
+    match parse(document, CheckStrictness::Strict) {
         Ok((config, _)) => {
             let routes = RouteTable::new(&config);
             for endpoint in &config.endpoints {

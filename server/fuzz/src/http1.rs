@@ -10,11 +10,11 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use krakend_gateway::parsers::{Length, end_of_head, read_request, read_response};
+use krakend_gateway::parsers::{BodyDecoder, end_of_head, parse_request, parse_response};
 
-use crate::Target;
+use crate::FuzzTarget;
 
-pub const REQUEST: Target = Target {
+pub const REQUEST: FuzzTarget = FuzzTarget {
     name: "request",
     check: check_request,
     seeds: &[
@@ -25,7 +25,7 @@ pub const REQUEST: Target = Target {
     ],
 };
 
-pub const RESPONSE: Target = Target {
+pub const RESPONSE: FuzzTarget = FuzzTarget {
     name: "response",
     check: check_response,
     seeds: &[
@@ -35,7 +35,7 @@ pub const RESPONSE: Target = Target {
     ],
 };
 
-pub const CHUNKED: Target = Target {
+pub const CHUNKED: FuzzTarget = FuzzTarget {
     name: "chunked",
     check: |body| {
         check_request(
@@ -57,7 +57,7 @@ const MAX_HEADERS: usize = 1_024;
 
 /// A whole message at the beginning of some bytes.
 #[derive(Debug, PartialEq)]
-struct Framing {
+struct FramedMessage {
     head: Bytes,
     body: Vec<u8>,
     end: usize,
@@ -67,8 +67,8 @@ struct Framing {
 fn frame(
     input: &[u8],
     piece_bytes: usize,
-    length_of: fn(&Bytes) -> Option<Length>,
-) -> Option<Framing> {
+    length_of: fn(&Bytes) -> Option<BodyDecoder>,
+) -> Option<FramedMessage> {
     let (mut buffer, mut searched, mut received) = (BytesMut::new(), 0, 0);
     let (mut head, mut body) = (None, Vec::new());
     for piece in input.chunks(piece_bytes) {
@@ -83,11 +83,11 @@ fn frame(
         let Some((length, head)) = &mut head else {
             continue;
         };
-        while let Some(data) = length.take(&mut buffer).ok()? {
+        while let Some(data) = length.decode(&mut buffer).ok()? {
             body.extend_from_slice(&data);
         }
-        if length.is_over() {
-            return Some(Framing {
+        if length.is_done() {
+            return Some(FramedMessage {
                 head: head.clone(),
                 body,
                 end: received - buffer.len(),
@@ -97,18 +97,22 @@ fn frame(
     None
 }
 
-fn frame_in_any_pieces(input: &[u8], length_of: fn(&Bytes) -> Option<Length>) -> Option<Framing> {
+fn frame_in_any_pieces(
+    input: &[u8],
+    length_of: fn(&Bytes) -> Option<BodyDecoder>,
+) -> Option<FramedMessage> {
     let whole = frame(input, input.len().max(1), length_of);
     assert_eq!(whole, frame(input, 1 + input.len() % 3, length_of));
     whole
 }
 
 fn check_request(input: &[u8]) {
-    let Some(ours) = frame_in_any_pieces(input, |head| read_request(head).ok().map(|it| it.length))
-    else {
+    let Some(ours) = frame_in_any_pieces(input, |head| {
+        parse_request(head).ok().map(|it| it.body_decoder)
+    }) else {
         return;
     };
-    let head = read_request(&ours.head).expect("it was read before");
+    let head = parse_request(&ours.head).expect("it was read before");
     // Go's server takes more targets than hyper, and they have no part in framing.
     let rest = ours
         .head
@@ -120,15 +124,15 @@ fn check_request(input: &[u8]) {
     let requests =
         requests_in_hyper(&[line.as_bytes(), &input[rest..ours.end], NEXT_REQUEST].concat());
     // Go ignores `Transfer-Encoding` in HTTP/1.0, where hyper rejects the request.
-    let names_encoding = || {
+    let has_transfer_encoding = || {
         ours.head
             .to_ascii_lowercase()
             .windows(17)
             .any(|it| it == b"transfer-encoding")
     };
-    if requests.is_empty() && head.parts.version == Version::HTTP_10 && names_encoding() {
+    if requests.is_empty() && head.parts.version == Version::HTTP_10 && has_transfer_encoding() {
         assert!(
-            !head.is_kept,
+            !head.keep_alive,
             "the body that its sender meant would be read as a request"
         );
         return;
@@ -151,19 +155,19 @@ fn requests_in_hyper(input: &[u8]) -> Vec<(String, Bytes)> {
         Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
     });
     let stream = TokioIo::new(tokio::io::join(input, Vec::new()));
-    let serving = Builder::new()
+    let connection = Builder::new()
         .half_close(true)
         .max_headers(MAX_HEADERS)
         .serve_connection(stream, service);
-    let _ = futures::executor::block_on(serving);
+    let _ = futures::executor::block_on(connection);
     requests.take()
 }
 
 fn check_response(input: &[u8]) {
     frame_in_any_pieces(input, |head| {
-        let response = read_response(head, &Method::GET).ok()??;
+        let response = parse_response(head, &Method::GET).ok()??;
         let mut values = response.parts.headers.values();
         assert!(values.all(|it| !it.as_bytes().iter().any(|byte| b"\r\n\0".contains(byte))));
-        Some(response.length)
+        Some(response.body_decoder)
     });
 }

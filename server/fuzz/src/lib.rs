@@ -10,14 +10,14 @@ mod template;
 mod token;
 
 /// One parser's check.
-pub struct Target {
+pub struct FuzzTarget {
     pub name: &'static str,
     pub check: fn(&[u8]),
     /// Valid inputs, and ones that have found a fault.
     pub seeds: &'static [&'static [u8]],
 }
 
-pub static TARGETS: [Target; 9] = [
+pub static TARGETS: [FuzzTarget; 9] = [
     http1::REQUEST,
     http1::RESPONSE,
     http1::CHUNKED,
@@ -37,11 +37,11 @@ mod tests {
 
     use super::*;
 
-    const MUTANTS: u64 = 2_000;
+    const MUTANTS_PER_TARGET: u64 = 2_000;
     /// The bytes at which parsers decide.
     const DELIMITERS: &[u8] = b"\0\t\n\r \"%*+,-./019:;<=>[\\]aef{}\x7f\x80\xff";
 
-    fn mutant(target: &Target, rng: &mut StdRng) -> Vec<u8> {
+    fn mutant(target: &FuzzTarget, rng: &mut StdRng) -> Vec<u8> {
         let mut input = target.seeds.choose(rng).expect("a seed").to_vec();
         for _ in 0..rng.random_range(1..=3) {
             let start = rng.random_range(0..=input.len());
@@ -65,10 +65,11 @@ mod tests {
     #[test]
     fn every_parser_holds_on_its_seeds_and_on_their_mutations() {
         for target in &TARGETS {
-            let mutants = (0..MUTANTS).map(|seed| mutant(target, &mut StdRng::seed_from_u64(seed)));
+            let mutants = (0..MUTANTS_PER_TARGET)
+                .map(|seed| mutant(target, &mut StdRng::seed_from_u64(seed)));
             for input in target.seeds.iter().map(|it| it.to_vec()).chain(mutants) {
-                let held = std::panic::catch_unwind(|| (target.check)(&input)).is_ok();
-                assert!(held, "{}: {}", target.name, input.escape_ascii());
+                let passed = std::panic::catch_unwind(|| (target.check)(&input)).is_ok();
+                assert!(passed, "{}: {}", target.name, input.escape_ascii());
             }
         }
     }

@@ -10,10 +10,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::executor::block_on;
 
-use crate::Target;
-use gob::{Fields, Value, read_value};
+use crate::FuzzTarget;
+use gob::{GobDecoder, Value, read_value};
 
-pub const GOB: Target = Target {
+pub const GOB: FuzzTarget = FuzzTarget {
     name: "gob",
     check,
     seeds: &[
@@ -26,18 +26,21 @@ pub const GOB: Target = Target {
 fn check(input: &[u8]) {
     let mut stream = input;
     while let Ok(value) = block_on(read_value(&mut stream)) {
-        let mut fields = Fields(&value);
+        let mut fields = GobDecoder(&value);
         while let (Some(number), Some(bytes)) = (fields.uint(), fields.bytes()) {
             let message = Value::default().uint(number).bytes(bytes).message(64);
             let value = block_on(read_value(&mut &message[..])).expect("our own message");
-            let mut again = Fields(&value);
-            assert_eq!((again.uint(), again.bytes()), (Some(number), Some(bytes)));
+            let mut decoded = GobDecoder(&value);
+            assert_eq!(
+                (decoded.uint(), decoded.bytes()),
+                (Some(number), Some(bytes))
+            );
         }
     }
     let mut compressed = GzEncoder::new(Vec::new(), Compression::none());
     compressed.write_all(input).expect("written to memory");
     match crate::token::engine().revoke_filter(&compressed.finish().expect("written to memory")) {
-        Ok(filled) => assert!((0.0..=1.0).contains(&filled)),
+        Ok(fill_ratio) => assert!((0.0..=1.0).contains(&fill_ratio)),
         Err(error) => assert!(input != GOB.seeds[1], "{error}"),
     }
 }

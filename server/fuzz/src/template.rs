@@ -7,9 +7,9 @@ use krakend_template::{
 };
 use serde_json::json;
 
-use crate::Target;
+use crate::FuzzTarget;
 
-pub const TEMPLATE: Target = Target {
+pub const TEMPLATE: FuzzTarget = FuzzTarget {
     name: "template",
     check,
     seeds: &[
@@ -22,9 +22,9 @@ pub const TEMPLATE: Target = Target {
 
 const MAX_OUTPUT_BYTES: usize = 64 * 1024;
 
-struct FixedHost;
+struct StubTemplateHost;
 
-impl TemplateHost for FixedHost {
+impl TemplateHost for StubTemplateHost {
     fn variable(&mut self, name: &str) -> TemplateVariable {
         match name {
             "A" => TemplateVariable::Secret("hunter2".into()),
@@ -57,7 +57,7 @@ fn check(input: &[u8]) {
         max_output_bytes: MAX_OUTPUT_BYTES,
         ..RenderOptions::default()
     };
-    if let Ok(rendering) = program.render(&settings.into(), &mut FixedHost, &options) {
+    if let Ok(rendering) = program.render(&settings.into(), &mut StubTemplateHost, &options) {
         assert!(rendering.text.len() <= MAX_OUTPUT_BYTES);
     }
 }

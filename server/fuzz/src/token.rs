@@ -7,15 +7,15 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::{AUTHORIZATION, COOKIE, HeaderName, HeaderValue};
 use http::{Request, StatusCode};
-use krakend_gateway::{Engine, Statistics, Strictness, parse};
+use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 use serde_json::json;
 use sha2::Sha256;
 use tempfile::NamedTempFile;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::Target;
+use crate::FuzzTarget;
 
-pub const TOKEN: Target = Target {
+pub const TOKEN: FuzzTarget = FuzzTarget {
     name: "token",
     check,
     seeds: &[
@@ -27,14 +27,14 @@ pub const TOKEN: Target = Target {
 
 const SECRET: &[u8] = b"a secret that only the fuzzer knows";
 
-struct Gateway {
+struct GatewayFixture {
     runtime: Runtime,
     engine: Engine,
     _keys: NamedTempFile,
 }
 
 /// Its backend has no host, so a request that is admitted ends in 500 without any I/O.
-static GATEWAY: LazyLock<Gateway> = LazyLock::new(|| {
+static GATEWAY: LazyLock<GatewayFixture> = LazyLock::new(|| {
     let keys = NamedTempFile::new().expect("a file");
     let set =
         json!({"keys": [{"kty": "oct", "kid": "k", "k": BASE64_URL_SAFE_NO_PAD.encode(SECRET)}]});
@@ -49,16 +49,16 @@ static GATEWAY: LazyLock<Gateway> = LazyLock::new(|| {
     let document =
         json!({"version": 4, "extra_config": {"auth/revoker": revoker}, "endpoints": [endpoint]})
             .to_string();
-    let (config, _) = parse(document.as_bytes(), Strictness::Strict).expect("valid");
+    let (config, _) = parse(document.as_bytes(), CheckStrictness::Strict).expect("valid");
     let runtime = Builder::new_current_thread()
         .enable_time()
         .build()
         .expect("a runtime");
-    let engine = Engine::beside(Statistics::new());
+    let engine = Engine::without_telemetry(GatewayStatistics::new());
     runtime
         .block_on(async { engine.apply(Arc::new(config)) })
         .expect("applied");
-    Gateway {
+    GatewayFixture {
         runtime,
         engine,
         _keys: keys,
@@ -73,8 +73,10 @@ pub fn engine() -> &'static Engine {
 fn status(name: HeaderName, value: &[u8]) -> Option<StatusCode> {
     let request = Request::get("/").header(name, HeaderValue::from_bytes(value).ok()?);
     let (parts, ()) = request.body(()).ok()?.into_parts();
-    let responding = GATEWAY.engine.ask(parts, ([127, 0, 0, 1], 1).into());
-    Some(GATEWAY.runtime.block_on(responding).status())
+    let response = GATEWAY
+        .engine
+        .handle_without_body(parts, ([127, 0, 0, 1], 1).into());
+    Some(GATEWAY.runtime.block_on(response).status())
 }
 
 fn check(input: &[u8]) {

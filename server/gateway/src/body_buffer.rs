@@ -6,13 +6,13 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Body;
 
-use crate::memory_budget::{BudgetError, Reservation, UNCOUNTED_BYTES};
+use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
 
 /// A body cannot be collected.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadBodyError {
     #[error("the body cannot be buffered: {0}")]
-    Budget(#[from] BudgetError),
+    Budget(#[from] MemoryBudgetError),
     #[error("{0}")]
     Read(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -21,13 +21,16 @@ pub enum ReadBodyError {
 #[derive(Debug, Default)]
 pub struct BodyBuffer {
     data: Vec<u8>,
-    reservation: Reservation,
+    reservation: MemoryReservation,
     declared_bytes: Option<usize>,
 }
 
 impl BodyBuffer {
     /// Reserves nothing yet: a declared length costs a client nothing.
-    fn new(reservation: Reservation, declared_bytes: Option<u64>) -> Result<Self, BudgetError> {
+    fn new(
+        reservation: MemoryReservation,
+        declared_bytes: Option<u64>,
+    ) -> Result<Self, MemoryBudgetError> {
         let declared_bytes = declared_bytes.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
         reservation.check_body_size(declared_bytes.unwrap_or(0))?;
         Ok(Self {
@@ -48,8 +51,8 @@ impl BodyBuffer {
             || self.reservation.has_spare_room(needed)
     }
 
-    pub fn push(&mut self, piece: &[u8]) -> Result<(), BudgetError> {
-        let needed = self.data.len() + piece.len();
+    pub fn push(&mut self, chunk: &[u8]) -> Result<(), MemoryBudgetError> {
+        let needed = self.data.len() + chunk.len();
         if needed > self.data.capacity() {
             let max_bytes = self.reservation.check_body_size(needed)?;
             let max_bytes = self.declared_bytes.unwrap_or(max_bytes);
@@ -57,7 +60,7 @@ impl BodyBuffer {
             self.reservation.grow_to(capacity)?;
             self.data.reserve_exact(capacity - self.data.len());
         }
-        self.data.extend_from_slice(piece);
+        self.data.extend_from_slice(chunk);
         Ok(())
     }
 
@@ -85,16 +88,16 @@ pub async fn read_body<B>(body: B) -> Result<Bytes, ReadBodyError>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Unpin,
 {
-    let buffer = BodyBuffer::new(Reservation::default(), body.size_hint().exact())?;
+    let buffer = BodyBuffer::new(MemoryReservation::default(), body.size_hint().exact())?;
     buffer.fill_from(body).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory_budget::{Budget, BufferLimits};
+    use crate::memory_budget::{BufferLimits, MemoryBudget};
 
-    static BUDGET: Budget = Budget::new(BufferLimits {
+    static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
         max_body_bytes: 100_000,
         max_buffer_bytes: 150_000,
     });
@@ -103,16 +106,19 @@ mod tests {
     fn tiny_pieces_cost_no_more_than_their_body_and_share_one_budget() {
         let buffer = |declared| BodyBuffer::new(BUDGET.reservation(), declared);
         let too_large = buffer(Some(100_001)).map(drop);
-        assert!(matches!(too_large, Err(BudgetError::TooLarge(_))));
+        assert!(matches!(too_large, Err(MemoryBudgetError::TooLarge(_))));
 
         let mut first = buffer(None).expect("empty");
         (0..100_000).for_each(|_| first.push(b"x").expect("it fits"));
         assert_eq!(first.data.capacity(), 100_000);
-        assert!(matches!(first.push(b"x"), Err(BudgetError::TooLarge(_))));
+        assert!(matches!(
+            first.push(b"x"),
+            Err(MemoryBudgetError::TooLarge(_))
+        ));
 
         let mut second = buffer(Some(100_000)).expect("nothing is reserved yet");
         assert_eq!(second.push(&[0; 50_000]), Ok(()));
-        assert_eq!(second.push(b"x"), Err(BudgetError::Exhausted));
+        assert_eq!(second.push(b"x"), Err(MemoryBudgetError::Exhausted));
         drop(first);
         assert_eq!(second.push(b"x"), Ok(()));
     }

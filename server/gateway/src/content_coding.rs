@@ -7,7 +7,7 @@ use http::header::{self, HeaderMap, HeaderValue};
 
 use crate::header_values::has_token;
 
-const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
+const DIGEST_HEADERS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
 pub fn mark_compressed(headers: &mut HeaderMap) {
     remove_byte_references(headers);
@@ -28,7 +28,7 @@ pub fn remove_byte_references(headers: &mut HeaderMap) {
     headers.remove(header::CONTENT_ENCODING);
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
-    for name in DIGESTS {
+    for name in DIGEST_HEADERS {
         headers.remove(name);
     }
 }

@@ -13,24 +13,24 @@ use tokio::runtime::{Builder, Handle};
 /// For each core. Every running Lua script needs one.
 pub const MAX_BLOCKING_THREADS: usize = 2_048;
 
-struct Core {
+struct CoreRuntime {
     runtime: Handle,
     connections: AtomicUsize,
 }
 
-thread_local!(static OWN: Cell<Option<usize>> = const { Cell::new(None) });
+thread_local!(static CURRENT_CORE: Cell<Option<usize>> = const { Cell::new(None) });
 
 /// Which core this thread serves, if any; below [`number`].
-pub fn own() -> Option<usize> {
-    OWN.get()
+pub fn current() -> Option<usize> {
+    CURRENT_CORE.get()
 }
 
-pub fn number() -> usize {
+pub fn count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// They last as long as the process: all its servers share them.
-static CORES: OnceLock<Vec<Core>> = OnceLock::new();
+static CORES: OnceLock<Vec<CoreRuntime>> = OnceLock::new();
 
 /// Serves a connection on the core that has the fewest.
 pub fn serve<F>(
@@ -42,16 +42,16 @@ where
 {
     let cores = match CORES.get() {
         Some(cores) => cores,
-        None => start()?,
+        None => start_runtimes()?,
     };
-    let fewest = cores
+    let least_loaded = cores
         .iter()
         .min_by_key(|core| core.connections.load(Ordering::Relaxed));
-    let core = fewest.ok_or_else(|| io::Error::other("no CPU core is available"))?;
+    let core = least_loaded.ok_or_else(|| io::Error::other("no CPU core is available"))?;
     let stream = stream.into_std()?;
-    let place = Place::on(core);
+    let guard = ConnectionCountGuard::new(core);
     core.runtime.spawn(async move {
-        let _place = place;
+        let _guard = guard;
         match TcpStream::from_std(stream) {
             Ok(stream) => serve(stream).await,
             Err(error) => tracing::warn!(%error, "a client connection could not be served"),
@@ -61,23 +61,23 @@ where
 }
 
 /// One connection of a core's.
-struct Place(&'static Core);
+struct ConnectionCountGuard(&'static CoreRuntime);
 
-impl Place {
-    fn on(core: &'static Core) -> Self {
+impl ConnectionCountGuard {
+    fn new(core: &'static CoreRuntime) -> Self {
         core.connections.fetch_add(1, Ordering::Relaxed);
-        Place(core)
+        ConnectionCountGuard(core)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionCountGuard {
     fn drop(&mut self) {
         self.0.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-fn start() -> io::Result<&'static Vec<Core>> {
-    let cores = (0..number()).map(|core| {
+fn start_runtimes() -> io::Result<&'static Vec<CoreRuntime>> {
+    let cores = (0..count()).map(|core| {
         let runtime = Builder::new_current_thread()
             .max_blocking_threads(MAX_BLOCKING_THREADS)
             .enable_all()
@@ -86,10 +86,10 @@ fn start() -> io::Result<&'static Vec<Core>> {
         std::thread::Builder::new()
             .name("gateway".into())
             .spawn(move || {
-                OWN.set(Some(core));
+                CURRENT_CORE.set(Some(core));
                 runtime.block_on(std::future::pending::<()>());
             })?;
-        Ok(Core {
+        Ok(CoreRuntime {
             runtime: handle,
             connections: AtomicUsize::new(0),
         })

@@ -14,15 +14,15 @@ use tokio_util::sync::CancellationToken;
 const CHECKPOINTS_PER_CHECK: u32 = 64;
 
 /// The event that interrupts a computation.
-pub enum Trigger {
+pub enum InterruptTrigger {
     Deadline(Instant),
     Cancellation(CancellationToken),
 }
 
-struct Interrupt;
+struct InterruptPayload;
 
 thread_local! {
-    static TRIGGER: RefCell<Option<Trigger>> = const { RefCell::new(None) };
+    static TRIGGER: RefCell<Option<InterruptTrigger>> = const { RefCell::new(None) };
     static CHECKPOINTS: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -36,10 +36,10 @@ impl Drop for TriggerGuard {
 }
 
 /// Returns `None` if `work` was interrupted. It must change no shared state, because it may end at any checkpoint.
-pub fn run<T>(trigger: Trigger, work: impl FnOnce() -> T) -> Option<T> {
+pub fn run<T>(trigger: InterruptTrigger, work: impl FnOnce() -> T) -> Option<T> {
     TRIGGER.set(Some(trigger));
     let _guard = TriggerGuard;
-    catch::<Interrupt, T>(work)
+    catch::<InterruptPayload, T>(work)
 }
 
 /// Does nothing outside [`run`].
@@ -48,14 +48,14 @@ pub fn checkpoint() {
     let count = CHECKPOINTS.get().wrapping_add(1);
     CHECKPOINTS.set(count);
     if count.is_multiple_of(CHECKPOINTS_PER_CHECK) && is_triggered() {
-        resume_unwind(Box::new(Interrupt));
+        resume_unwind(Box::new(InterruptPayload));
     }
 }
 
 fn is_triggered() -> bool {
     TRIGGER.with_borrow(|trigger| match trigger {
-        Some(Trigger::Deadline(deadline)) => Instant::now() >= *deadline,
-        Some(Trigger::Cancellation(token)) => token.is_cancelled(),
+        Some(InterruptTrigger::Deadline(deadline)) => Instant::now() >= *deadline,
+        Some(InterruptTrigger::Cancellation(token)) => token.is_cancelled(),
         None => false,
     })
 }

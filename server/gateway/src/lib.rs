@@ -27,25 +27,27 @@ mod statistics;
 mod tls;
 
 pub use config::{
-    AllowList, Backend, CATCH_ALL, ClientIpRules, Encoding, Endpoint, Finding, Heard,
-    MAX_DOCUMENT_BYTES, OutputEncoding, Report, ServiceConfig, Severity, Strictness, Summary,
-    as_krakend_reads, check, check_files, examine, examine_before_krakend, health_route,
-    is_root_key, may_have_wildcards, parse, parse_duration, parse_routes, unprotected,
+    AllowList, BackendConfig, BackendEncoding, CATCH_ALL, CheckStrictness, ClientIpRules,
+    ConfigReport, EndpointConfig, Finding, FindingGroup, FindingSeverity, KrakendCheckResult,
+    MAX_DOCUMENT_BYTES, OutputEncoding, ServiceConfig, check, check_files, check_new,
+    check_new_before_krakend, coerce_like_krakend, dropped_protections, health_route, is_root_key,
+    may_have_wildcards, parse, parse_duration, parse_routes,
 };
 pub use engine::{
-    Answering, ApplyError, Body, BodyError, EjectedHost, Engine, ExchangeError, GATEWAY_VERSION,
-    Pool, RouteTable, Sent, gateway_version, open_websockets, remove_connection_options,
+    ApplyError, BodyError, ConnectionPool, EjectedHost, Engine, GATEWAY_VERSION, GatewayBody,
+    HttpExchangeError, RequestBody, ResponseBody, RouteTable, gateway_version, open_websockets,
+    remove_connection_options,
 };
 pub use header_values::is_event_stream;
 pub use krakend_document::SyntaxVersion;
 pub use layers::{LOG_TARGET, RevokeError};
 pub use memory_budget::{BufferLimits, buffered_bytes};
 pub use server::{
-    BindError, ConnectionLimits, Drained, Handler, Incoming, Port, RequestBodyError, Server,
-    TlsSettings, TrustedNetwork, dual_stack, listen,
+    BindError, ConnectionLimits, IncomingBody, PortSettings, RequestBodyError, RequestHandler,
+    Server, ShutdownOutcome, TlsSettings, TrustedNetwork, dual_stack, listen,
 };
 pub use statistics::{
-    BackendStatistics, EndpointStatistics, MAX_SERIES, NO_ROUTE, OTHER, RequestRecorder,
-    Statistics, StatisticsSnapshot, new_sketch,
+    BackendStatistics, EndpointStatistics, GatewayStatistics, MAX_SERIES, NO_ROUTE, OTHER,
+    RequestRecorder, StatisticsSnapshot, new_sketch,
 };
 pub use tls::TlsError;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 /// Smaller buffers are bounded by the number of connections, so that ordinary requests share no counter.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
 
-static BUDGET: Budget = Budget::new(BufferLimits::DEFAULT);
+static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits::DEFAULT);
 
 /// The limits on buffered data. Streamed bodies have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl fmt::Display for ExceededLimit {
 
 /// Data cannot be buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BudgetError {
+pub enum MemoryBudgetError {
     /// A retry would fail as well.
     #[error("it is too large to process: {0}")]
     TooLarge(ExceededLimit),
@@ -65,13 +65,13 @@ pub enum BudgetError {
 }
 
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct MemoryBudget {
     max_body_bytes: AtomicUsize,
     max_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub const fn new(limits: BufferLimits) -> Self {
         Self {
             max_body_bytes: AtomicUsize::new(limits.max_body_bytes),
@@ -80,8 +80,8 @@ impl Budget {
         }
     }
 
-    pub fn reservation(&'static self) -> Reservation {
-        Reservation {
+    pub fn reservation(&'static self) -> MemoryReservation {
+        MemoryReservation {
             budget: self,
             bytes: 0,
         }
@@ -90,28 +90,28 @@ impl Budget {
 
 /// A part of the budget, which is returned on drop.
 #[derive(Debug)]
-pub(crate) struct Reservation {
-    budget: &'static Budget,
+pub(crate) struct MemoryReservation {
+    budget: &'static MemoryBudget,
     bytes: usize,
 }
 
-impl Default for Reservation {
+impl Default for MemoryReservation {
     fn default() -> Self {
         BUDGET.reservation()
     }
 }
 
-impl Reservation {
-    pub fn of(bytes: usize) -> Result<Self, BudgetError> {
+impl MemoryReservation {
+    pub fn try_new(bytes: usize) -> Result<Self, MemoryBudgetError> {
         let mut reservation = Self::default();
         reservation.grow_to(bytes)?;
         Ok(reservation)
     }
 
     /// Returns the largest size that a body may have, unless `bytes` exceeds it.
-    pub fn check_body_size(&self, bytes: usize) -> Result<usize, BudgetError> {
-        let body = within(bytes, "max_body_bytes", &self.budget.max_body_bytes)?;
-        let total = within(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
+    pub fn check_body_size(&self, bytes: usize) -> Result<usize, MemoryBudgetError> {
+        let body = check_limit(bytes, "max_body_bytes", &self.budget.max_body_bytes)?;
+        let total = check_limit(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
         Ok(body.min(total))
     }
 
@@ -122,15 +122,15 @@ impl Reservation {
         used < self.budget.max_bytes.load(Relaxed) / 2
     }
 
-    pub fn grow_to(&mut self, bytes: usize) -> Result<(), BudgetError> {
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), MemoryBudgetError> {
         if bytes <= self.bytes.max(UNCOUNTED_BYTES) {
             return Ok(());
         }
-        let max_bytes = within(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
+        let max_bytes = check_limit(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
         let added = bytes - self.bytes;
         let add = |used: usize| used.checked_add(added).filter(|sum| *sum <= max_bytes);
         let updated = self.budget.used_bytes.fetch_update(Relaxed, Relaxed, add);
-        updated.map_err(|_| BudgetError::Exhausted)?;
+        updated.map_err(|_| MemoryBudgetError::Exhausted)?;
         self.bytes = bytes;
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         if self.bytes > 0 {
             self.budget.used_bytes.fetch_sub(self.bytes, Relaxed);
@@ -165,7 +165,7 @@ impl Drop for Reservation {
 
 /// Counts data that exists already, even beyond the limit: later requests are rejected until it has been sent.
 pub(crate) fn count(data: Bytes) -> Bytes {
-    let mut reservation = Reservation::default();
+    let mut reservation = MemoryReservation::default();
     if data.len() > UNCOUNTED_BYTES {
         reservation.bytes = data.len();
         BUDGET.used_bytes.fetch_add(data.len(), Relaxed);
@@ -173,12 +173,16 @@ pub(crate) fn count(data: Bytes) -> Bytes {
     reservation.attach(data)
 }
 
-fn within(bytes: usize, setting: &'static str, limit: &AtomicUsize) -> Result<usize, BudgetError> {
+fn check_limit(
+    bytes: usize,
+    setting: &'static str,
+    limit: &AtomicUsize,
+) -> Result<usize, MemoryBudgetError> {
     let limit = limit.load(Relaxed);
     if bytes <= limit {
         return Ok(limit);
     }
-    Err(BudgetError::TooLarge(ExceededLimit {
+    Err(MemoryBudgetError::TooLarge(ExceededLimit {
         setting,
         bytes: limit,
     }))
@@ -201,7 +205,7 @@ mod tests {
 
     #[test]
     fn memory_is_available_again_once_the_last_slice_of_its_data_is_dropped() {
-        static BUDGET: Budget = Budget::new(BufferLimits {
+        static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits {
             max_body_bytes: 100_000,
             max_buffer_bytes: 100_000,
         });
@@ -212,7 +216,7 @@ mod tests {
         assert_eq!(first.grow_to(100_000), Ok(()));
         assert_eq!(second.grow_to(UNCOUNTED_BYTES), Ok(()));
         let slice = first.attach("data".into()).slice(1..);
-        assert_eq!(second.grow_to(20_000), Err(BudgetError::Exhausted));
+        assert_eq!(second.grow_to(20_000), Err(MemoryBudgetError::Exhausted));
         drop(slice);
         assert_eq!(second.grow_to(100_000), Ok(()));
         let error = second.grow_to(100_001).expect_err("it never fits");

@@ -8,15 +8,15 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::cores;
-use crate::interrupt::{self, Trigger};
-use crate::json::Shape;
-use crate::memory_budget::{BudgetError, Reservation, UNCOUNTED_BYTES};
+use crate::interrupt::{self, InterruptTrigger};
+use crate::json::JsonShape;
+use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
 
 /// A validation that takes longer starts again on a blocking thread.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 
 /// More computations at a time would only take more memory.
-static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores::number()));
+static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores::count()));
 
 /// Runs `work` on a blocking thread. If the future is dropped before a worker is free, it never runs.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -43,15 +43,15 @@ async fn run_with_permit<T: Send + 'static>(
 pub async fn with_json_tree<T: Send + 'static>(
     text: Bytes,
     work: impl FnOnce(&Bytes) -> T + Send + 'static,
-) -> Result<T, BudgetError> {
+) -> Result<T, MemoryBudgetError> {
     if text.len() <= UNCOUNTED_BYTES {
         return Ok(work(&text));
     }
     Box::pin(run(move || within_budget(&text, work))).await
 }
 
-fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, BudgetError> {
-    let _tree = Reservation::of(Shape::of(text).tree_bytes())?;
+fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, MemoryBudgetError> {
+    let _tree = MemoryReservation::try_new(JsonShape::measure(text).tree_bytes())?;
     Ok(work(text))
 }
 
@@ -60,7 +60,7 @@ pub struct ValidationWorkers(Arc<Semaphore>);
 
 impl Default for ValidationWorkers {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(cores::number())))
+        Self(Arc::new(Semaphore::new(cores::count())))
     }
 }
 
@@ -70,9 +70,9 @@ impl ValidationWorkers {
         &self,
         text: Bytes,
         work: impl Fn(&Bytes) -> T + Send + 'static,
-    ) -> Result<T, BudgetError> {
+    ) -> Result<T, MemoryBudgetError> {
         if text.len() <= UNCOUNTED_BYTES {
-            let trigger = Trigger::Deadline(Instant::now() + MAX_INLINE_TIME);
+            let trigger = InterruptTrigger::Deadline(Instant::now() + MAX_INLINE_TIME);
             if let Some(result) = interrupt::run(trigger, || work(&text)) {
                 return Ok(result);
             }
@@ -80,8 +80,11 @@ impl ValidationWorkers {
         let token = CancellationToken::new();
         let _cancel_on_drop = token.clone().drop_guard();
         let permit = self.0.clone().acquire_owned().await;
-        let work =
-            move || interrupt::run(Trigger::Cancellation(token), || within_budget(&text, work));
+        let work = move || {
+            interrupt::run(InterruptTrigger::Cancellation(token), || {
+                within_budget(&text, work)
+            })
+        };
         let result = run_with_permit(permit, work).await;
         result.expect("the work is interrupted only after this future is dropped")
     }
@@ -105,7 +108,7 @@ mod tests {
     async fn endless_validations_hold_up_no_other_and_end_when_they_are_dropped() {
         let (costly, other) = (ValidationWorkers::default(), ValidationWorkers::default());
         let large = Bytes::from(" ".repeat(UNCOUNTED_BYTES + 1));
-        let endless = (0..cores::number()).map(|_| {
+        let endless = (0..cores::count()).map(|_| {
             costly.run::<()>(Bytes::new(), |_| {
                 loop {
                     interrupt::checkpoint()
@@ -124,6 +127,6 @@ mod tests {
     async fn a_small_text_with_a_huge_tree_is_not_parsed() {
         let text = Bytes::from("[{}],".repeat(2_000_000));
         let result = with_json_tree(text, |_| ()).await;
-        assert!(matches!(result, Err(BudgetError::TooLarge(_))));
+        assert!(matches!(result, Err(MemoryBudgetError::TooLarge(_))));
     }
 }

@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 
-pub use crate::http1::{Length, end_of_head, read_request, read_response};
+pub use crate::http1::{BodyDecoder, end_of_head, parse_request, parse_response};
 
-use crate::config::{Encoding, OutputEncoding};
-use crate::engine::{Body, decode_body, render};
-use crate::json::{Json, Shape};
+use crate::config::{BackendEncoding, OutputEncoding};
+use crate::engine::{GatewayBody, decode_body, render};
+use crate::json::{JsonShape, LazyJson};
 
 /// JSON as a client gets it; `None` if it is invalid.
 pub fn rewrite_json(text: &Bytes) -> Option<Bytes> {
-    Json::read(text).ok().map(|it| it.to_bytes())
+    LazyJson::parse(text).ok().map(|it| it.to_bytes())
 }
 
 /// A backend's body, decoded and written for a client; `None` if it is invalid or too deep.
-pub fn convert(text: &Bytes, from: Encoding, to: OutputEncoding) -> Option<Body> {
+pub fn convert(text: &Bytes, from: BackendEncoding, to: OutputEncoding) -> Option<GatewayBody> {
     let data = decode_body(from, false, text).ok()?;
-    let fits = Shape::of(&data.to_bytes()).depth <= render::MAX_MARKUP_DEPTH;
+    let fits = JsonShape::measure(&data.to_bytes()).depth <= render::MAX_MARKUP_DEPTH;
     fits.then(|| render::data(to, data, None).into_body())
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use krakend_gateway::{
-    BufferLimits, ConnectionLimits, Engine, Port, Server, Statistics, Strictness, buffered_bytes,
-    listen, parse,
+    BufferLimits, CheckStrictness, ConnectionLimits, Engine, GatewayStatistics, PortSettings,
+    Server, buffered_bytes, listen, parse,
 };
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,12 +46,17 @@ async fn copies_for_a_cache_and_for_a_frozen_shadow_take_at_most_half_of_the_bud
         {"endpoint": "/", "output_encoding": "no-op", "backend": [{"url_pattern": "/", "extra_config": {"qos/http-cache": {}}}]},
         {"endpoint": "/", "method": "POST", "backend": [{"url_pattern": "/"}, shadow]},
     ]});
-    let engine = Engine::new(Statistics::new());
-    let config = parse(document.to_string().as_bytes(), Strictness::Strict);
+    let engine = Engine::new(GatewayStatistics::new());
+    let config = parse(document.to_string().as_bytes(), CheckStrictness::Strict);
     engine.apply(config.unwrap().0.into()).unwrap();
     let listener = listen(([127, 0, 0, 1], 0).into()).unwrap();
-    let server =
-        Server::start(listener, engine, Port::default(), ConnectionLimits::DEFAULT).unwrap();
+    let server = Server::start(
+        listener,
+        engine,
+        PortSettings::default(),
+        ConnectionLimits::DEFAULT,
+    )
+    .unwrap();
 
     let download = "GET / HTTP/1.0\r\n\r\n".to_owned();
     let upload = format!(

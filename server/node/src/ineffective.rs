@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use krakend_bundle::{depends_on_node_values, has_reference};
-use krakend_gateway::{Finding, Strictness, examine_before_krakend};
+use krakend_gateway::{CheckStrictness, Finding, check_new_before_krakend};
 
 /// The ineffective protections of `document` that were not yet known when `published` was checked.
 pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
@@ -18,7 +18,7 @@ pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
 }
 
 fn dropped(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding> {
-    let (report, root) = examine_before_krakend(document, Strictness::Lenient);
+    let (report, root) = check_new_before_krakend(document, CheckStrictness::Lenient);
     let root = root.unwrap_or_default();
     let findings = report.summary.into_iter().map(|kind| kind.first);
     findings

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use krakend_gateway::{as_krakend_reads, dual_stack};
+use krakend_gateway::{coerce_like_krakend, dual_stack};
 use krakend_gossip::wildcard_address;
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ const DEFAULT_PORT: u16 = 8080;
 pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
     let document = document.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
     let document = document.unwrap_or_default();
-    let document = as_krakend_reads(&document);
+    let document = coerce_like_krakend(&document);
     let port = document["port"]
         .as_u64()
         .and_then(|port| u16::try_from(port).ok());

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use krakend_bundle::{MissingInput, TemplateLayout};
 use krakend_document::{ConfigFormat, FormatError};
-use krakend_gateway::{Report, Severity, Summary};
+use krakend_gateway::{ConfigReport, FindingGroup, FindingSeverity};
 use krakend_settings::TextEncodingError;
 
 use crate::flexible::{self, Substitutions, TemplateError};
@@ -98,7 +98,7 @@ impl LocalConfig {
     }
 
     /// One finding. Where the document was rendered or converted, its JSON pointer says more than its line.
-    pub fn describe(&self, kind: &Summary) -> String {
+    pub fn describe(&self, kind: &FindingGroup) -> String {
         let pointer = &kind.first.pointer;
         match (self.is_verbatim, pointer.is_empty()) {
             (true, _) => kind.to_string(),
@@ -108,7 +108,7 @@ impl LocalConfig {
     }
 
     /// The findings, one a line.
-    pub fn describe_all(&self, report: &Report) -> String {
+    pub fn describe_all(&self, report: &ConfigReport) -> String {
         let lines: Vec<_> = report
             .summary
             .iter()
@@ -118,12 +118,12 @@ impl LocalConfig {
     }
 
     /// Logs the warnings of the template and of `report`. A protection that has no effect is logged as an error.
-    pub fn log_warnings(&self, path: &Path, report: &Report) {
+    pub fn log_warnings(&self, path: &Path, report: &ConfigReport) {
         for warning in self.template_warnings() {
             tracing::warn!("{warning}");
         }
         let kinds = report.summary.iter();
-        for kind in kinds.filter(|kind| kind.first.severity == Severity::Warning) {
+        for kind in kinds.filter(|kind| kind.first.severity == FindingSeverity::Warning) {
             let (path, text) = (path.display(), self.describe(kind));
             if kind.first.drops_protection {
                 tracing::error!("NOT PROTECTED: {path}, {text}");

@@ -1,72 +1,77 @@
 //! One backend of an endpoint.
 
-use super::endpoint::judge_encoding;
+use super::endpoint::warn_unknown_encoding;
 use super::extra;
-use super::levels::BACKEND;
-use super::model::{AllowList, Backend, Discovery, Encoding, Endpoint, OutputEncoding};
-use super::paths::{UrlPattern, clean_host, is_address, is_meant, is_sequential, parameters};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{
+    AllowList, BackendConfig, BackendEncoding, DnsDiscovery, EndpointConfig, OutputEncoding,
+};
+use super::paths::{
+    UrlPattern, is_http_url, is_intended_host, is_sequential, parameters, sanitize_host,
+};
 use super::response_filters;
-use super::service::Inherited;
+use super::schema::BACKEND;
+use super::service::ServiceDefaults;
 use super::token_rules;
 use super::unfilled::variable_in;
-use super::walk::{Object, Walk};
 use super::websocket;
-use crate::layers::{Level, proxy_sequential};
+use crate::layers::{ConfigLevel, proxy_sequential};
 
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
-const NO_ADDRESS: &str = "is not a valid address; write it as \"http://name:port\" without a path";
+const INVALID_ADDRESS_MESSAGE: &str =
+    "is not a valid address; write it as \"http://name:port\" without a path";
 /// Ways of a real KrakenD to find hosts.
-const DISCOVERIES: [&str; 2] = ["static", "dns"];
+const DISCOVERY_MODES: [&str; 2] = ["static", "dns"];
 
 /// Reads one backend. What is wrong with it is in the walk.
 pub fn read(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    endpoint: &Endpoint,
-    inherited: &Inherited,
-) -> Backend {
-    walk.check_keys(object, &BACKEND);
-    let extra = extra::read_inner(walk, object, Level::Backend);
-    token_rules::check_backend(walk, object);
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    endpoint: &EndpointConfig,
+    inherited: &ServiceDefaults,
+) -> BackendConfig {
+    linter.check_keys(object, &BACKEND);
+    let extra = extra::read_endpoint_or_backend(linter, object, ConfigLevel::Backend);
+    token_rules::check_backend(linter, object);
     if endpoint.output_encoding == OutputEncoding::NoOp {
-        response_filters::check_no_op_backend(walk, object);
+        response_filters::check_no_op_backend(linter, object);
     } else {
-        response_filters::check_precedence(walk, object);
+        response_filters::check_precedence(linter, object);
     }
-    let discovery = read_discovery(walk, object, inherited);
-    let method = object.text("method");
+    let discovery = read_discovery(linter, object, inherited);
+    let method = object.non_empty_string("method");
     let forwards_method = method.is_none() && endpoint.is_catch_all();
     let method = method.map_or_else(|| endpoint.method.clone(), |method| method.to_uppercase());
     let invalid = format!("{method:?} is not a valid backend method");
     if method == "CONNECT" {
-        walk.strict(
+        linter.error_if_embedded(
             "bad-method",
-            object.near("method"),
+            object.nearest_pointer("method"),
             format!("{invalid}; use one such as GET or POST"),
         );
     } else if http::Method::from_bytes(method.as_bytes()).is_err() {
         let message = format!("{invalid}, so every request fails; use one such as GET or POST");
-        walk.warn_at_value("bad-method", object.near("method"), message);
+        linter.warn_at_value("bad-method", object.nearest_pointer("method"), message);
     }
     let is_websocket = websocket::is_direct(endpoint);
-    let mut backend = Backend {
-        url_pattern: read_url_pattern(walk, object, endpoint, inherited),
+    let mut backend = BackendConfig {
+        url_pattern: read_url_pattern(linter, object, endpoint, inherited),
         hosts: match &discovery {
             Some(_) => Vec::new(),
-            None => read_own_hosts(walk, object, inherited, is_websocket),
+            None => read_own_hosts(linter, object, inherited, is_websocket),
         },
         discovery,
         method,
         forwards_method,
-        encoding: read_encoding(walk, object, endpoint),
+        encoding: read_encoding(linter, object, endpoint),
         is_collection: object.boolean("is_collection"),
         target: object.string("target").unwrap_or_default(),
         allow: object.strings("allow"),
         deny: object.strings("deny"),
         mapping: read_mapping(object),
         group: object.string("group").unwrap_or_default(),
-        input_headers: read_narrower(walk, object, "input_headers"),
-        input_query_strings: read_narrower(walk, object, "input_query_strings"),
+        input_headers: read_backend_allow_list(linter, object, "input_headers"),
+        input_query_strings: read_backend_allow_list(linter, object, "input_query_strings"),
         extra,
     };
     if is_websocket {
@@ -76,13 +81,17 @@ pub fn read(
 }
 
 /// What a backend gets of that which its endpoint lets through.
-fn read_narrower(walk: &mut Walk, object: &Object<'_>, key: &str) -> AllowList {
+fn read_backend_allow_list(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    key: &str,
+) -> AllowList {
     let names = object.strings(key);
     if names.iter().any(|name| name == "*") {
         let message = format!(
             "\"*\" is not a wildcard in a backend's {key}, so KrakenD forwards nothing for it; omit {key} here to forward whatever the endpoint allows"
         );
-        walk.warn("no-wildcard", object.to(key), message);
+        linter.warn("no-wildcard", object.pointer_to(key), message);
     }
     match names.is_empty() {
         true => AllowList::Unset,
@@ -91,47 +100,47 @@ fn read_narrower(walk: &mut Walk, object: &Object<'_>, key: &str) -> AllowList {
 }
 
 fn read_discovery(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    inherited: &Inherited,
-) -> Option<Discovery> {
-    let sd = object.text("sd").filter(|sd| sd != "static")?;
-    if !DISCOVERIES.contains(&sd.as_str()) {
-        let advice = walk.did_you_mean(("sd", &sd), DISCOVERIES.into_iter());
-        let advice = advice.unwrap_or("static");
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
+) -> Option<DnsDiscovery> {
+    let sd = object.non_empty_string("sd").filter(|sd| sd != "static")?;
+    if !DISCOVERY_MODES.contains(&sd.as_str()) {
+        let suggestion = linter.did_you_mean(("sd", &sd), DISCOVERY_MODES.into_iter());
+        let suggestion = suggestion.unwrap_or("static");
         let message = format!(
-            "sd {sd:?} is unknown, so KrakenD treats it as \"static\"; did you mean {advice:?}?"
+            "sd {sd:?} is unknown, so KrakenD treats it as \"static\"; did you mean {suggestion:?}?"
         );
-        walk.warn("unsupported-value", object.to("sd"), message);
+        linter.warn("unsupported-value", object.pointer_to("sd"), message);
         return None;
     }
-    let own = object.strings("host");
-    let sanitized = own.is_empty() || !object.boolean("disable_host_sanitize");
-    let name = own.first().or(inherited.hosts.first());
+    let own_hosts = object.strings("host");
+    let sanitized = own_hosts.is_empty() || !object.boolean("disable_host_sanitize");
+    let name = own_hosts.first().or(inherited.hosts.first());
     if name.is_none() {
         let message = "KrakenD does not start with \"sd\": \"dns\" and no host; name the service in \"host\", and add \"disable_host_sanitize\": true";
-        walk.strict("no-host", object.near("host"), message);
+        linter.error_if_embedded("no-host", object.nearest_pointer("host"), message);
     } else if sanitized {
         let message = "every request fails: with \"sd\": \"dns\" KrakenD puts http:// in front of the name it looks up, so the lookup fails; put the name in the backend's own \"host\", and add \"disable_host_sanitize\": true";
-        walk.warn("bad-host", object.near("host"), message);
+        linter.warn("bad-host", object.nearest_pointer("host"), message);
     }
-    Some(Discovery {
+    Some(DnsDiscovery {
         name: name.cloned().unwrap_or_default(),
         scheme: object
-            .text("sd_scheme")
+            .non_empty_string("sd_scheme")
             .unwrap_or_else(|| "http".to_owned()),
-        renewed_every: inherited.dns_cache_ttl,
+        refresh_interval: inherited.dns_cache_ttl,
     })
 }
 
 fn read_url_pattern(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    endpoint: &Endpoint,
-    inherited: &Inherited,
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    endpoint: &EndpointConfig,
+    inherited: &ServiceDefaults,
 ) -> String {
-    let written = object.string("url_pattern").unwrap_or_default();
-    let pattern = format!("/{}", written.strip_prefix('/').unwrap_or(&written));
+    let raw = object.string("url_pattern").unwrap_or_default();
+    let pattern = format!("/{}", raw.strip_prefix('/').unwrap_or(&raw));
     let compiled = UrlPattern::compile(&pattern);
     let known = parameters(&endpoint.endpoint, inherited.parameters_anywhere);
     for name in compiled.parameters() {
@@ -140,133 +149,159 @@ fn read_url_pattern(
                 let message = format!(
                     "{{{name}}} in url_pattern {pattern} is a token claim, but the endpoint validates no token; add \"auth/validator\" to its extra_config"
                 );
-                walk.warn_at_value("unfilled-parameter", object.to("url_pattern"), message);
+                linter.warn_at_value(
+                    "unfilled-parameter",
+                    object.pointer_to("url_pattern"),
+                    message,
+                );
             }
         } else if is_sequential(name) {
-            if !proxy_sequential::fills(endpoint, name) {
+            if !proxy_sequential::provides_param(endpoint, name) {
                 let message = format!(
                     "nothing fills {{{name}}} in url_pattern {pattern}, so KrakenD sends the braces literally; name an earlier backend, and add \"proxy\": {{\"sequential\": true}} to the endpoint's extra_config"
                 );
-                walk.warn_at_value("unfilled-parameter", object.to("url_pattern"), message);
+                linter.warn_at_value(
+                    "unfilled-parameter",
+                    object.pointer_to("url_pattern"),
+                    message,
+                );
             }
         } else if !known.contains(&name) {
             let message = format!(
                 "url_pattern {pattern} uses {{{name}}}, which the endpoint {} does not define; correct the name or add /{{{name}}} to the endpoint",
                 endpoint.endpoint
             );
-            walk.error("undefined-parameter", object.to("url_pattern"), message);
+            linter.error(
+                "undefined-parameter",
+                object.pointer_to("url_pattern"),
+                message,
+            );
         }
     }
     if !compiled.is_valid() {
         let message = format!(
             "url_pattern {pattern} is not a valid URL path; encode spaces and special characters as %XX"
         );
-        walk.warn_at_value("bad-path", object.to("url_pattern"), message);
+        linter.warn_at_value("bad-path", object.pointer_to("url_pattern"), message);
     }
     pattern
 }
 
 fn read_own_hosts(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    inherited: &Inherited,
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
     is_websocket: bool,
 ) -> Vec<String> {
     if !object.array("host").is_empty() {
         return match object.boolean("disable_host_sanitize") {
-            true => read_verbatim_hosts(walk, object, is_websocket),
-            false => read_hosts(walk, object),
+            true => read_verbatim_hosts(linter, object, is_websocket),
+            false => read_hosts(linter, object),
         };
     }
     if inherited.hosts.is_empty() {
         let message = "every request fails: the backend has no host, and the service has none to inherit; add \"host\": [\"http://address:port\"]";
-        walk.warn("no-host", object.near("host"), message);
+        linter.warn("no-host", object.nearest_pointer("host"), message);
     }
     inherited.hosts.clone()
 }
 
 /// Reads a `host` list, of the service or a backend, as KrakenD cleans it. Whatever KrakenD starts with is asked.
-pub fn read_hosts(walk: &mut Walk, object: &Object<'_>) -> Vec<String> {
+pub fn read_hosts(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> Vec<String> {
     let mut hosts = Vec::new();
-    for (index, written) in object.strings("host").into_iter().enumerate() {
-        let pointer = format!("{}/{index}", object.to("host"));
-        let variable = variable_in(&written);
-        let Some(host) = clean_host(&written) else {
-            let why = match variable {
+    for (index, raw) in object.strings("host").into_iter().enumerate() {
+        let pointer = format!("{}/{index}", object.pointer_to("host"));
+        let variable = variable_in(&raw);
+        let Some(host) = sanitize_host(&raw) else {
+            let reason = match variable {
                 Some(variable) => format!("has {}", variable.message()),
-                None if written.starts_with("ws://") || written.starts_with("wss://") => "needs \"disable_host_sanitize\": true in its backend".to_owned(),
-                None if has_short_port(&written) => "has a one-digit port, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
-                None => NO_ADDRESS.to_owned(),
+                None if raw.starts_with("ws://") || raw.starts_with("wss://") => "needs \"disable_host_sanitize\": true in its backend".to_owned(),
+                None if has_short_port(&raw) => "has a one-digit port, which KrakenD refuses; use another, or add \"disable_host_sanitize\": true to the backend".to_owned(),
+                None => INVALID_ADDRESS_MESSAGE.to_owned(),
             };
-            walk.error("bad-host", pointer, format!("the host {written:?} {why}"));
+            linter.error("bad-host", pointer, format!("the host {raw:?} {reason}"));
             continue;
         };
-        if !is_meant(&written, &host) {
+        if !is_intended_host(&raw, &host) {
             let message = match variable {
                 Some(variable) => format!(
-                    "requests go to {host:?}: the host {written:?} has {}",
+                    "requests go to {host:?}: the host {raw:?} has {}",
                     variable.message()
                 ),
                 None => format!(
-                    "KrakenD reads the host {written:?} as {host:?}, which is unreachable or unintended; write it as \"http://name:port\" without a path"
+                    "KrakenD reads the host {raw:?} as {host:?}, which is unreachable or unintended; write it as \"http://name:port\" without a path"
                 ),
             };
-            walk.warn("bad-host", pointer, message);
+            linter.warn("bad-host", pointer, message);
         }
         hosts.push(host);
     }
     hosts
 }
 
-fn read_verbatim_hosts(walk: &mut Walk, object: &Object<'_>, is_websocket: bool) -> Vec<String> {
+fn read_verbatim_hosts(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    is_websocket: bool,
+) -> Vec<String> {
     let mut hosts = object.strings("host");
     if is_websocket {
         hosts.iter_mut().for_each(websocket::use_http_scheme);
     }
-    for (index, written) in hosts.iter().enumerate() {
-        let variable = variable_in(written);
+    for (index, raw) in hosts.iter().enumerate() {
+        let variable = variable_in(raw);
         // Other backends than HTTP servers name theirs otherwise, such as amqp://…
-        let is_other = walk.is_lenient() && variable.is_none() && written.contains("://");
-        if is_address(written) || is_other {
+        let has_other_scheme = linter.is_lenient() && variable.is_none() && raw.contains("://");
+        if is_http_url(raw) || has_other_scheme {
             continue;
         }
-        let why = match variable {
+        let reason = match variable {
             Some(variable) => format!("has {}", variable.message()),
-            None => NO_ADDRESS.to_owned(),
+            None => INVALID_ADDRESS_MESSAGE.to_owned(),
         };
-        let pointer = format!("{}/{index}", object.to("host"));
-        let message = format!("every request to it fails: the host {written:?} {why}");
-        walk.warn("bad-host", pointer, message);
+        let pointer = format!("{}/{index}", object.pointer_to("host"));
+        let message = format!("every request to it fails: the host {raw:?} {reason}");
+        linter.warn("bad-host", pointer, message);
     }
     hosts
 }
 
 /// Whether one digit more would make a refused host a good one.
-fn has_short_port(refused: &str) -> bool {
-    let longer = format!("{}0", refused.trim_end_matches('/'));
-    refused.contains(':') && clean_host(&longer).is_some_and(|host| is_meant(&longer, &host))
+fn has_short_port(invalid_host: &str) -> bool {
+    let longer = format!("{}0", invalid_host.trim_end_matches('/'));
+    invalid_host.contains(':')
+        && sanitize_host(&longer).is_some_and(|host| is_intended_host(&longer, &host))
 }
 
-fn read_encoding(walk: &mut Walk, object: &Object<'_>, endpoint: &Endpoint) -> Encoding {
+fn read_encoding(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    endpoint: &EndpointConfig,
+) -> BackendEncoding {
     let name = object.string("encoding").unwrap_or_default().to_lowercase();
     if endpoint.output_encoding == OutputEncoding::NoOp {
-        return Encoding::NoOp;
+        return BackendEncoding::NoOp;
     }
     match name.as_str() {
-        "" | "json" => Encoding::Json,
-        "safejson" => Encoding::SafeJson,
-        "string" => Encoding::String,
-        "xml" => Encoding::Xml,
-        "rss" => Encoding::Rss,
-        "no-op" => Encoding::NoOp,
+        "" | "json" => BackendEncoding::Json,
+        "safejson" => BackendEncoding::SafeJson,
+        "string" => BackendEncoding::String,
+        "xml" => BackendEncoding::Xml,
+        "rss" => BackendEncoding::Rss,
+        "no-op" => BackendEncoding::NoOp,
         _ => {
-            judge_encoding(walk, ("encoding", &name), object.to("encoding"), &ENCODINGS);
-            Encoding::Json
+            warn_unknown_encoding(
+                linter,
+                ("encoding", &name),
+                object.pointer_to("encoding"),
+                &ENCODINGS,
+            );
+            BackendEncoding::Json
         }
     }
 }
 
-fn read_mapping(object: &Object<'_>) -> Vec<(String, String)> {
+fn read_mapping(object: &ConfigObject<'_>) -> Vec<(String, String)> {
     let Some(mapping) = object.object("mapping") else {
         return Vec::new();
     };

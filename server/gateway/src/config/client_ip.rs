@@ -39,7 +39,7 @@ impl ClientIpRules {
             app_engine: router.get("app_engine") == Some(&Value::Bool(true)),
             ..Self::default()
         };
-        let mut headers = texts(router, "remote_ip_headers").peekable();
+        let mut headers = strings(router, "remote_ip_headers").peekable();
         if headers.peek().is_some() {
             rules.headers = headers.filter_map(|name| name.parse().ok()).collect();
         }
@@ -55,10 +55,10 @@ impl ClientIpRules {
     }
 
     /// The client's address.
-    pub fn of(&self, headers: &HeaderMap, peer: SocketAddr) -> IpAddr {
+    pub fn resolve(&self, headers: &HeaderMap, peer: SocketAddr) -> IpAddr {
         if self.app_engine
-            && let Some(told) = headers.get("x-appengine-remote-addr")
-            && let Some(address) = told.to_str().ok().and_then(|it| it.parse().ok())
+            && let Some(value) = headers.get("x-appengine-remote-addr")
+            && let Some(address) = value.to_str().ok().and_then(|it| it.parse().ok())
         {
             return address;
         }
@@ -70,13 +70,13 @@ impl ClientIpRules {
             .headers
             .iter()
             .filter(|name| headers.contains_key(*name));
-        let found = lists.find_map(|name| self.named(headers, name));
+        let found = lists.find_map(|name| self.client_from_header(headers, name));
         found.unwrap_or(peer)
     }
 
     /// The last one in a list that is no trusted proxy, else the first one. What stands before a word that is no address may be
     /// made up.
-    fn named(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
+    fn client_from_header(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
         let mut first = None;
         for entry in header_values::items(headers, name, b',').rev() {
             let address: IpAddr = str::from_utf8(entry).ok()?.parse().ok()?;
@@ -96,16 +96,16 @@ impl ClientIpRules {
 }
 
 /// The first of the `trusted_proxies` that is no network: KrakenD does not trust it, nor those after it.
-pub(super) fn bad_proxy(router: &Map<String, Value>) -> Option<&str> {
+pub(super) fn first_invalid_proxy(router: &Map<String, Value>) -> Option<&str> {
     let mut proxies = proxies(router);
     proxies.find_map(|(text, network)| network.is_none().then_some(text))
 }
 
 fn proxies(router: &Map<String, Value>) -> impl Iterator<Item = (&str, Option<IpNet>)> {
-    texts(router, "trusted_proxies").map(|text| (text, network(text)))
+    strings(router, "trusted_proxies").map(|text| (text, network(text)))
 }
 
-fn texts<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterator<Item = &'a str> {
+fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterator<Item = &'a str> {
     let list = router.get(key).and_then(Value::as_array);
     list.into_iter().flatten().filter_map(Value::as_str)
 }
@@ -124,19 +124,19 @@ mod tests {
 
     #[test]
     fn only_trusted_proxies_name_clients() {
-        let everybody = "{}";
-        let nobody = r#"{"forwarded_by_client_ip": false}"#;
+        let trust_all = "{}";
+        let trust_none = r#"{"forwarded_by_client_ip": false}"#;
         let local = r#"{"trusted_proxies": ["127.0.0.1", "10.0.0.0/8"]}"#;
-        let up_to_a_bad_one = r#"{"trusted_proxies": ["127.0.0.1", "10.0.0.0/40", "10.0.0.1"]}"#;
-        let others = r#"{"remote_ip_headers": ["X-Client"]}"#;
+        let with_invalid_entry = r#"{"trusted_proxies": ["127.0.0.1", "10.0.0.0/40", "10.0.0.1"]}"#;
+        let custom_header = r#"{"remote_ip_headers": ["X-Client"]}"#;
         for (router, peer, lines, expected) in [
-            (everybody, "10.0.0.1", &[][..], "10.0.0.1"),
-            (everybody, "10.0.0.1", &["9.9.9.9, 10.0.0.7"], "9.9.9.9"),
-            (everybody, "10.0.0.1", &["6.6.6.6", "9.9.9.9"], "6.6.6.6"),
-            (everybody, "10.0.0.1", &["not an address"], "10.0.0.1"),
-            (everybody, "::ffff:10.0.0.1", &[], "10.0.0.1"),
-            (nobody, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
-            (others, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
+            (trust_all, "10.0.0.1", &[][..], "10.0.0.1"),
+            (trust_all, "10.0.0.1", &["9.9.9.9, 10.0.0.7"], "9.9.9.9"),
+            (trust_all, "10.0.0.1", &["6.6.6.6", "9.9.9.9"], "6.6.6.6"),
+            (trust_all, "10.0.0.1", &["not an address"], "10.0.0.1"),
+            (trust_all, "::ffff:10.0.0.1", &[], "10.0.0.1"),
+            (trust_none, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
+            (custom_header, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
             (local, "192.0.2.1", &["9.9.9.9"], "192.0.2.1"),
             (
                 local,
@@ -156,8 +156,8 @@ mod tests {
                 &["6.6.6.6", "unknown", "10.0.0.2"],
                 "127.0.0.1",
             ),
-            (up_to_a_bad_one, "127.0.0.1", &["9.9.9.9"], "9.9.9.9"),
-            (up_to_a_bad_one, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
+            (with_invalid_entry, "127.0.0.1", &["9.9.9.9"], "9.9.9.9"),
+            (with_invalid_entry, "10.0.0.1", &["9.9.9.9"], "10.0.0.1"),
         ] {
             let options: Value = serde_json::from_str(router).expect("JSON");
             let rules = ClientIpRules::read(options.as_object().expect("an object"));
@@ -166,7 +166,7 @@ mod tests {
                 headers.append("x-forwarded-for", line.parse().expect("a header"));
             }
             let peer = SocketAddr::new(peer.parse().expect("an address"), 1);
-            let found = rules.of(&headers, peer).to_string();
+            let found = rules.resolve(&headers, peer).to_string();
             assert_eq!(found, expected, "{router} {peer} {lines:?}");
         }
     }

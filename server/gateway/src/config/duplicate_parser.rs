@@ -12,26 +12,26 @@ const MAX_OVERWRITTEN_VALUES: usize = 32;
 
 /// The duplicates at and below one value. The tree is sparse: a document without duplicates allocates nothing for it.
 #[derive(Debug, Default)]
-pub struct Duplicates {
+pub struct DuplicateKeyTree {
     /// The earlier values of this member.
     pub overwritten: Vec<Value>,
     /// By member name or array index, within the winning value.
-    pub children: BTreeMap<String, Duplicates>,
+    pub children: BTreeMap<String, DuplicateKeyTree>,
 }
 
 /// Parses a whole document in one pass.
-pub fn parse(text: &str) -> serde_json::Result<(Value, Duplicates)> {
-    let mut duplicates = Duplicates::default();
+pub fn parse(text: &str) -> serde_json::Result<(Value, DuplicateKeyTree)> {
+    let mut duplicates = DuplicateKeyTree::default();
     let mut deserializer = serde_json::Deserializer::from_str(text);
-    let value = ValueSeed(&mut duplicates).deserialize(&mut deserializer)?;
+    let value = JsonValueSeed(&mut duplicates).deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok((value, duplicates))
 }
 
 /// Builds one value, and records the duplicates inside it.
-struct ValueSeed<'d>(&'d mut Duplicates);
+struct JsonValueSeed<'d>(&'d mut DuplicateKeyTree);
 
-impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
+impl<'de> DeserializeSeed<'de> for JsonValueSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -39,7 +39,7 @@ impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for ValueSeed<'_> {
+impl<'de> Visitor<'de> for JsonValueSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,8 +72,8 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
-        let mut inner = Duplicates::default();
-        while let Some(item) = access.next_element_seed(ValueSeed(&mut inner))? {
+        let mut inner = DuplicateKeyTree::default();
+        while let Some(item) = access.next_element_seed(JsonValueSeed(&mut inner))? {
             if !inner.children.is_empty() {
                 self.0
                     .children
@@ -87,8 +87,8 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut members = Map::new();
         while let Some(name) = access.next_key::<String>()? {
-            let mut inner = Duplicates::default();
-            let value = access.next_value_seed(ValueSeed(&mut inner))?;
+            let mut inner = DuplicateKeyTree::default();
+            let value = access.next_value_seed(JsonValueSeed(&mut inner))?;
             match members.entry(name) {
                 Entry::Vacant(entry) => {
                     if !inner.children.is_empty() {

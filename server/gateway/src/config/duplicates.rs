@@ -6,10 +6,10 @@ use krakend_document::{ALIASES, short_namespace};
 use krakend_redact::push_token;
 use serde_json::Value;
 
-use super::duplicate_parser::Duplicates;
+use super::duplicate_parser::DuplicateKeyTree;
+use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
 use super::namespaces::is_protection;
-use super::protections::Scope;
-use super::walk::{Object, Walk, is_comment, is_inert};
+use super::protections::FindingScope;
 use crate::layers::proxy_flatmap;
 
 const CODE: &str = "duplicate-key";
@@ -36,7 +36,7 @@ const TUNING_OPTIONS: [&str; 13] = [
 
 /// The role of a value in the document, as far as protections are concerned.
 #[derive(Clone, Copy, PartialEq)]
-enum Role {
+enum ConfigValueRole {
     Root,
     Endpoints,
     Endpoint,
@@ -56,54 +56,64 @@ enum Role {
     Other,
 }
 
-impl Role {
+impl ConfigValueRole {
     /// The role of the member or array item `name`.
-    fn child(self, name: &str) -> Role {
+    fn child(self, name: &str) -> ConfigValueRole {
         let is = |key: &str| name.eq_ignore_ascii_case(key);
         match self {
-            _ if is_comment(name) => Role::Other,
-            Role::Root | Role::Endpoint | Role::Backend if is("extra_config") => Role::ExtraConfig,
-            Role::Root if is("tls") => Role::ClientRules,
-            Role::ClientRules if is("enable_mtls") || is("allowed_hosts") => Role::Protection,
-            Role::Root if is("endpoints") => Role::Endpoints,
-            Role::Endpoints => Role::Endpoint,
-            Role::Endpoint if is("backend") => Role::Backends,
-            Role::Backends => Role::Backend,
-            Role::Backend if is("allow") => Role::Allow,
-            Role::Backend if is("deny") => Role::Deny,
-            Role::ExtraConfig => match short_namespace(name) {
-                "proxy" => Role::Proxy,
-                "security/http" => Role::ClientRules,
-                "validation/json-schema" => Role::Schema,
-                short if is_protection(short) => Role::Protection,
-                _ => Role::Other,
+            _ if is_comment(name) => ConfigValueRole::Other,
+            ConfigValueRole::Root | ConfigValueRole::Endpoint | ConfigValueRole::Backend
+                if is("extra_config") =>
+            {
+                ConfigValueRole::ExtraConfig
+            }
+            ConfigValueRole::Root if is("tls") => ConfigValueRole::ClientRules,
+            ConfigValueRole::ClientRules if is("enable_mtls") || is("allowed_hosts") => {
+                ConfigValueRole::Protection
+            }
+            ConfigValueRole::Root if is("endpoints") => ConfigValueRole::Endpoints,
+            ConfigValueRole::Endpoints => ConfigValueRole::Endpoint,
+            ConfigValueRole::Endpoint if is("backend") => ConfigValueRole::Backends,
+            ConfigValueRole::Backends => ConfigValueRole::Backend,
+            ConfigValueRole::Backend if is("allow") => ConfigValueRole::Allow,
+            ConfigValueRole::Backend if is("deny") => ConfigValueRole::Deny,
+            ConfigValueRole::ExtraConfig => match short_namespace(name) {
+                "proxy" => ConfigValueRole::Proxy,
+                "security/http" => ConfigValueRole::ClientRules,
+                "validation/json-schema" => ConfigValueRole::Schema,
+                short if is_protection(short) => ConfigValueRole::Protection,
+                _ => ConfigValueRole::Other,
             },
-            Role::Proxy if name == proxy_flatmap::NAME => Role::Flatmap,
-            Role::Protection | Role::Schema if !TUNING_OPTIONS.contains(&name) => self,
-            _ => Role::Other,
+            ConfigValueRole::Proxy if name == proxy_flatmap::NAME => ConfigValueRole::Flatmap,
+            ConfigValueRole::Protection | ConfigValueRole::Schema
+                if !TUNING_OPTIONS.contains(&name) =>
+            {
+                self
+            }
+            _ => ConfigValueRole::Other,
         }
     }
 
     /// KrakenD reads a single object as a list of one.
-    fn of_value(self, value: &Value) -> Role {
+    fn of_value(self, value: &Value) -> ConfigValueRole {
         match self {
-            Role::Endpoints if value.is_object() => Role::Endpoint,
-            Role::Backends if value.is_object() => Role::Backend,
+            ConfigValueRole::Endpoints if value.is_object() => ConfigValueRole::Endpoint,
+            ConfigValueRole::Backends if value.is_object() => ConfigValueRole::Backend,
             _ => self,
         }
     }
 }
 
 /// Reports all duplicates of a document.
-pub fn check(walk: &mut Walk, document: &Value, duplicates: &Duplicates) {
-    check_children(walk, Role::Root, document, duplicates, "");
+pub fn check(linter: &mut ConfigLinter, document: &Value, duplicates: &DuplicateKeyTree) {
+    check_children(linter, ConfigValueRole::Root, document, duplicates, "");
 }
 
 fn check_children(
-    walk: &mut Walk,
-    role: Role,
+    linter: &mut ConfigLinter,
+    role: ConfigValueRole,
     parent: &Value,
-    duplicates: &Duplicates,
+    duplicates: &DuplicateKeyTree,
     pointer: &str,
 ) {
     for (name, member) in &duplicates.children {
@@ -121,10 +131,10 @@ fn check_children(
         }
         if !member.overwritten.is_empty() {
             report(
-                walk,
+                linter,
                 role,
                 &pointer,
-                &Duplicate {
+                &DuplicateMember {
                     name,
                     winner,
                     overwritten: &member.overwritten,
@@ -132,31 +142,40 @@ fn check_children(
             );
         }
         let role = role.child(name).of_value(winner);
-        let scope = match (role, Object::new(winner, pointer.clone())) {
-            (Role::Endpoint, Some(endpoint)) => Scope::endpoint(&endpoint),
-            (Role::Backend, Some(backend)) => walk.scope.backend(&backend),
-            _ => walk.scope.clone(),
+        let scope = match (role, ConfigObject::new(winner, pointer.clone())) {
+            (ConfigValueRole::Endpoint, Some(endpoint)) => FindingScope::endpoint(&endpoint),
+            (ConfigValueRole::Backend, Some(backend)) => linter.scope.backend(&backend),
+            _ => linter.scope.clone(),
         };
-        walk.within(scope, |walk| {
-            check_children(walk, role, winner, member, &pointer)
+        linter.with_scope(scope, |linter| {
+            check_children(linter, role, winner, member, &pointer)
         });
     }
 }
 
 /// A member that occurs more than once.
-struct Duplicate<'v> {
+struct DuplicateMember<'v> {
     name: &'v str,
     winner: &'v Value,
     overwritten: &'v [Value],
 }
 
-fn report(walk: &mut Walk, parent: Role, pointer: &str, duplicate: &Duplicate<'_>) {
+fn report(
+    linter: &mut ConfigLinter,
+    parent: ConfigValueRole,
+    pointer: &str,
+    duplicate: &DuplicateMember<'_>,
+) {
     let name = duplicate.name;
     let role = parent.child(name);
     // A node applies environment overrides by appending root members: scalars, or a section with one value changed.
-    let is_root = parent == Role::Root;
-    let comparison = Comparison {
-        allows_changed_values: is_root && matches!(role, Role::ExtraConfig | Role::ClientRules),
+    let is_root = parent == ConfigValueRole::Root;
+    let comparison = ProtectionComparison {
+        allows_changed_values: is_root
+            && matches!(
+                role,
+                ConfigValueRole::ExtraConfig | ConfigValueRole::ClientRules
+            ),
     };
     let mut overwritten = duplicate.overwritten.iter();
     let lost =
@@ -166,10 +185,10 @@ fn report(walk: &mut Walk, parent: Role, pointer: &str, duplicate: &Duplicate<'_
         Some(lost) => {
             let message =
                 format!("{problem}, so the earlier {lost:?} has no effect; merge them into one");
-            walk.unprotected(CODE, pointer.to_owned(), &message);
+            linter.warn_dropped_protection(CODE, pointer.to_owned(), &message);
         }
         None if is_root => {}
-        None => walk.warn(
+        None => linter.warn(
             CODE,
             pointer.to_owned(),
             format!("{problem}; merge them into one"),
@@ -179,52 +198,60 @@ fn report(walk: &mut Walk, parent: Role, pointer: &str, duplicate: &Duplicate<'_
 
 /// Compares an overwritten value with the winning one.
 #[derive(Clone, Copy)]
-struct Comparison {
+struct ProtectionComparison {
     /// Whether an option counts as retained when the winner sets it to another value.
     allows_changed_values: bool,
 }
 
-impl Comparison {
+impl ProtectionComparison {
     /// The name of a protection in the member `name` that `earlier` has and `winner` lacks. An absent winner is `null`.
     fn lost<'v>(
         self,
-        role: Role,
+        role: ConfigValueRole,
         name: &'v str,
         earlier: &'v Value,
         winner: &Value,
     ) -> Option<&'v str> {
         let is_lost = match role {
-            Role::Other => false,
-            Role::Endpoints | Role::Backends => return self.lost_in_list(role, earlier, winner),
-            Role::Root
-            | Role::Endpoint
-            | Role::Backend
-            | Role::ExtraConfig
-            | Role::Proxy
-            | Role::ClientRules => {
+            ConfigValueRole::Other => false,
+            ConfigValueRole::Endpoints | ConfigValueRole::Backends => {
+                return self.lost_in_list(role, earlier, winner);
+            }
+            ConfigValueRole::Root
+            | ConfigValueRole::Endpoint
+            | ConfigValueRole::Backend
+            | ConfigValueRole::ExtraConfig
+            | ConfigValueRole::Proxy
+            | ConfigValueRole::ClientRules => {
                 return self.lost_in_members(role, earlier, winner);
             }
-            Role::Allow => {
+            ConfigValueRole::Allow => {
                 let (earlier, winner) = (item_set(earlier), item_set(winner));
                 !earlier.is_empty() && (winner.is_empty() || !winner.is_subset(&earlier))
             }
-            Role::Deny => !item_set(earlier).is_subset(&item_set(winner)),
-            Role::Flatmap => item_set(earlier)
+            ConfigValueRole::Deny => !item_set(earlier).is_subset(&item_set(winner)),
+            ConfigValueRole::Flatmap => item_set(earlier)
                 .difference(&item_set(winner))
                 .any(|operation| proxy_flatmap::is_deletion(operation)),
-            Role::Protection if is_inert(earlier) => false,
-            Role::Protection | Role::Schema if earlier.is_object() && winner.is_object() => {
+            ConfigValueRole::Protection if is_zero_value(earlier) => false,
+            ConfigValueRole::Protection | ConfigValueRole::Schema
+                if earlier.is_object() && winner.is_object() =>
+            {
                 return self.lost_in_members(role, earlier, winner);
             }
-            Role::Protection | Role::Schema if self.allows_changed_values => winner.is_null(),
-            Role::Protection | Role::Schema => !is_retained(name, earlier, winner),
+            ConfigValueRole::Protection | ConfigValueRole::Schema if self.allows_changed_values => {
+                winner.is_null()
+            }
+            ConfigValueRole::Protection | ConfigValueRole::Schema => {
+                !is_retained(name, earlier, winner)
+            }
         };
         is_lost.then_some(name)
     }
 
     fn lost_in_members<'v>(
         self,
-        role: Role,
+        role: ConfigValueRole,
         earlier: &'v Value,
         winner: &Value,
     ) -> Option<&'v str> {
@@ -240,7 +267,12 @@ impl Comparison {
     }
 
     /// An endpoint or backend that the winning list lacks is not served, so only those in both lists can lose a protection.
-    fn lost_in_list<'v>(self, role: Role, earlier: &'v Value, winner: &Value) -> Option<&'v str> {
+    fn lost_in_list<'v>(
+        self,
+        role: ConfigValueRole,
+        earlier: &'v Value,
+        winner: &Value,
+    ) -> Option<&'v str> {
         let identity = |item: &Value| {
             let path = item.get("endpoint").or_else(|| item.get("url_pattern"));
             let path = path.and_then(Value::as_str).unwrap_or_default();
@@ -280,7 +312,7 @@ fn alias(name: &str) -> Option<&'static str> {
 fn items(value: &Value) -> &[Value] {
     match value {
         Value::Array(items) => items,
-        _ if is_inert(value) => &[],
+        _ if is_zero_value(value) => &[],
         _ => std::slice::from_ref(value),
     }
 }

@@ -6,14 +6,14 @@ const HELP: &str = "write a number and a unit, such as \"300ms\", \"2s\" or \"1m
 
 /// Parses Go's duration syntax. A negative duration is refused: no setting of a gateway has a use for it.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let nanoseconds = nanoseconds(text)?;
+    let nanoseconds = parse_nanoseconds(text)?;
     u64::try_from(nanoseconds)
         .map(Duration::from_nanos)
         .map_err(|_| format!("the duration {text:?} is negative; {HELP}"))
 }
 
 /// What Go's parser makes of a text, or why it refuses it.
-pub fn nanoseconds(text: &str) -> Result<i64, String> {
+pub fn parse_nanoseconds(text: &str) -> Result<i64, String> {
     let (sign, body) = match text.strip_prefix('-') {
         Some(body) => (-1, body),
         None => (1, text.strip_prefix('+').unwrap_or(text)),

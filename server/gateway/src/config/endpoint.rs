@@ -2,14 +2,14 @@
 
 use serde_json::Value;
 
-use super::judge::Message;
-use super::levels::ENDPOINT;
-use super::model::{AllowList, CATCH_ALL, Encoding, Endpoint, OutputEncoding};
-use super::paths::{Flaw, flaw};
-use super::service::Inherited;
-use super::walk::{Object, Walk};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{AllowList, BackendEncoding, CATCH_ALL, EndpointConfig, OutputEncoding};
+use super::paths::{EndpointPathProblem, path_problem};
+use super::schema::ENDPOINT;
+use super::service::ServiceDefaults;
+use super::severity_rules::FindingMessage;
 use super::{backend, extra, response_filters, routes, token_rules, websocket};
-use crate::layers::{Level, proxy};
+use crate::layers::{ConfigLevel, proxy};
 
 pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 const ENCODINGS: [(&str, OutputEncoding); 7] = [
@@ -23,32 +23,37 @@ const ENCODINGS: [(&str, OutputEncoding); 7] = [
 ];
 /// Each request of a client becomes so many for each backend.
 const MAX_CONCURRENT_CALLS: i64 = 1_000;
-const RESERVED: [&str; 3] = ["__debug", "__echo", "__health"];
+const RESERVED_SEGMENTS: [&str; 3] = ["__debug", "__echo", "__health"];
 
 /// Reads one endpoint. `None` when its path is reserved, or KrakenD skips its method; the walk then holds the finding.
-pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Option<Endpoint> {
-    walk.check_keys(object, &ENDPOINT);
-    let extra = extra::read_inner(walk, object, Level::Endpoint);
-    token_rules::check_endpoint(walk, object);
-    let method = read_method(walk, object);
+pub fn read(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
+) -> Option<EndpointConfig> {
+    linter.check_keys(object, &ENDPOINT);
+    let extra = extra::read_endpoint_or_backend(linter, object, ConfigLevel::Endpoint);
+    token_rules::check_endpoint(linter, object);
+    let method = read_method(linter, object);
     let is_routed = METHODS.contains(&method.as_str());
-    let path = read_path(walk, object)?;
-    match flaw(&path, inherited.parameters_anywhere) {
+    let path = read_path(linter, object)?;
+    match path_problem(&path, inherited.parameters_anywhere) {
         // The router never sees the path of a skipped endpoint.
-        Some(Flaw::Unroutable(_) | Flaw::Odd(_)) if !is_routed => {}
-        Some(flaw) => report_path(walk, object.near("endpoint"), &path, flaw),
-        None if is_routed => check_edition(walk, object, &path),
+        Some(EndpointPathProblem::Unroutable(_) | EndpointPathProblem::Suspicious(_))
+            if !is_routed => {}
+        Some(problem) => report_path(linter, object.nearest_pointer("endpoint"), &path, problem),
+        None if is_routed => check_edition(linter, object, &path),
         None => {}
     }
-    let timeout = walk
+    let timeout = linter
         .duration(object, "timeout")
         .unwrap_or(inherited.timeout);
-    let output_encoding = read_output_encoding(walk, object, inherited);
-    let concurrent_calls = read_concurrent_calls(walk, object);
-    let mut endpoint = Endpoint {
+    let output_encoding = read_output_encoding(linter, object, inherited);
+    let concurrent_calls = read_concurrent_calls(linter, object);
+    let mut endpoint = EndpointConfig {
         method,
         timeout,
-        cache_ttl: walk
+        cache_ttl: linter
             .duration(object, "cache_ttl")
             .unwrap_or(inherited.cache_ttl),
         concurrent_calls,
@@ -57,7 +62,7 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
         input_query_strings: read_allow_list(object, "input_query_strings"),
         backends: Vec::new(),
         route: routes::route(&path, inherited.parameters_anywhere),
-        syntax: walk.syntax,
+        syntax: linter.syntax,
         endpoint: path,
         extra,
     };
@@ -72,83 +77,102 @@ pub fn read(walk: &mut Walk, object: &Object<'_>, inherited: &Inherited) -> Opti
             }
         }
     }
-    websocket::adapt_endpoint(walk, object, &mut endpoint);
-    read_backends(walk, object, inherited, &mut endpoint);
-    response_filters::check_endpoint(walk, object, &endpoint);
+    websocket::adapt_endpoint(linter, object, &mut endpoint);
+    read_backends(linter, object, inherited, &mut endpoint);
+    response_filters::check_endpoint(linter, object, &endpoint);
     is_routed.then_some(endpoint)
 }
 
-fn check_edition(walk: &mut Walk, object: &Object<'_>, path: &str) {
-    let in_krakend = if path == CATCH_ALL {
+fn check_edition(linter: &mut ConfigLinter, object: &ConfigObject<'_>, path: &str) {
+    let krakend_behavior = if path == CATCH_ALL {
         "is an ordinary path in KrakenD CE, and the catch-all in the Enterprise edition"
     } else if path.ends_with('*') {
         "ends in a wildcard, a feature of the Enterprise edition of KrakenD: KrakenD CE exits at startup"
     } else {
         return;
     };
-    let message = Message::about(in_krakend, format!("the path {path} {in_krakend}"));
-    walk.needs_embedded("bad-path", object.near("endpoint"), message);
+    let message = FindingMessage::with_subject(
+        krakend_behavior,
+        format!("the path {path} {krakend_behavior}"),
+    );
+    linter.needs_embedded("bad-path", object.nearest_pointer("endpoint"), message);
 }
 
-fn read_concurrent_calls(walk: &mut Walk, object: &Object<'_>) -> usize {
+fn read_concurrent_calls(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> usize {
     let calls = object.integer("concurrent_calls").unwrap_or(1);
     if calls > MAX_CONCURRENT_CALLS {
         let message = format!(
             "concurrent_calls {calls} exceeds the embedded gateway's limit; set it to {MAX_CONCURRENT_CALLS} or less"
         );
-        let message = Message::about("concurrent_calls", message);
-        walk.unsupported("unsupported-value", object.to("concurrent_calls"), message);
+        let message = FindingMessage::with_subject("concurrent_calls", message);
+        linter.unsupported(
+            "unsupported-value",
+            object.pointer_to("concurrent_calls"),
+            message,
+        );
     }
     usize::try_from(calls.clamp(1, MAX_CONCURRENT_CALLS)).unwrap_or(1)
 }
 
-fn read_path(walk: &mut Walk, object: &Object<'_>) -> Option<String> {
+fn read_path(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> Option<String> {
     let path = object.string("endpoint").unwrap_or_default();
-    let pointer = object.near("endpoint");
+    let pointer = object.nearest_pointer("endpoint");
     if path.is_empty() && object.map.get("endpoint").is_none_or(Value::is_string) {
         let message =
             "the endpoint has no path, so KrakenD serves it at /; add \"endpoint\": \"/some/path\"";
-        walk.warn_at_value("missing-path", pointer.clone(), message);
+        linter.warn_at_value("missing-path", pointer.clone(), message);
     }
     let path = format!("/{}", path.strip_prefix('/').unwrap_or(&path));
-    if let Some(reserved) = path.split('/').find(|segment| RESERVED.contains(segment)) {
+    if let Some(reserved) = path
+        .split('/')
+        .find(|segment| RESERVED_SEGMENTS.contains(segment))
+    {
         let message = format!(
             "{path} is reserved: KrakenD keeps /{reserved} for itself; choose another path"
         );
-        walk.error("reserved-path", pointer, message);
+        linter.error("reserved-path", pointer, message);
         return None;
     }
     Some(path)
 }
 
-fn report_path(walk: &mut Walk, pointer: String, path: &str, flaw: Flaw) {
-    let message = |why: String| format!("the path {path} {why}");
-    match flaw {
-        Flaw::Refused(why) => walk.error("bad-path", pointer, message(why)),
-        Flaw::Unroutable(why) => walk.doubtful("bad-path", pointer, message(why)),
-        Flaw::Odd(why) => walk.warn("bad-path", pointer, message(why)),
+fn report_path(
+    linter: &mut ConfigLinter,
+    pointer: String,
+    path: &str,
+    problem: EndpointPathProblem,
+) {
+    let message = |reason: String| format!("the path {path} {reason}");
+    match problem {
+        EndpointPathProblem::Rejected(reason) => linter.error("bad-path", pointer, message(reason)),
+        EndpointPathProblem::Unroutable(reason) => {
+            linter.unsupported_or_warn("bad-path", pointer, message(reason))
+        }
+        EndpointPathProblem::Suspicious(reason) => {
+            linter.warn("bad-path", pointer, message(reason))
+        }
     }
 }
 
-fn read_method(walk: &mut Walk, object: &Object<'_>) -> String {
-    let written = object.text("method");
-    let method = written.unwrap_or_else(|| "GET".to_owned()).to_uppercase();
+fn read_method(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> String {
+    let raw = object.non_empty_string("method");
+    let method = raw.unwrap_or_else(|| "GET".to_owned()).to_uppercase();
     if !METHODS.contains(&method.as_str()) {
         let message = format!(
             "{method:?} is not a valid endpoint method, so KrakenD skips this endpoint; use one of {}",
             METHODS.join(", ")
         );
-        walk.warn_at_value("bad-method", object.to("method"), message);
+        linter.warn_at_value("bad-method", object.pointer_to("method"), message);
     }
     method
 }
 
 fn read_output_encoding(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    inherited: &Inherited,
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
 ) -> OutputEncoding {
-    let own = object.text("output_encoding");
+    let own = object.non_empty_string("output_encoding");
     let name = own
         .or_else(|| inherited.output_encoding.clone())
         .unwrap_or_else(|| "json".to_owned());
@@ -156,8 +180,8 @@ fn read_output_encoding(
         return encoding;
     }
     let known = ENCODINGS.map(|(name, _)| name);
-    let pointer = object.near("output_encoding");
-    judge_encoding(walk, ("output_encoding", &name), pointer, &known);
+    let pointer = object.nearest_pointer("output_encoding");
+    warn_unknown_encoding(linter, ("output_encoding", &name), pointer, &known);
     // An unknown one is that of the only backend, as far as clients can be written that way.
     let only = match object.array("backend") {
         [only] => only.get("encoding").and_then(Value::as_str),
@@ -173,8 +197,8 @@ fn output_encoding(name: &str) -> Option<OutputEncoding> {
 }
 
 /// Tells of an encoding that KrakenD does not have, and replaces.
-pub fn judge_encoding(
-    walk: &mut Walk,
+pub fn warn_unknown_encoding(
+    linter: &mut ConfigLinter,
     (key, name): (&'static str, &str),
     pointer: String,
     known: &[&'static str],
@@ -183,19 +207,19 @@ pub fn judge_encoding(
     if name == "fast-json" {
         return;
     }
-    let advice = match walk.did_you_mean((key, name), known.iter().copied()) {
-        Some(near) => format!("did you mean {near:?}?"),
+    let advice = match linter.did_you_mean((key, name), known.iter().copied()) {
+        Some(suggestion) => format!("did you mean {suggestion:?}?"),
         None => format!("use one of {}", known.join(", ")),
     };
     let message = format!("{key} {name:?} is unknown, so KrakenD treats it as \"json\"; {advice}");
-    walk.warn("unsupported-value", pointer, message);
+    linter.warn("unsupported-value", pointer, message);
 }
 
 fn read_backends(
-    walk: &mut Walk,
-    object: &Object<'_>,
-    inherited: &Inherited,
-    endpoint: &mut Endpoint,
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
+    endpoint: &mut EndpointConfig,
 ) {
     let items = object.array("backend");
     if items.is_empty() {
@@ -205,7 +229,7 @@ fn read_backends(
                 "{} {} has no backend; give it at least one",
                 endpoint.method, endpoint.endpoint
             );
-            walk.error("no-backend", object.near("backend"), message);
+            linter.error("no-backend", object.nearest_pointer("backend"), message);
         }
         return;
     }
@@ -216,19 +240,23 @@ fn read_backends(
             endpoint.endpoint,
             items.len()
         );
-        walk.error("no-op-with-several-backends", object.to("backend"), message);
+        linter.error(
+            "no-op-with-several-backends",
+            object.pointer_to("backend"),
+            message,
+        );
     }
     for inner in object.objects("backend") {
-        let scope = walk.scope.backend(&inner);
-        let backend = walk.within(scope, |walk| {
-            backend::read(walk, &inner, endpoint, inherited)
+        let scope = linter.scope.backend(&inner);
+        let backend = linter.with_scope(scope, |linter| {
+            backend::read(linter, &inner, endpoint, inherited)
         });
         let passes_through = endpoint.output_encoding == OutputEncoding::NoOp;
-        let is_sequential = proxy::Options::of(endpoint).is_sequential;
-        if backend.encoding == Encoding::NoOp && !passes_through && !is_sequential {
+        let is_sequential = proxy::ProxyOptions::for_endpoint(endpoint).is_sequential;
+        if backend.encoding == BackendEncoding::NoOp && !passes_through && !is_sequential {
             let message = "a no-op backend in an endpoint that is not no-op always answers {}; \
                            set the endpoint's output_encoding to no-op, or the backend's encoding to json";
-            walk.warn_at_value("no-op-mismatch", inner.near("encoding"), message);
+            linter.warn_at_value("no-op-mismatch", inner.nearest_pointer("encoding"), message);
         }
         endpoint.backends.push(backend);
     }
@@ -238,12 +266,12 @@ fn read_backends(
             "all backends of {} {} are shadows, so KrakenD always answers 500; add a regular backend",
             endpoint.method, endpoint.endpoint
         );
-        walk.warn_at_value("no-backend", object.to("backend"), message);
+        linter.warn_at_value("no-backend", object.pointer_to("backend"), message);
     }
 }
 
 /// Reads an allow-list, in which `*` means all.
-pub fn read_allow_list(object: &Object<'_>, key: &str) -> AllowList {
+pub fn read_allow_list(object: &ConfigObject<'_>, key: &str) -> AllowList {
     let names = object.strings(key);
     if names.is_empty() {
         AllowList::Unset

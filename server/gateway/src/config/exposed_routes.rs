@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use memchr::memmem;
 
 use super::endpoint::METHODS;
-use super::judge::Message;
-use super::model::{CATCH_ALL, Endpoint, ServiceConfig};
-use super::report::{Report, Strictness};
-use super::walk::Walk;
+use super::linter::ConfigLinter;
+use super::model::{CATCH_ALL, EndpointConfig, ServiceConfig};
+use super::report::{CheckStrictness, ConfigReport};
+use super::severity_rules::FindingMessage;
 use super::{read_leniently, source};
-use crate::engine::{Lookup, RouteTable};
+use crate::engine::{RouteLookup, RouteTable};
 
 const CODE: &str = "less-protected-route";
 const VALIDATOR: &str = "auth/validator";
@@ -33,8 +33,8 @@ pub fn may_have_wildcards(document: &[u8]) -> bool {
 }
 
 /// Warns of the other methods of each endpoint's path. `pointers` has the JSON pointer of each endpoint.
-pub fn check_other_methods(walk: &mut Walk, config: &ServiceConfig, pointers: &[String]) {
-    if !config.endpoints.iter().any(Endpoint::is_wildcard) {
+pub fn check_other_methods(linter: &mut ConfigLinter, config: &ServiceConfig, pointers: &[String]) {
+    if !config.endpoints.iter().any(EndpointConfig::is_wildcard) {
         return;
     }
     let table = RouteTable::new(config);
@@ -43,27 +43,28 @@ pub fn check_other_methods(walk: &mut Walk, config: &ServiceConfig, pointers: &[
         let exposed = others.filter_map(|method| {
             let wildcard = wildcard_for(config, &table, method, endpoint)?;
             // The same path with another method is its author's own choice.
-            let lack = lack(endpoint, wildcard).filter(|_| wildcard.route != endpoint.route)?;
-            Some(((&wildcard.endpoint, lack), method))
+            let missing = missing_protection(endpoint, wildcard)
+                .filter(|_| wildcard.route != endpoint.route)?;
+            Some(((&wildcard.endpoint, missing), method))
         });
         let mut methods = BTreeMap::<_, Vec<_>>::new();
         exposed.for_each(|(key, method)| methods.entry(key).or_default().push(method));
-        for ((wildcard, lack), methods) in methods {
+        for ((wildcard, missing), methods) in methods {
             let (methods, path) = (methods.join(", "), &endpoint.endpoint);
             let message = format!(
-                "{methods} {path} goes to {wildcard}, which lacks the {lack} of {} {path}; protect the wildcard too, or add endpoints for these methods",
+                "{methods} {path} goes to {wildcard}, which lacks the {missing} of {} {path}; protect the wildcard too, or add endpoints for these methods",
                 endpoint.method
             );
-            walk.warn(
+            linter.warn(
                 CODE,
                 pointer.clone(),
-                Message::about(format!("{wildcard} {lack}"), message),
+                FindingMessage::with_subject(format!("{wildcard} {missing}"), message),
             );
         }
     }
 }
 
-impl Report {
+impl ConfigReport {
     /// The report of `document`, with a warning for each endpoint of `serving` that it hands to a less protected wildcard.
     #[must_use]
     pub fn with_removed_routes(mut self, document: &[u8], serving: &[u8]) -> Self {
@@ -75,22 +76,22 @@ impl Report {
             return self;
         };
         let (old_table, new_table) = (RouteTable::new(&old), RouteTable::new(&new));
-        let mut walk = Walk::new(Strictness::Lenient);
+        let mut linter = ConfigLinter::new(CheckStrictness::Lenient);
         for removed in &old.endpoints {
             let (method, path) = (&removed.method, &removed.endpoint);
             let is_served = old_table.endpoint_of(method, &sample_path(removed)) == Some(path);
             let wildcard = wildcard_for(&new, &new_table, method, removed);
             if let Some(wildcard) = wildcard.filter(|it| is_served && it.route != removed.route)
-                && let Some(lack) = lack(removed, wildcard)
+                && let Some(missing) = missing_protection(removed, wildcard)
             {
                 let message = format!(
-                    "{method} {path} is removed, so its requests go to {}, which lacks its {lack}; keep the endpoint, or protect the wildcard too",
+                    "{method} {path} is removed, so its requests go to {}, which lacks its {missing}; keep the endpoint, or protect the wildcard too",
                     wildcard.endpoint
                 );
-                walk.warn(CODE, "/endpoints".to_owned(), message);
+                linter.warn(CODE, "/endpoints".to_owned(), message);
             }
         }
-        let findings = walk.report(source.text).findings;
+        let findings = linter.into_report(source.text).findings;
         findings.into_iter().for_each(|it| self.add(it));
         self
     }
@@ -101,27 +102,27 @@ fn wildcard_for<'c>(
     config: &'c ServiceConfig,
     table: &RouteTable,
     method: &str,
-    endpoint: &Endpoint,
-) -> Option<&'c Endpoint> {
+    endpoint: &EndpointConfig,
+) -> Option<&'c EndpointConfig> {
     match table.lookup(method, &sample_path(endpoint)) {
-        Lookup::Wildcard(found) => config.endpoints.get(found.index),
+        RouteLookup::Wildcard(found) => config.endpoints.get(found.index),
         _ => None,
     }
 }
 
-fn sample_path(endpoint: &Endpoint) -> String {
+fn sample_path(endpoint: &EndpointConfig) -> String {
     let segments = endpoint
         .route
         .split('/')
         .map(|segment| match segment.find(['{', '*']) {
-            Some(at) => format!("{}{ANY_SEGMENT}", &segment[..at]),
+            Some(offset) => format!("{}{ANY_SEGMENT}", &segment[..offset]),
             None => segment.replace('%', "%25"),
         });
     segments.collect::<Vec<_>>().join("/")
 }
 
 /// The first protection of `endpoint` that `wildcard` does not have.
-fn lack(endpoint: &Endpoint, wildcard: &Endpoint) -> Option<String> {
+fn missing_protection(endpoint: &EndpointConfig, wildcard: &EndpointConfig) -> Option<String> {
     let is_missing =
         |name: &&str| endpoint.extra.get(name).is_some() && wildcard.extra.get(name).is_none();
     if let Some(name) = PROTECTIONS.into_iter().find(is_missing) {
@@ -158,7 +159,7 @@ mod tests {
         json!({VALIDATOR: {"alg": "RS256", "jwk_url": "https://h/keys", "roles_key": "roles", "roles": roles}})
     }
 
-    fn warnings(report: &Report) -> Vec<&str> {
+    fn warnings(report: &ConfigReport) -> Vec<&str> {
         let found = report.warnings().filter(|it| it.code == CODE);
         found
             .filter_map(|it| it.message.split(';').next())
@@ -185,7 +186,10 @@ mod tests {
             (("GET /v1/*", &open), vec![]),
         ] {
             let document = document(&[("GET /v1/admin/{id}", &admins), wildcard]);
-            assert_eq!(warnings(&check(&document, Strictness::Strict)), expected);
+            assert_eq!(
+                warnings(&check(&document, CheckStrictness::Strict)),
+                expected
+            );
         }
     }
 
@@ -200,7 +204,7 @@ mod tests {
         ] {
             let document = document(&endpoints);
             assert!(may_have_wildcards(&document));
-            let report = Report::default().with_removed_routes(&document, &serving);
+            let report = ConfigReport::default().with_removed_routes(&document, &serving);
             assert_eq!(warnings(&report).len(), count, "{report}");
         }
     }

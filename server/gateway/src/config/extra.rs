@@ -5,31 +5,30 @@ use std::collections::HashSet;
 use krakend_document::short_namespace;
 use serde_json::Value;
 
-use super::model::{Extra, RouterOptions};
-use super::namespaces::{check_edition, check_long_name, check_options, is_overridden, judge};
-use super::walk::{Object, Walk};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{ExtraConfig, RouterOptions};
+use super::namespaces::{
+    check_edition, check_long_name, check_options, check_unhandled_namespace, is_overridden,
+};
 use super::{protections, router};
-use crate::layers::{self, Level, Note, Notes, Weight};
+use crate::layers::{self, ConfigLevel, Diagnostic, DiagnosticSeverity, Diagnostics};
 
 /// Reads the service's `extra_config`.
-pub fn read_service(walk: &mut Walk, root: &Object<'_>) -> (RouterOptions, Extra) {
+pub fn read_service(
+    linter: &mut ConfigLinter,
+    root: &ConfigObject<'_>,
+) -> (RouterOptions, ExtraConfig) {
     let mut options = RouterOptions::default();
-    let mut layers = Extra::default();
+    let mut layers = ExtraConfig::default();
     // The access log is there without being asked for.
     let mut access_log = Value::Null;
     if let Some(extra) = root.object("extra_config") {
-        for name in effective_names(walk, &extra) {
+        for name in effective_names(linter, &extra) {
             if short_namespace(name) != "router" {
-                read_layer(walk, &extra, name, Level::Service, &mut layers);
-            } else if let Some(written) = extra.object(name) {
-                let map = router::effective_options(walk, &written);
-                options = router::read(
-                    walk,
-                    &Object {
-                        map: &map,
-                        ..written
-                    },
-                );
+                read_layer(linter, &extra, name, ConfigLevel::Service, &mut layers);
+            } else if let Some(raw) = extra.object(name) {
+                let map = router::effective_options(linter, &raw);
+                options = router::read(linter, &ConfigObject { map: &map, ..raw });
                 access_log = Value::Object(map);
             }
         }
@@ -39,20 +38,24 @@ pub fn read_service(walk: &mut Walk, root: &Object<'_>) -> (RouterOptions, Extra
 }
 
 /// Reads the `extra_config` of an endpoint or a backend.
-pub fn read_inner(walk: &mut Walk, object: &Object<'_>, level: Level) -> Extra {
-    let mut layers = Extra::default();
+pub fn read_endpoint_or_backend(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    level: ConfigLevel,
+) -> ExtraConfig {
+    let mut layers = ExtraConfig::default();
     if let Some(extra) = object.object("extra_config") {
-        for name in effective_names(walk, &extra) {
-            read_layer(walk, &extra, name, level, &mut layers);
+        for name in effective_names(linter, &extra) {
+            read_layer(linter, &extra, name, level, &mut layers);
         }
     }
     layers
 }
 
 /// The namespaces of an `extra_config`, without long names whose short one is there too.
-fn effective_names<'v>(walk: &mut Walk, extra: &Object<'v>) -> Vec<&'v String> {
+fn effective_names<'v>(linter: &mut ConfigLinter, extra: &ConfigObject<'v>) -> Vec<&'v String> {
     for name in extra.map.keys() {
-        check_long_name(walk, extra, name);
+        check_long_name(linter, extra, name);
     }
     extra
         .map
@@ -61,51 +64,65 @@ fn effective_names<'v>(walk: &mut Walk, extra: &Object<'v>) -> Vec<&'v String> {
         .collect()
 }
 
-fn read_layer(walk: &mut Walk, extra: &Object<'_>, name: &str, level: Level, layers: &mut Extra) {
-    let found = layers::feature(level, short_namespace(name));
+fn read_layer(
+    linter: &mut ConfigLinter,
+    extra: &ConfigObject<'_>,
+    name: &str,
+    level: ConfigLevel,
+    layers: &mut ExtraConfig,
+) {
+    let found = layers::find_checks(level, short_namespace(name));
     let (Some((namespace, checks)), Some(options)) = (found, extra.map.get(name)) else {
-        return judge(walk, extra, name, level.name());
+        return check_unhandled_namespace(linter, extra, name, level.name());
     };
-    check_edition(walk, extra, name, namespace);
-    protections::check_nested(walk, "unknown-option", extra, name);
-    let reported = check_options(walk, extra, name, namespace);
+    check_edition(linter, extra, name, namespace);
+    protections::check_nested(linter, "unknown-option", extra, name);
+    let reported = check_options(linter, extra, name, namespace);
     // Some readers lower-case the names of their options.
     let reported: HashSet<_> = reported
         .iter()
         .map(|pointer| pointer.to_lowercase())
         .collect();
-    let mut notes = Notes::for_syntax(walk.syntax);
+    let mut diagnostics = Diagnostics::for_syntax(linter.syntax);
     for check in checks {
-        check(options, &mut notes);
+        check(options, &mut diagnostics);
     }
-    for note in notes.found {
-        let pointer = format!("{}{}", extra.to(name), note.pointer);
+    for diagnostic in diagnostics.entries {
+        let pointer = format!("{}{}", extra.pointer_to(name), diagnostic.pointer);
         if !reported.contains(&pointer.to_lowercase()) {
-            report(walk, pointer, note);
+            report(linter, pointer, diagnostic);
         }
     }
     layers.0.push((namespace, options.clone()));
 }
 
-fn report(walk: &mut Walk, pointer: String, note: Note) {
-    let message = note.message;
-    match note.weight {
-        Weight::Doubt if note.drops_protection => {
-            walk.unprotected("doubtful-option", pointer, &message)
+fn report(linter: &mut ConfigLinter, pointer: String, diagnostic: Diagnostic) {
+    let message = diagnostic.message;
+    match diagnostic.severity {
+        DiagnosticSeverity::Suspicious if diagnostic.drops_protection => {
+            linter.warn_dropped_protection("doubtful-option", pointer, &message)
         }
-        Weight::Error if !walk.is_lenient() => walk.strict("bad-option", pointer, message),
-        _ if note.drops_protection => walk.unprotected("bad-option", pointer, &message),
-        Weight::Broken => walk.error("bad-option", pointer, message),
-        Weight::Lack => walk.unsupported("unsupported-option", pointer, message),
-        Weight::Error => walk.strict("bad-option", pointer, message),
-        Weight::Ignored => walk.warn_at_value("bad-option", pointer, message),
-        Weight::Doubt => walk.warn("doubtful-option", pointer, message),
-        Weight::Warning => walk.aside("option", pointer, message),
-        Weight::UnknownOption => {
-            walk.findings.mark_unknown_option(pointer.clone());
-            walk.aside("option", pointer, message)
+        DiagnosticSeverity::Error if !linter.is_lenient() => {
+            linter.error_if_embedded("bad-option", pointer, message)
         }
-        Weight::NeedsEmbedded => walk.needs_embedded("doubtful-option", pointer, message.into()),
-        Weight::MissingFile => walk.warn_at_value("missing-file", pointer, message),
+        _ if diagnostic.drops_protection => {
+            linter.warn_dropped_protection("bad-option", pointer, &message)
+        }
+        DiagnosticSeverity::Fatal => linter.error("bad-option", pointer, message),
+        DiagnosticSeverity::Unsupported => {
+            linter.unsupported("unsupported-option", pointer, message)
+        }
+        DiagnosticSeverity::Error => linter.error_if_embedded("bad-option", pointer, message),
+        DiagnosticSeverity::Ignored => linter.warn_at_value("bad-option", pointer, message),
+        DiagnosticSeverity::Suspicious => linter.warn("doubtful-option", pointer, message),
+        DiagnosticSeverity::Warning => linter.warn_if_embedded("option", pointer, message),
+        DiagnosticSeverity::UnknownOption => {
+            linter.findings.mark_unknown_option(pointer.clone());
+            linter.warn_if_embedded("option", pointer, message)
+        }
+        DiagnosticSeverity::NeedsEmbedded => {
+            linter.needs_embedded("doubtful-option", pointer, message.into())
+        }
+        DiagnosticSeverity::MissingFile => linter.warn_at_value("missing-file", pointer, message),
     }
 }

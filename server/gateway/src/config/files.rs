@@ -4,12 +4,12 @@ use std::io;
 
 use krakend_document::short_namespace;
 
-use super::convert::as_krakend_reads;
+use super::coerce::coerce_like_krakend;
+use super::linter::{ConfigLinter, ConfigObject};
 use super::namespaces::is_read_at;
-use super::report::{Report, Strictness};
+use super::report::{CheckStrictness, ConfigReport};
 use super::source;
-use super::walk::{Object, Walk};
-use crate::layers::{self, Level, Notes, Weight};
+use crate::layers::{self, ConfigLevel, DiagnosticSeverity, Diagnostics};
 use crate::tls;
 
 /// Findings about the scripts, key sets, GraphQL queries and certificates that a document names.
@@ -18,57 +18,68 @@ use crate::tls;
 /// `bad-file` error. Mistakes in the document itself are left to [`crate::check`].
 pub fn check_files(
     document: &[u8],
-    strictness: Strictness,
+    strictness: CheckStrictness,
     read: &dyn Fn(&str) -> io::Result<Vec<u8>>,
-) -> Report {
-    let Ok(source::Source { text, value, .. }) = source::read(document) else {
-        return Report::default();
+) -> ConfigReport {
+    let Ok(source::ParsedDocument { text, value, .. }) = source::read(document) else {
+        return ConfigReport::default();
     };
-    let value = as_krakend_reads(&value);
-    let Some(root) = Object::new(&value, String::new()) else {
-        return Report::default();
+    let value = coerce_like_krakend(&value);
+    let Some(root) = ConfigObject::new(&value, String::new()) else {
+        return ConfigReport::default();
     };
-    let mut walk = Walk::new(strictness);
-    let mut notes = Notes::default();
-    tls::check_files(&value, read, &mut notes);
-    report(&mut walk, "", notes);
-    check_level(&mut walk, &root, Level::Service, read);
+    let mut linter = ConfigLinter::new(strictness);
+    let mut diagnostics = Diagnostics::default();
+    tls::check_files(&value, read, &mut diagnostics);
+    report(&mut linter, "", diagnostics);
+    check_level(&mut linter, &root, ConfigLevel::Service, read);
     for endpoint in root.objects("endpoints") {
-        check_level(&mut walk, &endpoint, Level::Endpoint, read);
+        check_level(&mut linter, &endpoint, ConfigLevel::Endpoint, read);
         for backend in endpoint.objects("backend") {
-            check_level(&mut walk, &backend, Level::Backend, read);
+            check_level(&mut linter, &backend, ConfigLevel::Backend, read);
         }
     }
-    walk.report(text)
+    linter.into_report(text)
 }
 
-fn check_level(walk: &mut Walk, object: &Object<'_>, level: Level, read: layers::ReadFile<'_>) {
+fn check_level(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    level: ConfigLevel,
+    read: layers::ReadFileFn<'_>,
+) {
     let Some(extra) = object.object("extra_config") else {
         return;
     };
     for (name, options) in extra.map {
         if is_read_at(&extra, name, level.name()) {
-            let mut notes = Notes::default();
-            layers::check_files(short_namespace(name), options, read, &mut notes);
-            report(walk, &extra.to(name), notes);
+            let mut diagnostics = Diagnostics::default();
+            layers::check_files(short_namespace(name), options, read, &mut diagnostics);
+            report(linter, &extra.pointer_to(name), diagnostics);
         }
     }
 }
 
-fn report(walk: &mut Walk, base: &str, notes: Notes) {
-    for note in notes.found {
-        let pointer = format!("{base}{}", note.pointer);
-        match note.weight {
-            Weight::MissingFile => walk.warn_at_value("missing-file", pointer, note.message),
-            Weight::Error | Weight::Lack if walk.is_lenient() => {}
-            Weight::Broken | Weight::Error | Weight::Lack => {
-                walk.error("bad-file", pointer, note.message)
+fn report(linter: &mut ConfigLinter, base: &str, diagnostics: Diagnostics) {
+    for diagnostic in diagnostics.entries {
+        let pointer = format!("{base}{}", diagnostic.pointer);
+        match diagnostic.severity {
+            DiagnosticSeverity::MissingFile => {
+                linter.warn_at_value("missing-file", pointer, diagnostic.message)
             }
-            Weight::Ignored
-            | Weight::Doubt
-            | Weight::Warning
-            | Weight::UnknownOption
-            | Weight::NeedsEmbedded => walk.warn_at_value("bad-file", pointer, note.message),
+            DiagnosticSeverity::Error | DiagnosticSeverity::Unsupported if linter.is_lenient() => {}
+            DiagnosticSeverity::Fatal
+            | DiagnosticSeverity::Error
+            | DiagnosticSeverity::Unsupported => {
+                linter.error("bad-file", pointer, diagnostic.message)
+            }
+            DiagnosticSeverity::Ignored
+            | DiagnosticSeverity::Suspicious
+            | DiagnosticSeverity::Warning
+            | DiagnosticSeverity::UnknownOption
+            | DiagnosticSeverity::NeedsEmbedded => {
+                linter.warn_at_value("bad-file", pointer, diagnostic.message)
+            }
         }
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use krakend_redact::{placeholder, redact_text};
 
 use super::{
-    positions::Index,
-    report::{Finding, Report, Severity, Summary},
+    positions::PositionIndex,
+    report::{ConfigReport, Finding, FindingGroup, FindingSeverity},
 };
 
 /// More would help nobody and cost memory: places, and kinds, of each severity.
@@ -14,17 +14,17 @@ const MAX_FINDINGS: usize = 200;
 
 /// Where something was found; its position is not looked up yet.
 #[derive(Clone)]
-pub struct Place {
+pub struct FindingLocation {
     pub pointer: String,
     /// At the member's name instead of its value.
     pub at_key: bool,
 }
 
 #[derive(Clone)]
-struct Draft {
-    severity: Severity,
+struct PendingFinding {
+    severity: FindingSeverity,
     code: &'static str,
-    place: Place,
+    location: FindingLocation,
     message: String,
     /// The identity of a dropped protection.
     protection: Option<String>,
@@ -32,60 +32,60 @@ struct Draft {
 
 /// The findings of one severity.
 #[derive(Default)]
-struct Gathered {
-    places: Vec<Draft>,
-    kinds: Vec<(Draft, usize)>,
+struct SeverityBucket {
+    occurrences: Vec<PendingFinding>,
+    groups: Vec<(PendingFinding, usize)>,
     /// Code and subject, to the kind's index.
-    known: HashMap<(&'static str, String), usize>,
+    group_indexes: HashMap<(&'static str, String), usize>,
 }
 
 /// Everything found so far.
 #[derive(Default)]
-pub struct Findings {
-    errors: Gathered,
-    warnings: Gathered,
+pub struct FindingCollector {
+    errors: SeverityBucket,
+    warnings: SeverityBucket,
     /// Not capped: a publication is refused for any new one, however many the fleet has already.
-    dropped_protections: Vec<Draft>,
+    dropped_protections: Vec<PendingFinding>,
     /// The pointers of the options that KrakenD's schema lacks.
     unknown_options: BTreeSet<String>,
 }
 
-impl Findings {
+impl FindingCollector {
     /// Adds a place to its kind, which is named by `subject`. The message is made only where it will be read.
     pub fn add(
         &mut self,
-        (severity, code): (Severity, &'static str),
-        place: Place,
+        (severity, code): (FindingSeverity, &'static str),
+        location: FindingLocation,
         subject: String,
         message: impl FnOnce() -> String,
     ) {
-        let gathered = match severity {
-            Severity::Error => &mut self.errors,
-            Severity::Warning => &mut self.warnings,
+        let bucket = match severity {
+            FindingSeverity::Error => &mut self.errors,
+            FindingSeverity::Warning => &mut self.warnings,
         };
         // It may quote an address with who logs in there, and ends in a pipeline's log.
-        let draft = |place, message: String| Draft {
+        let pending = |location, message: String| PendingFinding {
             severity,
             code,
-            place,
+            location,
             message: redact_text(&message, &mut |_| placeholder(None)),
             protection: None,
         };
-        let room = gathered.places.len() < MAX_FINDINGS;
-        let kind = (code, subject);
-        match gathered.known.get(&kind).copied() {
-            Some(known) => {
-                gathered.kinds[known].1 += 1;
-                if room {
-                    gathered.places.push(draft(place, message()));
+        let has_room = bucket.occurrences.len() < MAX_FINDINGS;
+        let group_key = (code, subject);
+        match bucket.group_indexes.get(&group_key).copied() {
+            Some(index) => {
+                bucket.groups[index].1 += 1;
+                if has_room {
+                    bucket.occurrences.push(pending(location, message()));
                 }
             }
-            None if gathered.kinds.len() < MAX_FINDINGS => {
-                let draft = draft(place, message());
-                gathered.known.insert(kind, gathered.kinds.len());
-                gathered.kinds.push((draft.clone(), 1));
-                if room {
-                    gathered.places.push(draft);
+            None if bucket.groups.len() < MAX_FINDINGS => {
+                let pending = pending(location, message());
+                bucket.group_indexes.insert(group_key, bucket.groups.len());
+                bucket.groups.push((pending.clone(), 1));
+                if has_room {
+                    bucket.occurrences.push(pending);
                 }
             }
             None => {}
@@ -96,14 +96,14 @@ impl Findings {
     pub fn add_dropped_protection(
         &mut self,
         code: &'static str,
-        place: Place,
+        location: FindingLocation,
         subject: String,
         message: &str,
     ) {
-        self.dropped_protections.push(Draft {
-            severity: Severity::Warning,
+        self.dropped_protections.push(PendingFinding {
+            severity: FindingSeverity::Warning,
             code,
-            place,
+            location,
             message: redact_text(message, &mut |_| placeholder(None)),
             protection: Some(subject),
         });
@@ -114,56 +114,63 @@ impl Findings {
     }
 
     pub fn has_errors(&self) -> bool {
-        !self.errors.places.is_empty()
+        !self.errors.occurrences.is_empty()
     }
 
     /// The identities of all dropped protections.
     pub fn into_dropped_protections(self) -> BTreeSet<String> {
-        let drafts = self.dropped_protections.into_iter();
-        drafts.filter_map(|draft| draft.protection).collect()
+        let all_pending = self.dropped_protections.into_iter();
+        all_pending
+            .filter_map(|pending| pending.protection)
+            .collect()
     }
 
     /// Looks up all positions and sorts by them.
-    pub fn report(self, text: &str) -> Report {
+    pub fn into_report(self, text: &str) -> ConfigReport {
         // Errors first: a document full of warnings must not pass for their number.
-        let mut places = self.errors.places;
-        places.extend(self.warnings.places);
-        places.truncate(MAX_FINDINGS);
-        let mut kinds = self.errors.kinds;
-        kinds.extend(self.warnings.kinds);
-        kinds.truncate(MAX_FINDINGS);
-        for draft in self.dropped_protections {
-            kinds.push((draft.clone(), 1));
-            places.push(draft);
+        let mut occurrences = self.errors.occurrences;
+        occurrences.extend(self.warnings.occurrences);
+        occurrences.truncate(MAX_FINDINGS);
+        let mut groups = self.errors.groups;
+        groups.extend(self.warnings.groups);
+        groups.truncate(MAX_FINDINGS);
+        for pending in self.dropped_protections {
+            groups.push((pending.clone(), 1));
+            occurrences.push(pending);
         }
-        if kinds.is_empty() {
-            return Report::default();
+        if groups.is_empty() {
+            return ConfigReport::default();
         }
-        let drafts = places.iter().chain(kinds.iter().map(|(draft, _)| draft));
-        let index = Index::build(text, drafts.map(|draft| draft.place.pointer.as_str()));
-        let finding = |draft: Draft| {
-            let found = index.find(&draft.place.pointer, draft.place.at_key);
+        let all_pending = occurrences
+            .iter()
+            .chain(groups.iter().map(|(pending, _)| pending));
+        let index = PositionIndex::build(
+            text,
+            all_pending.map(|pending| pending.location.pointer.as_str()),
+        );
+        let finding = |pending: PendingFinding| {
+            let found = index.find(&pending.location.pointer, pending.location.at_key);
             Finding {
-                severity: draft.severity,
-                code: draft.code,
+                severity: pending.severity,
+                code: pending.code,
                 pointer: found.pointer,
                 line: found.position.line,
                 column: found.position.column,
-                message: draft.message,
-                drops_protection: draft.protection.is_some(),
-                is_unknown_option: self.unknown_options.contains(&draft.place.pointer),
-                subject: draft.protection.unwrap_or_default(),
+                message: pending.message,
+                drops_protection: pending.protection.is_some(),
+                is_unknown_option: self.unknown_options.contains(&pending.location.pointer),
+                subject: pending.protection.unwrap_or_default(),
             }
         };
-        let mut findings: Vec<Finding> = places.into_iter().map(finding).collect();
+        let mut findings: Vec<Finding> = occurrences.into_iter().map(finding).collect();
         let order = |finding: &Finding| (finding.line, finding.column, finding.severity);
         findings.sort_by_key(order);
-        let summary = kinds.into_iter().map(|(draft, count)| Summary {
-            first: finding(draft),
+        let summary = groups.into_iter().map(|(pending, count)| FindingGroup {
+            first: finding(pending),
             count,
         });
-        let mut summary: Vec<Summary> = summary.collect();
-        summary.sort_by_key(|kind| order(&kind.first));
-        Report { findings, summary }
+        let mut summary: Vec<FindingGroup> = summary.collect();
+        summary.sort_by_key(|group| order(&group.first));
+        ConfigReport { findings, summary }
     }
 }

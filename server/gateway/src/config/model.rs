@@ -7,7 +7,7 @@ use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
 use super::client_ip::ClientIpRules;
-use super::transport::Transport;
+use super::transport::TransportConfig;
 
 /// The path of the endpoint that takes every request which no other one does.
 pub const CATCH_ALL: &str = "/__catchall";
@@ -32,11 +32,11 @@ pub struct ServiceConfig {
     /// Whether clients come over TLS.
     pub is_secure: bool,
     /// How backends are called.
-    pub transport: Transport,
+    pub transport: TransportConfig,
     pub router: RouterOptions,
-    pub extra: Extra,
+    pub extra: ExtraConfig,
     /// In the document's order, without those that KrakenD skips because of their method.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<EndpointConfig>,
     /// What the embedded engine cannot do with this document. Empty for one that was parsed strictly.
     pub unsupported: Vec<String>,
 }
@@ -63,9 +63,9 @@ pub struct RouterOptions {
     /// Who the client is.
     pub client_ip: ClientIpRules,
     /// JSON for 404 instead of KrakenD's own text.
-    pub not_found: Option<Value>,
+    pub not_found_body: Option<Value>,
     /// JSON for 405 instead of KrakenD's own text.
-    pub wrong_method: Option<Value>,
+    pub method_not_allowed_body: Option<Value>,
     /// Whether requests to `/__debug/` are logged.
     pub has_debug: bool,
     /// Whether requests to `/__echo/` come back.
@@ -98,8 +98,8 @@ impl Default for RouterOptions {
             checks_parameters: true,
             auto_options: false,
             client_ip: ClientIpRules::default(),
-            not_found: None,
-            wrong_method: None,
+            not_found_body: None,
+            method_not_allowed_body: None,
             has_debug: false,
             has_echo: false,
             return_error_msg: false,
@@ -111,9 +111,9 @@ impl Default for RouterOptions {
 
 /// What an `extra_config` holds for the engine's layers, by short namespace.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Extra(pub(crate) Vec<(&'static str, Value)>);
+pub struct ExtraConfig(pub(crate) Vec<(&'static str, Value)>);
 
-impl Extra {
+impl ExtraConfig {
     /// The options of a namespace.
     pub fn get(&self, namespace: &str) -> Option<&Value> {
         let found = self.0.iter().find(|(name, _)| *name == namespace);
@@ -123,7 +123,7 @@ impl Extra {
 
 /// One endpoint.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Endpoint {
+pub struct EndpointConfig {
     /// The configured pattern, such as `/users/{id}`.
     pub endpoint: String,
     /// The path that requests are matched against, in the syntax of the route table.
@@ -141,11 +141,11 @@ pub struct Endpoint {
     pub input_headers: AllowList,
     pub input_query_strings: AllowList,
     /// At least one.
-    pub backends: Vec<Backend>,
-    pub extra: Extra,
+    pub backends: Vec<BackendConfig>,
+    pub extra: ExtraConfig,
 }
 
-impl Endpoint {
+impl EndpointConfig {
     pub fn is_catch_all(&self) -> bool {
         self.endpoint == CATCH_ALL
     }
@@ -158,18 +158,18 @@ impl Endpoint {
 
 /// One backend of an endpoint.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Backend {
+pub struct BackendConfig {
     /// The configured pattern, beginning with `/`.
     pub url_pattern: String,
     /// What stands before the path, such as `http://10.0.0.1:8000`; may be no URL, as KrakenD takes any text.
     pub hosts: Vec<String>,
     /// How its hosts are found, where they are not listed.
-    pub discovery: Option<Discovery>,
+    pub discovery: Option<DnsDiscovery>,
     /// Upper case.
     pub method: String,
     /// Whether it gets the client's method instead, as behind the catch-all.
     pub forwards_method: bool,
-    pub encoding: Encoding,
+    pub encoding: BackendEncoding,
     pub is_collection: bool,
     /// Dotted path to the part of the answer that is kept; empty for all of it.
     pub target: String,
@@ -185,18 +185,18 @@ pub struct Backend {
     pub input_headers: AllowList,
     /// Narrows what the endpoint lets through.
     pub input_query_strings: AllowList,
-    pub extra: Extra,
+    pub extra: ExtraConfig,
 }
 
 /// A service whose hosts DNS knows (`sd: dns`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Discovery {
+pub struct DnsDiscovery {
     /// Of the SRV records.
     pub name: String,
     /// `http` or `https`.
     pub scheme: String,
     /// `dns_cache_ttl`.
-    pub renewed_every: Duration,
+    pub refresh_interval: Duration,
 }
 
 /// What of the client's headers or query strings passes.
@@ -225,7 +225,7 @@ pub enum OutputEncoding {
 
 /// How a backend's answer is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
+pub enum BackendEncoding {
     Json,
     SafeJson,
     String,

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 
 use krakend_document::{ALIASES, SyntaxVersion, is_protecting, short_namespace};
 
-use super::nearest::did_you_mean;
-use super::walk::{Object, Walk, is_comment, is_inert};
+use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
+use super::suggest::did_you_mean;
 use super::{old_names, protections, synonyms, tls_keys};
 use crate::layers::failover::NAMESPACE as FAILOVER;
 use crate::layers::ignored_by_community_edition;
@@ -102,7 +102,7 @@ static ENTERPRISE: [&str; 45] = [
 ];
 
 /// Those of the Enterprise edition without which clients get the same answers.
-const TUNES: [&str; 5] = [
+const TUNING_ONLY: [&str; 5] = [
     "generator/",
     "telemetry/",
     "redis",
@@ -144,7 +144,7 @@ pub fn is_protection(short: &str) -> bool {
 }
 
 /// What it means that KrakenD ignores a namespace that was meant as `short`.
-pub fn loss(short: &str) -> &'static str {
+pub fn consequence_of_ignoring(short: &str) -> &'static str {
     match short {
         "qos/http-cache" => "nothing is cached",
         _ if short.starts_with("qos/") => "nothing is limited",
@@ -154,16 +154,22 @@ pub fn loss(short: &str) -> &'static str {
 }
 
 /// Warns that a namespace which was meant as `meant` is ignored.
-pub fn ignored(walk: &mut Walk, code: &'static str, pointer: String, meant: &str, message: String) {
-    if is_protection(short_namespace(meant)) {
-        walk.unprotected(code, pointer, &message);
+pub fn warn_ignored(
+    linter: &mut ConfigLinter,
+    code: &'static str,
+    pointer: String,
+    intended: &str,
+    message: String,
+) {
+    if is_protection(short_namespace(intended)) {
+        linter.warn_dropped_protection(code, pointer, &message);
     } else {
-        walk.warn(code, pointer, message);
+        linter.warn(code, pointer, message);
     }
 }
 
 /// The levels at which KrakenD reads a namespace, if `level` is not among them.
-fn other_levels(short: &str, level: &str) -> Option<&'static str> {
+fn expected_levels(short: &str, level: &str) -> Option<&'static str> {
     let (_, levels) = LEVELS
         .iter()
         .find(|(prefix, _)| short.starts_with(prefix))?;
@@ -172,54 +178,65 @@ fn other_levels(short: &str, level: &str) -> Option<&'static str> {
 }
 
 /// Whether the engine or KrakenD would read the namespace `name` at `level`.
-pub fn is_read_at(extra: &Object<'_>, name: &str, level: &str) -> bool {
+pub fn is_read_at(extra: &ConfigObject<'_>, name: &str, level: &str) -> bool {
     let short = short_namespace(name);
-    !is_overridden(extra, name) && other_levels(short, level).is_none()
+    !is_overridden(extra, name) && expected_levels(short, level).is_none()
 }
 
 /// Whether `name` is a long name whose short one is there too. KrakenD 2.13 then uses the short one.
-pub fn is_overridden(extra: &Object<'_>, name: &str) -> bool {
+pub fn is_overridden(extra: &ConfigObject<'_>, name: &str) -> bool {
     let short = short_namespace(name);
     short != name && extra.map.contains_key(short)
 }
 
 /// Warns of a long name that its short one overrides, or that KrakenD 3.0 does not know.
-pub fn check_long_name(walk: &mut Walk, extra: &Object<'_>, name: &str) {
+pub fn check_long_name(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: &str) {
     let short = short_namespace(name);
     if is_overridden(extra, name) {
         let message = format!(
             "KrakenD ignores {name:?} because {short:?} is there too; merge both into {short:?}"
         );
         if extra.map.get(name) == extra.map.get(short) {
-            walk.warn("ignored-key", extra.to(name), message);
+            linter.warn("ignored-key", extra.pointer_to(name), message);
         } else {
-            ignored(walk, "ignored-key", extra.to(name), short, message);
+            warn_ignored(
+                linter,
+                "ignored-key",
+                extra.pointer_to(name),
+                short,
+                message,
+            );
         }
-    } else if short != name && walk.syntax == SyntaxVersion::V4 {
+    } else if short != name && linter.syntax == SyntaxVersion::V4 {
         let message = format!(
             "{name:?} is the long name of {short:?}: nodes apply it, but a KrakenD 3.0 run without a node would ignore it; `krakend-cluster-manager config migrate` rewrites it"
         );
-        walk.warn("long-namespace", extra.to(name), message);
+        linter.warn("long-namespace", extra.pointer_to(name), message);
     }
 }
 
 /// Judges a namespace that the engine does not have at this level.
-pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
+pub fn check_unhandled_namespace(
+    linter: &mut ConfigLinter,
+    extra: &ConfigObject<'_>,
+    name: &str,
+    level: &str,
+) {
     if is_comment(name) {
         return;
     }
-    let pointer = extra.to(name);
+    let pointer = extra.pointer_to(name);
     let short = short_namespace(name);
-    let is_named = is_community(short) || ENTERPRISE.contains(&short) && !walk.is_lenient();
+    let is_named = is_community(short) || ENTERPRISE.contains(&short) && !linter.is_lenient();
     if is_named && short.starts_with("telemetry/") {
         let message = format!(
             "the embedded gateway does not support {name:?} in {level} and sends nothing there; requests are still served"
         );
-        walk.aside("no-telemetry", pointer, message);
+        linter.warn_if_embedded("no-telemetry", pointer, message);
     } else if short.starts_with("documentation/") {
         let message = format!("{name:?} only documents the API, and has no effect on requests");
-        walk.aside("ignored-key", pointer, message);
-    } else if let Some(levels) = other_levels(short, level) {
+        linter.warn_if_embedded("ignored-key", pointer, message);
+    } else if let Some(levels) = expected_levels(short, level) {
         let code = if LIMITS.contains(&short) {
             "misplaced-namespace"
         } else {
@@ -227,9 +244,9 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
         };
         let message = format!(
             "KrakenD ignores the namespace {name:?} of {level}, so {} there; move it to {levels}",
-            loss(short)
+            consequence_of_ignoring(short)
         );
-        ignored(walk, code, pointer, short, message);
+        warn_ignored(linter, code, pointer, short, message);
     } else if is_community(short) {
         let advice = if short.starts_with("plugin/") {
             "it names a Go plugin, which only KrakenD loads: run this fleet on KrakenD (nodes use it once it is installed)"
@@ -239,98 +256,107 @@ pub fn judge(walk: &mut Walk, extra: &Object<'_>, name: &str, level: &str) {
         let message = format!(
             "the namespace {name:?} of {level} is not supported by the embedded gateway; {advice}"
         );
-        walk.unsupported("unsupported-namespace", pointer, message);
+        linter.unsupported("unsupported-namespace", pointer, message);
     } else if ENTERPRISE.contains(&short) {
         let message = format!(
             "the namespace {name:?} of {level} is a feature of the Enterprise edition of KrakenD: other gateways ignore it, and {}",
-            loss(short)
+            consequence_of_ignoring(short)
         );
-        if TUNES.iter().any(|known| short.starts_with(known)) {
-            walk.warn("enterprise-namespace", pointer, message);
+        if TUNING_ONLY.iter().any(|known| short.starts_with(known)) {
+            linter.warn("enterprise-namespace", pointer, message);
         } else {
             let message = format!("{message}; run this fleet on KrakenD Enterprise");
-            walk.doubtful("enterprise-namespace", pointer, message);
+            linter.unsupported_or_warn("enterprise-namespace", pointer, message);
         }
-    } else if !synonyms::check_namespace(walk, "unknown-namespace", extra, name)
-        && !tls_keys::check_ignored(walk, "unknown-namespace", extra, name)
+    } else if !synonyms::check_namespace(linter, "unknown-namespace", extra, name)
+        && !tls_keys::check_ignored(linter, "unknown-namespace", extra, name)
     {
-        let meant = meant(walk, name);
-        let message = unknown(name, meant, level);
-        ignored(
-            walk,
+        let intended = suggest_namespace(linter, name);
+        let message = unknown_namespace_message(name, intended, level);
+        warn_ignored(
+            linter,
             "unknown-namespace",
             pointer,
-            meant.unwrap_or(name),
+            intended.unwrap_or(name),
             message,
         );
     }
-    protections::check_nested(walk, "unknown-namespace", extra, name);
+    protections::check_nested(linter, "unknown-namespace", extra, name);
 }
 
 /// Warns of a namespace that the engine has and KrakenD CE ignores. Every fleet is warned of a limit, because a change of engine
 /// would drop it unnoticed.
-pub fn check_edition(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) {
+pub fn check_edition(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: &str, short: &str) {
     if short == FAILOVER {
         let message = format!("every edition of KrakenD ignores {name:?}");
-        walk.needs_embedded("unknown-namespace", extra.to(name), message.into());
+        linter.needs_embedded("unknown-namespace", extra.pointer_to(name), message.into());
     } else if ENTERPRISE.contains(&short) && !LIMITS.contains(&short) {
         let message = ignored_by_community_edition(name);
-        walk.needs_embedded("enterprise-namespace", extra.to(name), message.into());
+        linter.needs_embedded(
+            "enterprise-namespace",
+            extra.pointer_to(name),
+            message.into(),
+        );
     } else if ENTERPRISE.contains(&short) {
         let message = format!(
             "{name:?} works on the embedded gateway and on KrakenD Enterprise; KrakenD CE ignores it, so there {}",
-            loss(short)
+            consequence_of_ignoring(short)
         );
-        walk.warn("enterprise-namespace", extra.to(name), message);
+        linter.warn("enterprise-namespace", extra.pointer_to(name), message);
     }
 }
 
 /// Warns of options under a synonym or their name of version 2, which KrakenD ignores. Returns the pointers of those options.
-pub fn check_options(walk: &mut Walk, extra: &Object<'_>, name: &str, short: &str) -> Vec<String> {
+pub fn check_options(
+    linter: &mut ConfigLinter,
+    extra: &ConfigObject<'_>,
+    name: &str,
+    short: &str,
+) -> Vec<String> {
     let Some(options) = extra.object(name) else {
         return Vec::new();
     };
-    let mut reported = synonyms::check_options(walk, &options, short);
+    let mut reported = synonyms::check_options(linter, &options, short);
     for (option, value) in options.map {
-        let Some(present) = old_names::of_option(short, option) else {
+        let Some(current_name) = old_names::current_option(short, option) else {
             continue;
         };
         let message = format!(
-            "{option:?} in {name:?} was renamed to {present:?} in version 3; KrakenD ignores the old name"
+            "{option:?} in {name:?} was renamed to {current_name:?} in version 3; KrakenD ignores the old name"
         );
-        let is_lost = !is_inert(value) && options.map.get(present) != Some(value);
-        if is_lost && old_names::is_restricting(present) {
-            walk.unprotected("unknown-option", options.to(option), &message);
+        let is_lost = !is_zero_value(value) && options.map.get(current_name) != Some(value);
+        if is_lost && old_names::is_restricting(current_name) {
+            linter.warn_dropped_protection("unknown-option", options.pointer_to(option), &message);
         } else {
-            walk.warn("unknown-option", options.to(option), message);
+            linter.warn("unknown-option", options.pointer_to(option), message);
         }
-        reported.push(options.to(option));
+        reported.push(options.pointer_to(option));
     }
     reported
 }
 
-fn unknown(name: &str, meant: Option<&str>, level: &str) -> String {
-    if let Some(short) = meant {
+fn unknown_namespace_message(name: &str, intended: Option<&str>, level: &str) -> String {
+    if let Some(short) = intended {
         return format!(
             "KrakenD ignores the namespace {name:?} of {level}, so {}; did you mean {short:?}?",
-            loss(short)
+            consequence_of_ignoring(short)
         );
     }
-    let relatives = relatives(name);
-    match relatives.is_empty() {
+    let names_in_family = names_in_family(name);
+    match names_in_family.is_empty() {
         true => format!(
             "the namespace {name:?} of {level} is unknown: KrakenD ignores it, unless a plugin of yours reads it"
         ),
         false => format!(
             "KrakenD ignores the namespace {name:?} of {level}, so {}; known namespaces: {}",
-            loss(name),
-            relatives.join(", ")
+            consequence_of_ignoring(name),
+            names_in_family.join(", ")
         ),
     }
 }
 
 /// Known names that begin with the same word, in quotes.
-fn relatives(name: &str) -> Vec<String> {
+fn names_in_family(name: &str) -> Vec<String> {
     let family = name.split_inclusive('/').next().unwrap_or_default();
     known_names()
         .filter(|known| family.ends_with('/') && known.starts_with(family))
@@ -339,27 +365,30 @@ fn relatives(name: &str) -> Vec<String> {
 }
 
 /// The short name of what was probably meant.
-fn meant(walk: &mut Walk, name: &str) -> Option<&'static str> {
-    if let Some(present) = old_names::of_namespace(name) {
-        return Some(present);
+fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static str> {
+    if let Some(current_name) = old_names::current_namespace(name) {
+        return Some(current_name);
     }
     // The long names mix both hosts, and nobody remembers which has which.
-    let plain = |name: &str| name.to_lowercase().replace("github_com", "github.com");
-    let written = plain(name);
-    let other_host = ALIASES.iter().find(|(_, long)| plain(long) == written);
+    let normalize = |name: &str| name.to_lowercase().replace("github_com", "github.com");
+    let normalized = normalize(name);
+    let other_host = ALIASES
+        .iter()
+        .find(|(_, long)| normalize(long) == normalized);
     if let Some((short, _)) = other_host {
         return Some(*short);
     }
     let long = ALIASES.iter().map(|(_, long)| *long);
-    let near = walk.did_you_mean(("namespaces", name), known_names().chain(long));
+    let suggestion = linter.did_you_mean(("namespaces", name), known_names().chain(long));
     // However many unknown names a document has, a misspelt protection must still be found.
-    let near = near.or_else(|| {
+    let suggestion = suggestion.or_else(|| {
         let protections = PROTECTIONS.iter().copied();
-        walk.is_out_of_advice()
+        linter
+            .is_suggestion_limit_reached()
             .then(|| did_you_mean(name, protections))?
     });
-    if let Some(near) = near {
-        return Some(short_namespace(near));
+    if let Some(suggestion) = suggestion {
+        return Some(short_namespace(suggestion));
     }
     // The right name in the wrong family, such as `server/cors`.
     let (_, last) = name.rsplit_once('/')?;
@@ -380,41 +409,52 @@ pub fn known_names() -> impl Iterator<Item = &'static str> {
 
 /// Warns if the unknown key `name` is a namespace, or a misspelt one, that stands beside `extra_config` instead of in it.
 /// Returns whether it is.
-pub fn check_beside(walk: &mut Walk, object: &Object<'_>, name: &str, level: &str) -> bool {
+pub fn check_outside_extra_config(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    name: &str,
+    level: &str,
+) -> bool {
     let short = short_namespace(name);
-    if !is_known(short) && synonyms::check_namespace(walk, "unknown-key", object, name) {
+    if !is_known(short) && synonyms::check_namespace(linter, "unknown-key", object, name) {
         return true;
     }
     if !name.contains('/') {
         return false;
     }
-    let meant = if is_known(short) {
+    let intended = if is_known(short) {
         Some(short)
     } else {
-        meant(walk, name)
+        suggest_namespace(linter, name)
     };
-    let Some(meant) = meant.or(is_protecting(short).then_some(short)) else {
+    let Some(intended) = intended.or(is_protecting(short).then_some(short)) else {
         return false;
     };
-    let spelling = if meant == short {
+    let spelling = if intended == short {
         String::new()
     } else {
-        format!("; did you mean {meant:?}?")
+        format!("; did you mean {intended:?}?")
     };
     let message = format!(
         "{name:?} belongs in the \"extra_config\" of {level}: here KrakenD ignores it, and {}{spelling}",
-        loss(meant)
+        consequence_of_ignoring(intended)
     );
-    ignored(walk, "unknown-key", object.to(name), meant, message);
+    warn_ignored(
+        linter,
+        "unknown-key",
+        object.pointer_to(name),
+        intended,
+        message,
+    );
     true
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Strictness, check};
+    use crate::config::{CheckStrictness, check};
 
-    fn told(name: &str, strictness: Strictness) -> String {
+    fn report_text(name: &str, strictness: CheckStrictness) -> String {
         let document = format!(
             "{{\"version\": 3, \"endpoints\": [{{\"endpoint\": \"/a\", \"backend\": [{{\"url_pattern\": \"/\", \"host\": [\"http://h:80\"]}}], \"extra_config\": {{\"{name}\": {{}}}}}}]}}"
         );
@@ -425,17 +465,23 @@ mod tests {
     fn every_name_that_krakend_takes_is_known() {
         let long = ALIASES.iter().map(|(_, long)| *long);
         for name in ALIASES.iter().map(|(short, _)| *short).chain(long) {
-            let told = told(name, Strictness::Lenient);
-            assert!(!told.contains("[unknown-namespace]"), "{told}");
+            let report_text = report_text(name, CheckStrictness::Lenient);
+            assert!(
+                !report_text.contains("[unknown-namespace]"),
+                "{report_text}"
+            );
         }
         for name in ENTERPRISE.iter().filter(|name| !LIMITS.contains(name)) {
-            let told = told(name, Strictness::Lenient);
-            assert!(told.contains("of the Enterprise edition"), "{told}");
+            let report_text = report_text(name, CheckStrictness::Lenient);
+            assert!(
+                report_text.contains("of the Enterprise edition"),
+                "{report_text}"
+            );
         }
     }
 
     #[test]
-    fn nobody_is_advised_to_leave_out_what_protects() {
+    fn no_finding_advises_removing_a_protection() {
         let names = [
             "auth/x",
             "security/x",
@@ -451,9 +497,9 @@ mod tests {
                 name.replace("github.com", "github_com"),
                 format!("{name}s"),
             ] {
-                for strictness in [Strictness::Strict, Strictness::Lenient] {
-                    let told = told(&name, strictness);
-                    assert!(!told.contains("remove"), "{told}");
+                for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
+                    let report_text = report_text(&name, strictness);
+                    assert!(!report_text.contains("remove"), "{report_text}");
                 }
             }
         }
@@ -461,7 +507,7 @@ mod tests {
 
     #[test]
     fn a_name_that_krakend_ignores_leads_to_the_one_that_was_meant() {
-        for (written, meant) in [
+        for (written, intended) in [
             (
                 "github_com/devopsfaith/krakend-jose/validator",
                 "auth/validator",
@@ -474,14 +520,17 @@ mod tests {
             ("auth/validater", "auth/validator"),
             ("server/cors", "security/cors"),
         ] {
-            let told = told(written, Strictness::Lenient);
-            assert!(told.contains(&format!("did you mean {meant:?}?")), "{told}");
-            assert!(told.contains("nothing is"), "{told}");
+            let report_text = report_text(written, CheckStrictness::Lenient);
+            assert!(
+                report_text.contains(&format!("did you mean {intended:?}?")),
+                "{report_text}"
+            );
+            assert!(report_text.contains("nothing is"), "{report_text}");
         }
-        let told = told("security/secure-headers", Strictness::Lenient);
+        let report_text = report_text("security/secure-headers", CheckStrictness::Lenient);
         assert!(
-            told.contains("nothing is checked") && told.contains("security/http"),
-            "{told}"
+            report_text.contains("nothing is checked") && report_text.contains("security/http"),
+            "{report_text}"
         );
     }
 }

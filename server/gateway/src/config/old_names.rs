@@ -46,27 +46,30 @@ const NAMESPACES: [(&str, &str); 3] = [
 ];
 
 /// What a key is called now.
-pub fn of_key(name: &str) -> Option<&'static str> {
+pub fn current_key(name: &str) -> Option<&'static str> {
     let known = KEYS.iter().find(|(old, _)| *old == name)?;
     Some(known.1)
 }
 
 /// What an option of a namespace (by its short name) is called now.
-pub fn of_option(namespace: &str, name: &str) -> Option<&'static str> {
-    let is_it = |(whose, old, _): &&(&str, &str, &str)| *whose == namespace && *old == name;
-    OPTIONS.iter().find(is_it).map(|(_, _, present)| *present)
+pub fn current_option(namespace: &str, name: &str) -> Option<&'static str> {
+    let is_match = |(owner, old, _): &&(&str, &str, &str)| *owner == namespace && *old == name;
+    OPTIONS
+        .iter()
+        .find(is_match)
+        .map(|(_, _, current_name)| *current_name)
 }
 
 /// Whether more gets through if the option with this present name is ignored.
-pub fn is_restricting(present: &str) -> bool {
+pub fn is_restricting(current_name: &str) -> bool {
     !matches!(
-        present,
+        current_name,
         "allow" | "cache_size" | "hash_name" | "jwk_url" | "log_status_change"
     )
 }
 
 /// What a namespace is called now.
-pub fn of_namespace(name: &str) -> Option<&'static str> {
+pub fn current_namespace(name: &str) -> Option<&'static str> {
     let known = NAMESPACES.iter().find(|(old, _)| *old == name)?;
     Some(known.1)
 }

@@ -8,24 +8,24 @@ use super::routes::MAX_PARAMETERS;
 pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
     path.match_indices('{')
         .filter_map(|(open, _)| {
-            let name = braced(&path[open..])?;
-            let fits = match anywhere {
+            let name = braced_name(&path[open..])?;
+            let is_valid_name = match anywhere {
                 true => name.chars().all(is_name_char),
                 false => path[..open].ends_with('/') && name.chars().all(is_plain_name_char),
             };
-            fits.then_some(name)
+            is_valid_name.then_some(name)
         })
         .collect()
 }
 
 /// What stands in the braces that begin a text.
-fn braced(text: &str) -> Option<&str> {
+fn braced_name(text: &str) -> Option<&str> {
     let name = &text[1..text.find('}')?];
     (!name.is_empty()).then_some(name)
 }
 
 /// The path as KrakenD gives it to its router: `/users/:id`.
-pub fn routed(path: &str, parameters: &[&str]) -> String {
+pub fn to_gin_path(path: &str, parameters: &[&str]) -> String {
     let (route, query) = path.split_at(path.find('?').unwrap_or(path.len()));
     let mut route = route.to_owned();
     for name in parameters {
@@ -36,44 +36,44 @@ pub fn routed(path: &str, parameters: &[&str]) -> String {
 
 /// What is wrong with an endpoint's path, as the end of a sentence that begins with it.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum EndpointPathProblem {
     /// KrakenD does not start with it.
-    Refused(String),
+    Rejected(String),
     /// The router of KrakenD CE panics on it, or the engine cannot route it. Other editions may serve it.
     Unroutable(String),
     /// KrakenD takes it, and may do something else than was meant.
-    Odd(String),
+    Suspicious(String),
 }
 
 /// The first flaw of an endpoint's path.
-pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
-    let inner_wildcard = path.find('*').is_some_and(|at| at + 1 < path.len());
+pub fn path_problem(path: &str, anywhere: bool) -> Option<EndpointPathProblem> {
+    let inner_wildcard = path.find('*').is_some_and(|offset| offset + 1 < path.len());
     if inner_wildcard {
-        let why =
+        let reason =
             "has a wildcard before its end, which KrakenD refuses; write /{name} for one segment";
-        return Some(Flaw::Refused(why.to_owned()));
+        return Some(EndpointPathProblem::Rejected(reason.to_owned()));
     }
     let mut names = parameters(path, anywhere);
     let segments = path.split('/').skip(1);
     let first = segments
-        .filter_map(|it| segment_flaw(it, &names, anywhere))
+        .filter_map(|it| segment_problem(it, &names, anywhere))
         .next();
-    if matches!(first, Some(Flaw::Refused(_))) {
+    if matches!(first, Some(EndpointPathProblem::Rejected(_))) {
         return first;
     }
-    if let Some(flaw) = unroutable(&routed(path, &names), first.is_some()).or(first) {
-        return Some(flaw);
+    if let Some(problem) = routing_problem(&to_gin_path(path, &names), first.is_some()).or(first) {
+        return Some(problem);
     }
     let count = names.len();
     names.sort_unstable();
     names.dedup();
     if names.len() < count {
-        return Some(Flaw::Odd(
+        return Some(EndpointPathProblem::Suspicious(
             "uses a parameter twice; give each its own name".to_owned(),
         ));
     }
     path.contains(['?', '#']).then(|| {
-        Flaw::Odd(
+        EndpointPathProblem::Suspicious(
             "contains ? or #; list query strings in \"input_query_strings\" instead".to_owned(),
         )
     })
@@ -81,37 +81,37 @@ pub fn flaw(path: &str, anywhere: bool) -> Option<Flaw> {
 
 /// Why a path, as KrakenD gives it to its router, cannot be routed. Without an odd segment, every colon in it belongs to a
 /// well-formed `{parameter}`.
-fn unroutable(route: &str, has_odd_segment: bool) -> Option<Flaw> {
+fn routing_problem(route: &str, has_suspicious_segment: bool) -> Option<EndpointPathProblem> {
     let is_invalid = |segment: &str| segment.ends_with(':') || segment.matches(':').count() > 1;
-    let why = if route == "/*" {
+    let reason = if route == "/*" {
         "is a wildcard without a prefix, which no gateway takes; use the endpoint /__catchall"
             .to_owned()
     } else if route.ends_with('*') && !route.ends_with("/*") {
         "has a wildcard inside a segment, which no gateway takes; put a / before it".to_owned()
-    } else if has_odd_segment && route.contains("\\:") {
+    } else if has_suspicious_segment && route.contains("\\:") {
         "has an escaped colon, which the embedded gateway cannot route; remove it".to_owned()
-    } else if has_odd_segment && route.split('/').any(is_invalid) {
+    } else if has_suspicious_segment && route.split('/').any(is_invalid) {
         "has a parameter without a name, or two in one segment (a colon begins one too), so KrakenD exits at startup; write parameters as /{name}".to_owned()
     } else if route.matches([':', '*']).count() > MAX_PARAMETERS {
         format!("has more parameters than the embedded gateway's limit of {MAX_PARAMETERS}")
     } else {
         return None;
     };
-    Some(Flaw::Unroutable(why))
+    Some(EndpointPathProblem::Unroutable(reason))
 }
 
-fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
+fn segment_problem(segment: &str, names: &[&str], anywhere: bool) -> Option<EndpointPathProblem> {
     let Some(open) = segment.find('{') else {
         return segment.contains([':', '}']).then(|| {
-            Flaw::Odd(format!(
+            EndpointPathProblem::Suspicious(format!(
                 "has {segment:?}, which no backend gets as a parameter; write parameters as /{{name}}"
             ))
         });
     };
-    let name = braced(&segment[open..]).filter(|name| names.contains(name));
+    let name = braced_name(&segment[open..]).filter(|name| names.contains(name));
     let Some(name) = name else {
         let inside = open > 0 && !anywhere && segment.ends_with('}');
-        return Some(Flaw::Odd(match inside {
+        return Some(EndpointPathProblem::Suspicious(match inside {
             true => format!(
                 "has a parameter inside the segment {segment:?}, which KrakenD treats as text; add \"disable_rest\": true to the service"
             ),
@@ -123,10 +123,12 @@ fn segment_flaw(segment: &str, names: &[&str], anywhere: bool) -> Option<Flaw> {
     };
     match &segment[open + name.len() + 2..] {
         "" => None,
-        rest if anywhere && !parameters(rest, true).is_empty() => Some(Flaw::Refused(format!(
-            "has two parameters in the segment {segment:?}, which KrakenD's router refuses; put a / between them"
-        ))),
-        rest => Some(Flaw::Odd(format!(
+        rest if anywhere && !parameters(rest, true).is_empty() => {
+            Some(EndpointPathProblem::Rejected(format!(
+                "has two parameters in the segment {segment:?}, which KrakenD's router refuses; put a / between them"
+            )))
+        }
+        rest => Some(EndpointPathProblem::Suspicious(format!(
             "has {rest:?} after a parameter, which KrakenD's router reads as part of the parameter's name; let the parameter end the segment"
         ))),
     }
@@ -143,7 +145,7 @@ pub fn is_sequential(name: &str) -> bool {
 
 /// A part of a [`UrlPattern`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum UrlPatternPart {
     Literal(String),
     /// A parameter in the path.
     Path(String),
@@ -154,19 +156,19 @@ pub enum Piece {
 /// A backend's `url_pattern`, taken apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UrlPattern {
-    pub pieces: Vec<Piece>,
+    pub parts: Vec<UrlPatternPart>,
 }
 
 impl UrlPattern {
     /// Whether it is the same for every request.
     pub fn is_fixed(&self) -> bool {
-        let is_literal = |piece: &Piece| matches!(piece, Piece::Literal(_));
-        self.pieces.iter().all(is_literal)
+        let is_literal = |part: &UrlPatternPart| matches!(part, UrlPatternPart::Literal(_));
+        self.parts.iter().all(is_literal)
     }
 
     /// Splits a pattern at its `{parameters}`; braces around anything else are literal, as with KrakenD.
     pub fn compile(pattern: &str) -> Self {
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         let mut literal = String::new();
         let mut in_query = false;
         let mut rest = pattern;
@@ -179,12 +181,12 @@ impl UrlPattern {
             in_query |= rest[..open].contains('?');
             match name {
                 Some(name) => {
-                    pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+                    parts.push(UrlPatternPart::Literal(std::mem::take(&mut literal)));
                     let name_owned = name.to_owned();
-                    pieces.push(if in_query {
-                        Piece::Query(name_owned)
+                    parts.push(if in_query {
+                        UrlPatternPart::Query(name_owned)
                     } else {
-                        Piece::Path(name_owned)
+                        UrlPatternPart::Path(name_owned)
                     });
                     rest = &rest[open + name.len() + 2..];
                 }
@@ -195,36 +197,36 @@ impl UrlPattern {
             }
         }
         literal.push_str(rest);
-        pieces.push(Piece::Literal(literal));
-        pieces.retain(|piece| !matches!(piece, Piece::Literal(text) if text.is_empty()));
-        UrlPattern { pieces }
+        parts.push(UrlPatternPart::Literal(literal));
+        parts.retain(|part| !matches!(part, UrlPatternPart::Literal(text) if text.is_empty()));
+        UrlPattern { parts }
     }
 
     /// The names of its parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
-        self.pieces.iter().filter_map(|piece| match piece {
-            Piece::Literal(_) => None,
-            Piece::Path(name) | Piece::Query(name) => Some(name.as_str()),
+        self.parts.iter().filter_map(|part| match part {
+            UrlPatternPart::Literal(_) => None,
+            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => Some(name.as_str()),
         })
     }
 
     /// As KrakenD writes it in its messages.
-    pub fn templated(&self) -> String {
-        let pieces = self.pieces.iter().map(|piece| match piece {
-            Piece::Literal(text) => text.clone(),
-            Piece::Path(name) | Piece::Query(name) => placeholder(name),
+    pub fn to_go_template(&self) -> String {
+        let parts = self.parts.iter().map(|part| match part {
+            UrlPatternPart::Literal(text) => text.clone(),
+            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => placeholder(name),
         });
-        pieces.collect()
+        parts.collect()
     }
 
     /// Whether the pattern gives a path that can be requested.
     pub fn is_valid(&self) -> bool {
         let sample: String = self
-            .pieces
+            .parts
             .iter()
-            .map(|piece| match piece {
-                Piece::Literal(text) => text.as_str(),
-                Piece::Path(_) | Piece::Query(_) => "x",
+            .map(|part| match part {
+                UrlPatternPart::Literal(text) => text.as_str(),
+                UrlPatternPart::Path(_) | UrlPatternPart::Query(_) => "x",
             })
             .collect();
         !sample.contains('#') && PathAndQuery::try_from(sample).is_ok()
@@ -248,14 +250,14 @@ fn is_plain_name_char(c: char) -> bool {
 
 /// A host as KrakenD cleans it: `scheme://name[:port]`, http when no scheme is given. It takes the one part of the text that
 /// looks like a host, and refuses a text with none or several.
-pub fn clean_host(host: &str) -> Option<String> {
+pub fn sanitize_host(host: &str) -> Option<String> {
     let mut found = None;
     let mut rest = host;
     while let Some(c) = rest.chars().next() {
-        match host_at(rest) {
+        match parse_leading_host(rest) {
             Some(_) if found.is_some() => return None,
-            Some((cleaned, length)) => {
-                found = Some(cleaned);
+            Some((sanitized, length)) => {
+                found = Some(sanitized);
                 rest = &rest[length..];
             }
             None => rest = &rest[c.len_utf8()..],
@@ -265,7 +267,7 @@ pub fn clean_host(host: &str) -> Option<String> {
 }
 
 /// The host that begins a text, and how much of the text it takes.
-fn host_at(text: &str) -> Option<(String, usize)> {
+fn parse_leading_host(text: &str) -> Option<(String, usize)> {
     let in_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let scheme = ["http://", "https://"].into_iter().find(|scheme| {
         let after = text.strip_prefix(scheme);
@@ -276,17 +278,17 @@ fn host_at(text: &str) -> Option<(String, usize)> {
     if name.is_empty() {
         return None;
     }
-    let behind = &after[name.len()..];
-    let digits = behind.strip_prefix(':').unwrap_or_default();
+    let after_name = &after[name.len()..];
+    let digits = after_name.strip_prefix(':').unwrap_or_default();
     let digits = digits.len()
         - digits
             .trim_start_matches(|c: char| c.is_ascii_digit())
             .len();
     let port = match digits {
         0 | 1 => "",
-        _ => &behind[..1 + digits.min(6)],
+        _ => &after_name[..1 + digits.min(6)],
     };
-    let slash = usize::from(behind[port.len()..].starts_with('/'));
+    let slash = usize::from(after_name[port.len()..].starts_with('/'));
     let length = scheme.map_or(0, str::len) + name.len() + port.len() + slash;
     Some((
         format!("{}{name}{port}", scheme.unwrap_or("http://")),
@@ -295,16 +297,16 @@ fn host_at(text: &str) -> Option<(String, usize)> {
 }
 
 /// Whether a cleaned host is what its author wrote, and can be reached.
-pub fn is_meant(written: &str, cleaned: &str) -> bool {
-    let written = written.trim();
-    let written = written.strip_suffix('/').unwrap_or(written);
-    let same = cleaned == written || cleaned.strip_prefix("http://") == Some(written);
-    let port = cleaned.splitn(3, ':').nth(2);
+pub fn is_intended_host(raw: &str, sanitized: &str) -> bool {
+    let raw = raw.trim();
+    let raw = raw.strip_suffix('/').unwrap_or(raw);
+    let same = sanitized == raw || sanitized.strip_prefix("http://") == Some(raw);
+    let port = sanitized.splitn(3, ':').nth(2);
     same && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
 /// Whether requests can go to a host that is taken as it stands (`disable_host_sanitize`).
-pub fn is_address(host: &str) -> bool {
+pub fn is_http_url(host: &str) -> bool {
     let uri = host.parse::<http::Uri>();
     uri.is_ok_and(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https")) && uri.authority().is_some()
@@ -317,14 +319,14 @@ mod tests {
 
     #[test]
     fn hosts_are_cleaned_as_krakend_does() {
-        for (written, cleaned) in [
+        for (raw, sanitized) in [
             ("127.0.0.1:8000/", "http://127.0.0.1:8000"),
             ("https://api.example.com", "https://api.example.com"),
             ("$B_HOST", "http://B_HOST"),
             ("http://a:99999", "http://a:99999"),
             (" a ", "http://a"),
         ] {
-            assert_eq!(clean_host(written).as_deref(), Some(cleaned), "{written}");
+            assert_eq!(sanitize_host(raw).as_deref(), Some(sanitized), "{raw}");
         }
         for bad in [
             "",
@@ -336,15 +338,16 @@ mod tests {
             "http://[::1]:80",
             "a:1234567",
         ] {
-            assert_eq!(clean_host(bad), None, "{bad}");
+            assert_eq!(sanitize_host(bad), None, "{bad}");
         }
     }
 
     #[test]
     fn a_host_of_which_krakend_takes_a_part_is_not_what_was_meant() {
-        let meant = |host: &str| is_meant(host, &clean_host(host).expect("a host"));
-        assert!(meant("http://a:80/") && meant("a") && meant("https://a.b:443"));
-        assert!(!meant("$B_HOST") && !meant("http://a:99999") && !meant("<a>"));
+        let is_intended =
+            |host: &str| is_intended_host(host, &sanitize_host(host).expect("a host"));
+        assert!(is_intended("http://a:80/") && is_intended("a") && is_intended("https://a.b:443"));
+        assert!(!is_intended("$B_HOST") && !is_intended("http://a:99999") && !is_intended("<a>"));
     }
 
     #[test]
@@ -358,26 +361,42 @@ mod tests {
             assert_eq!(parameters(path, false), whole, "{path}");
             assert_eq!(parameters(path, true), anywhere, "{path}");
         }
-        assert_eq!(routed("/a/{id}?b={id}", &["id"]), "/a/:id?b={id}");
+        assert_eq!(to_gin_path("/a/{id}?b={id}", &["id"]), "/a/:id?b={id}");
     }
 
     #[test]
     fn paths_are_judged_by_what_krakend_makes_of_them() {
-        let refused = |path, anywhere| matches!(flaw(path, anywhere), Some(Flaw::Refused(_)));
-        let odd = |path, anywhere| matches!(flaw(path, anywhere), Some(Flaw::Odd(_)));
-        assert!(refused("/a/*b", false) && refused("/a/{x}-{y}", true));
+        let is_rejected = |path, anywhere| {
+            matches!(
+                path_problem(path, anywhere),
+                Some(EndpointPathProblem::Rejected(_))
+            )
+        };
+        let is_suspicious = |path, anywhere| {
+            matches!(
+                path_problem(path, anywhere),
+                Some(EndpointPathProblem::Suspicious(_))
+            )
+        };
+        assert!(is_rejected("/a/*b", false) && is_rejected("/a/{x}-{y}", true));
         for path in ["/a/:id", "/a/{x}/{x}", "/a/{x}.json", "/a?b", "/a/{b c}"] {
-            assert!(odd(path, false) && odd(path, true), "{path}");
-        }
-        for path in ["/*", "/:a/b*", "/a/:", "/a/{b}:c"] {
             assert!(
-                matches!(flaw(path, false), Some(Flaw::Unroutable(_))),
+                is_suspicious(path, false) && is_suspicious(path, true),
                 "{path}"
             );
         }
-        assert!(odd("/file.{ext}", false));
-        assert_eq!(flaw("/file.{ext}", true), None);
-        assert_eq!(flaw("/a/{id}/b/*", false), None);
+        for path in ["/*", "/:a/b*", "/a/:", "/a/{b}:c"] {
+            assert!(
+                matches!(
+                    path_problem(path, false),
+                    Some(EndpointPathProblem::Unroutable(_))
+                ),
+                "{path}"
+            );
+        }
+        assert!(is_suspicious("/file.{ext}", false));
+        assert_eq!(path_problem("/file.{ext}", true), None);
+        assert_eq!(path_problem("/a/{id}/b/*", false), None);
     }
 
     #[test]
@@ -385,8 +404,8 @@ mod tests {
         let pattern = UrlPattern::compile("/u/{id}/x?q={q}&z=1");
         let names: Vec<_> = pattern.parameters().collect();
         assert_eq!(names, ["id", "q"]);
-        assert_eq!(pattern.pieces[1], Piece::Path("id".into()));
-        assert_eq!(pattern.pieces[3], Piece::Query("q".into()));
+        assert_eq!(pattern.parts[1], UrlPatternPart::Path("id".into()));
+        assert_eq!(pattern.parts[3], UrlPatternPart::Query("q".into()));
         assert!(pattern.is_valid());
     }
 

@@ -8,45 +8,45 @@ use krakend_redact::push_token;
 
 /// A place in the text, both 1-based; columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct TextPosition {
     pub line: usize,
     pub column: usize,
 }
 
-impl Position {
-    pub const START: Position = Position { line: 1, column: 1 };
+impl TextPosition {
+    pub const START: TextPosition = TextPosition { line: 1, column: 1 };
 }
 
 /// A member as it stands in the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct MemberPosition {
     pub pointer: String,
-    pub position: Position,
+    pub position: TextPosition,
 }
 
 /// Where a member's key (absent for array items and the document) and value begin, in bytes.
 #[derive(Clone, Debug)]
-struct Member {
+struct MemberOffsets {
     pointer: String,
     key: Option<usize>,
     value: usize,
 }
 
 /// The positions of all members that are asked for, found in one pass over the text.
-pub struct Index {
+pub struct PositionIndex {
     /// By the pointer in lower case: KrakenD's parser takes names in any case.
-    members: HashMap<String, Member>,
-    positions: HashMap<usize, Position>,
+    members: HashMap<String, MemberOffsets>,
+    positions: HashMap<usize, TextPosition>,
 }
 
-impl Index {
+impl PositionIndex {
     /// Finds the members whose pointers are wanted. The text must be valid JSON.
     pub fn build<'a>(text: &str, wanted: impl Iterator<Item = &'a str>) -> Self {
-        let mut scanner = Scanner {
+        let mut scanner = JsonPositionScanner {
             text,
-            at: 0,
+            offset: 0,
             pointer: String::new(),
-            folded: String::new(),
+            lowercase_pointer: String::new(),
             exact: HashSet::new(),
             wanted: HashSet::new(),
             members: HashMap::new(),
@@ -66,34 +66,34 @@ impl Index {
             .flat_map(|member| [Some(member.value), member.key])
             .flatten();
         let positions = positions(text, offsets.collect());
-        Index { members, positions }
+        PositionIndex { members, positions }
     }
 
     /// The member, or the nearest above it that the text has.
-    pub fn find(&self, pointer: &str, at_key: bool) -> Found {
-        let mut folded = pointer.to_ascii_lowercase();
-        let whole = folded.len();
+    pub fn find(&self, pointer: &str, at_key: bool) -> MemberPosition {
+        let mut lowercase_pointer = pointer.to_ascii_lowercase();
+        let full_length = lowercase_pointer.len();
         loop {
-            if let Some(member) = self.members.get(&folded) {
+            if let Some(member) = self.members.get(&lowercase_pointer) {
                 let offset = match member.key {
-                    Some(key) if at_key && folded.len() == whole => key,
+                    Some(key) if at_key && lowercase_pointer.len() == full_length => key,
                     _ => member.value,
                 };
-                return Found {
+                return MemberPosition {
                     pointer: member.pointer.clone(),
                     position: self
                         .positions
                         .get(&offset)
                         .copied()
-                        .unwrap_or(Position::START),
+                        .unwrap_or(TextPosition::START),
                 };
             }
-            match folded.rfind('/') {
-                Some(above) => folded.truncate(above),
+            match lowercase_pointer.rfind('/') {
+                Some(parent_end) => lowercase_pointer.truncate(parent_end),
                 None => {
-                    return Found {
+                    return MemberPosition {
                         pointer: String::new(),
-                        position: Position::START,
+                        position: TextPosition::START,
                     };
                 }
             }
@@ -102,25 +102,25 @@ impl Index {
 }
 
 /// Lines and columns of byte offsets, in one pass.
-fn positions(text: &str, mut offsets: Vec<usize>) -> HashMap<usize, Position> {
+fn positions(text: &str, mut offsets: Vec<usize>) -> HashMap<usize, TextPosition> {
     offsets.sort_unstable();
     offsets.dedup();
     let mut found = HashMap::with_capacity(offsets.len());
-    let (mut at, mut position) = (0, Position::START);
+    let (mut previous_offset, mut position) = (0, TextPosition::START);
     for offset in offsets {
-        for c in text[at..offset].chars() {
+        for c in text[previous_offset..offset].chars() {
             position = match c {
-                '\n' => Position {
+                '\n' => TextPosition {
                     line: position.line + 1,
                     column: 1,
                 },
-                _ => Position {
+                _ => TextPosition {
                     column: position.column + 1,
                     ..position
                 },
             };
         }
-        at = offset;
+        previous_offset = offset;
         found.insert(offset, position);
     }
     found
@@ -138,44 +138,44 @@ pub fn offset_from_serde(text: &str, line: usize, byte_column: usize) -> usize {
 }
 
 /// The position of one byte offset.
-pub fn position_of(text: &str, offset: usize) -> Position {
+pub fn position_of(text: &str, offset: usize) -> TextPosition {
     let found = positions(text, vec![offset]);
-    found.get(&offset).copied().unwrap_or(Position::START)
+    found.get(&offset).copied().unwrap_or(TextPosition::START)
 }
 
-struct Scanner<'t> {
+struct JsonPositionScanner<'t> {
     text: &'t str,
-    at: usize,
+    offset: usize,
     pointer: String,
     /// The same in lower case.
-    folded: String,
+    lowercase_pointer: String,
     exact: HashSet<String>,
     wanted: HashSet<String>,
-    members: HashMap<String, Member>,
+    members: HashMap<String, MemberOffsets>,
 }
 
-impl Scanner<'_> {
+impl JsonPositionScanner<'_> {
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.offset).copied()
     }
 
     fn skip_space(&mut self) {
         while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.peek() {
-            self.at += 1;
+            self.offset += 1;
         }
     }
 
     fn value(&mut self, key: Option<usize>) {
         self.skip_space();
-        if self.wanted.contains(&self.folded) {
+        if self.wanted.contains(&self.lowercase_pointer) {
             let exact = self.exact.contains(&self.pointer);
-            if exact || !self.members.contains_key(&self.folded) {
-                let member = Member {
+            if exact || !self.members.contains_key(&self.lowercase_pointer) {
+                let member = MemberOffsets {
                     pointer: self.pointer.clone(),
                     key,
-                    value: self.at,
+                    value: self.offset,
                 };
-                self.members.insert(self.folded.clone(), member);
+                self.members.insert(self.lowercase_pointer.clone(), member);
             }
         }
         match self.peek() {
@@ -186,45 +186,45 @@ impl Scanner<'_> {
             }
             _ => {
                 while self.peek().is_some_and(|b| !b",]} \t\r\n".contains(&b)) {
-                    self.at += 1;
+                    self.offset += 1;
                 }
             }
         }
     }
 
     fn member(&mut self, token: &str, key: Option<usize>) {
-        let lengths = (self.pointer.len(), self.folded.len());
+        let lengths = (self.pointer.len(), self.lowercase_pointer.len());
         push_token(&mut self.pointer, token);
-        self.folded
+        self.lowercase_pointer
             .push_str(&self.pointer[lengths.0..].to_ascii_lowercase());
         self.value(key);
         self.pointer.truncate(lengths.0);
-        self.folded.truncate(lengths.1);
+        self.lowercase_pointer.truncate(lengths.1);
     }
 
     fn object(&mut self) {
-        self.at += 1;
+        self.offset += 1;
         loop {
             self.skip_space();
             let Some(b'"') = self.peek() else { break };
-            let key_at = self.at;
+            let key_offset = self.offset;
             let raw = self.string();
             let key: String = serde_json::from_str(raw).unwrap_or_default();
             self.skip_space();
-            self.at += 1; // the colon
-            self.member(&key, Some(key_at));
+            self.offset += 1; // the colon
+            self.member(&key, Some(key_offset));
             if !self.next_item() {
                 return;
             }
         }
-        self.at += 1;
+        self.offset += 1;
     }
 
     fn array(&mut self) {
-        self.at += 1;
+        self.offset += 1;
         self.skip_space();
         if self.peek() == Some(b']') {
-            self.at += 1;
+            self.offset += 1;
             return;
         }
         for index in 0usize.. {
@@ -239,22 +239,22 @@ impl Scanner<'_> {
     fn next_item(&mut self) -> bool {
         self.skip_space();
         let more = self.peek() == Some(b',');
-        self.at = (self.at + 1).min(self.text.len());
+        self.offset = (self.offset + 1).min(self.text.len());
         more
     }
 
     /// Steps over a string and gives it with its quotes.
     fn string(&mut self) -> &str {
-        let start = self.at;
-        self.at += 1;
+        let start = self.offset;
+        self.offset += 1;
         while let Some(byte) = self.peek() {
-            self.at += if byte == b'\\' { 2 } else { 1 };
+            self.offset += if byte == b'\\' { 2 } else { 1 };
             if byte == b'"' {
                 break;
             }
         }
-        self.at = self.at.min(self.text.len());
-        &self.text[start..self.at]
+        self.offset = self.offset.min(self.text.len());
+        &self.text[start..self.offset]
     }
 }
 
@@ -262,34 +262,37 @@ impl Scanner<'_> {
 mod tests {
     use super::*;
 
-    fn at(text: &str, pointer: &str, at_key: bool) -> (String, usize, usize) {
-        let found = Index::build(text, [pointer].into_iter()).find(pointer, at_key);
+    fn locate(text: &str, pointer: &str, at_key: bool) -> (String, usize, usize) {
+        let found = PositionIndex::build(text, [pointer].into_iter()).find(pointer, at_key);
         (found.pointer, found.position.line, found.position.column)
     }
 
     #[test]
     fn keys_and_values_are_found_by_pointer() {
         let text = "{\n  \"a\": [1, {\"b/c\": \"x\\\"y\"}],\n  \"é\": {}, \"d\": true\n}";
-        assert_eq!(at(text, "", false), (String::new(), 1, 1));
-        assert_eq!(at(text, "/a/1", false), ("/a/1".into(), 2, 12));
-        assert_eq!(at(text, "/a/1/b~1c", true), ("/a/1/b~1c".into(), 2, 13));
-        assert_eq!(at(text, "/a/1/b~1c", false), ("/a/1/b~1c".into(), 2, 20));
-        assert_eq!(at(text, "/d", true), ("/d".into(), 3, 12));
-        assert_eq!(at(text, "/d", false), ("/d".into(), 3, 17));
+        assert_eq!(locate(text, "", false), (String::new(), 1, 1));
+        assert_eq!(locate(text, "/a/1", false), ("/a/1".into(), 2, 12));
+        assert_eq!(locate(text, "/a/1/b~1c", true), ("/a/1/b~1c".into(), 2, 13));
+        assert_eq!(
+            locate(text, "/a/1/b~1c", false),
+            ("/a/1/b~1c".into(), 2, 20)
+        );
+        assert_eq!(locate(text, "/d", true), ("/d".into(), 3, 12));
+        assert_eq!(locate(text, "/d", false), ("/d".into(), 3, 17));
     }
 
     #[test]
     fn empty_containers_do_not_derail_the_scan() {
         let text = r#"{"a":[],"b":{},"c":[[],{}],"d":1}"#;
-        assert_eq!(at(text, "/d", false), ("/d".into(), 1, 32));
+        assert_eq!(locate(text, "/d", false), ("/d".into(), 1, 32));
     }
 
     #[test]
     fn a_member_that_only_krakend_sees_is_found_where_it_was_written() {
         let text = r#"{"Host": "a", "host": "b"}"#;
-        assert_eq!(at(text, "/host/0", true), ("/host".into(), 1, 23));
+        assert_eq!(locate(text, "/host/0", true), ("/host".into(), 1, 23));
         let text = r#"{"A": 1, "Host": "a"}"#;
-        assert_eq!(at(text, "/host/0", true), ("/Host".into(), 1, 18));
-        assert_eq!(at(text, "/none", true), (String::new(), 1, 1));
+        assert_eq!(locate(text, "/host/0", true), ("/Host".into(), 1, 18));
+        assert_eq!(locate(text, "/none", true), (String::new(), 1, 1));
     }
 }

@@ -7,27 +7,27 @@ use krakend_document::short_namespace;
 use md5::{Digest as _, Md5};
 use serde_json::Value;
 
-use super::findings::Place;
+use super::findings::FindingLocation;
+use super::linter::{ConfigLinter, ConfigObject, is_zero_value};
 use super::namespaces::{is_known, is_protection};
-use super::nearest::did_you_mean;
 use super::old_names;
-use super::walk::{Object, Walk, is_inert};
+use super::suggest::did_you_mean;
 
 /// Every finding repeats the name of its scope, so longer names are cut and get a digest.
 const MAX_SCOPE_CHARS: usize = 200;
 
 /// The service, endpoint or backend that a finding belongs to.
 #[derive(Clone)]
-pub struct Scope {
+pub struct FindingScope {
     /// Such as `GET /users` or `GET /users -> /v1/users`.
     name: String,
     /// The length of its JSON pointer.
     pointer_length: usize,
 }
 
-impl Scope {
+impl FindingScope {
     pub fn service() -> Self {
-        Scope {
+        FindingScope {
             name: "the service".to_owned(),
             pointer_length: 0,
         }
@@ -37,28 +37,30 @@ impl Scope {
         self.pointer_length == 0
     }
 
-    pub fn endpoint(endpoint: &Object<'_>) -> Self {
-        let method = endpoint.text("method").unwrap_or_else(|| "GET".to_owned());
+    pub fn endpoint(endpoint: &ConfigObject<'_>) -> Self {
+        let method = endpoint
+            .non_empty_string("method")
+            .unwrap_or_else(|| "GET".to_owned());
         let name = format!("{} {}", method.to_uppercase(), path(endpoint, "endpoint"));
         Self::new(name, endpoint)
     }
 
     /// The scope of one of this endpoint's backends.
-    pub fn backend(&self, backend: &Object<'_>) -> Self {
+    pub fn backend(&self, backend: &ConfigObject<'_>) -> Self {
         Self::new(
             format!("{} -> {}", self.name, path(backend, "url_pattern")),
             backend,
         )
     }
 
-    fn new(mut name: String, object: &Object<'_>) -> Self {
+    fn new(mut name: String, object: &ConfigObject<'_>) -> Self {
         if let Some((end, _)) = name.char_indices().nth(MAX_SCOPE_CHARS) {
             let digest = Md5::digest(&name);
             name.truncate(end);
             name.push('…');
             name.extend(digest.iter().map(|byte| format!("{byte:02x}")));
         }
-        Scope {
+        FindingScope {
             name,
             pointer_length: object.pointer.len(),
         }
@@ -78,27 +80,27 @@ impl Scope {
 }
 
 /// A path without its query, which may hold a secret.
-fn path(object: &Object<'_>, key: &str) -> String {
-    let written = object.string(key).unwrap_or_default();
-    let path = written.split('?').next().unwrap_or_default();
+fn path(object: &ConfigObject<'_>, key: &str) -> String {
+    let raw = object.string(key).unwrap_or_default();
+    let path = raw.split('?').next().unwrap_or_default();
     format!("/{}", path.strip_prefix('/').unwrap_or(path))
 }
 
-impl Walk {
+impl ConfigLinter {
     /// Warns, under both strictnesses, that the protection at `pointer` has no effect.
-    pub fn unprotected(&mut self, code: &'static str, pointer: String, message: &str) {
+    pub fn warn_dropped_protection(&mut self, code: &'static str, pointer: String, message: &str) {
         let subject = self.scope.subject(&pointer);
         let message = format!("{} lacks a protection: {message}", self.scope.name);
-        let place = Place {
+        let location = FindingLocation {
             pointer,
             at_key: true,
         };
         self.findings
-            .add_dropped_protection(code, place, subject, &message);
+            .add_dropped_protection(code, location, subject, &message);
     }
 
     /// Runs `read` with findings attributed to `scope`.
-    pub fn within<T>(&mut self, scope: Scope, read: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn with_scope<T>(&mut self, scope: FindingScope, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.scope, scope);
         let result = read(self);
         self.scope = outer;
@@ -107,21 +109,26 @@ impl Walk {
 }
 
 /// Reports protecting namespaces inside the member `name`, which is not an `extra_config`. Returns whether there were any.
-pub fn check_nested(walk: &mut Walk, code: &'static str, parent: &Object<'_>, name: &str) -> bool {
-    let Some(holder) = parent
+pub fn check_nested(
+    linter: &mut ConfigLinter,
+    code: &'static str,
+    parent: &ConfigObject<'_>,
+    name: &str,
+) -> bool {
+    let Some(container) = parent
         .object(name)
         .filter(|_| name.len() <= MAX_SCOPE_CHARS)
     else {
         return false;
     };
     let mut found = false;
-    for nested in holder.map.keys() {
+    for nested in container.map.keys() {
         let short = short_namespace(nested);
         if is_protection(short) && is_known(short) {
             let message = format!(
                 "KrakenD ignores {nested:?} inside {name:?}; did you mean to put it directly in \"extra_config\"?"
             );
-            walk.unprotected(code, holder.to(nested), &message);
+            linter.warn_dropped_protection(code, container.pointer_to(nested), &message);
             found = true;
         }
     }
@@ -129,7 +136,7 @@ pub fn check_nested(walk: &mut Walk, code: &'static str, parent: &Object<'_>, na
 }
 
 /// Whether the unknown root key `name` seems to hold a YAML anchor: it is named like one, or all its namespaces are in use.
-pub fn holds_anchor(root: &Object<'_>, name: &str) -> bool {
+pub fn holds_anchor(root: &ConfigObject<'_>, name: &str) -> bool {
     let Some(endpoints) = root.map.get("endpoints").and_then(Value::as_array) else {
         return false;
     };
@@ -142,22 +149,23 @@ pub fn holds_anchor(root: &Object<'_>, name: &str) -> bool {
             .chain(root.map.get("extra_config"));
         sections.any(|it| it.get(namespace).is_some())
     };
-    let holder = root.map.get(name).and_then(Value::as_object);
-    name.starts_with("x-") || holder.is_some_and(|it| it.keys().all(is_used))
+    let container = root.map.get(name).and_then(Value::as_object);
+    name.starts_with("x-") || container.is_some_and(|it| it.keys().all(is_used))
 }
 
 /// `allow` or `deny`, if the unknown key `name` was meant as that filter and its fields are not filtered anyway.
-pub fn ignored_field_filter(object: &Object<'_>, name: &str) -> Option<&'static str> {
+pub fn ignored_field_filter(object: &ConfigObject<'_>, name: &str) -> Option<&'static str> {
     const FILTERS: [&str; 2] = ["allow", "deny"];
     // KrakenD reads a single string as a list of one.
     let is_list = |value: &Value| value.is_array() || value.is_string();
     let list = name.to_lowercase().replace(['_', '-'], "");
-    let meant = old_names::of_key(&list).filter(|present| FILTERS.contains(present));
-    let meant =
-        meant.or_else(|| did_you_mean(list.trim_end_matches("list"), FILTERS.into_iter()))?;
+    let intended =
+        old_names::current_key(&list).filter(|current_name| FILTERS.contains(current_name));
+    let intended =
+        intended.or_else(|| did_you_mean(list.trim_end_matches("list"), FILTERS.into_iter()))?;
     let fields = object
         .map
         .get(name)
-        .filter(|fields| is_list(fields) && !is_inert(fields))?;
-    (name == meant || object.map.get(meant) != Some(fields)).then_some(meant)
+        .filter(|fields| is_list(fields) && !is_zero_value(fields))?;
+    (name == intended || object.map.get(intended) != Some(fields)).then_some(intended)
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// How a document is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strictness {
+pub enum CheckStrictness {
     /// For the embedded engine: what it would not do exactly is an error by name.
     Strict,
     /// As `Strict`, for a fleet that may have KrakenDs too: features that KrakenD CE lacks get a warning.
@@ -16,7 +16,7 @@ pub enum Strictness {
 /// How bad a [`Finding`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Severity {
+pub enum FindingSeverity {
     /// The document is refused.
     Error,
     /// The document is taken, and the author should know.
@@ -27,7 +27,7 @@ pub enum Severity {
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
     /// Whether the document is refused because of it.
-    pub severity: Severity,
+    pub severity: FindingSeverity,
     /// Stable, kebab-case: programs may match on it.
     pub code: &'static str,
     /// JSON pointer (RFC 6901) to the member; empty for the document itself.
@@ -49,13 +49,13 @@ pub struct Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match self.severity {
-            Severity::Error => "error",
-            Severity::Warning => "warning",
+        let label = match self.severity {
+            FindingSeverity::Error => "error",
+            FindingSeverity::Warning => "warning",
         };
         write!(
             f,
-            "line {}, column {}: {word}: {} [{}]",
+            "line {}, column {}: {label}: {} [{}]",
             self.line, self.column, self.message, self.code
         )
     }
@@ -63,13 +63,13 @@ impl fmt::Display for Finding {
 
 /// The same finding in all its places.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Summary {
+pub struct FindingGroup {
     pub first: Finding,
     /// Places, the first one included.
     pub count: usize,
 }
 
-impl fmt::Display for Summary {
+impl fmt::Display for FindingGroup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.first)?;
         match self.count {
@@ -82,19 +82,19 @@ impl fmt::Display for Summary {
 
 /// Everything found in one document, in the document's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Report {
+pub struct ConfigReport {
     /// Sorted by line and column; every dropped protection, and at most 200 others, errors before warnings.
     pub findings: Vec<Finding>,
     /// Each kind of finding once, with the number of its places and the first of them. Dropped protections are listed one by one.
-    pub summary: Vec<Summary>,
+    pub summary: Vec<FindingGroup>,
 }
 
-impl Report {
+impl ConfigReport {
     /// A report of one finding.
-    pub fn of_one(finding: Finding) -> Self {
-        Report {
+    pub fn from_finding(finding: Finding) -> Self {
+        ConfigReport {
             findings: vec![finding.clone()],
-            summary: vec![Summary {
+            summary: vec![FindingGroup {
                 first: finding,
                 count: 1,
             }],
@@ -108,22 +108,22 @@ impl Report {
 
     /// The findings that refuse the document.
     pub fn errors(&self) -> impl Iterator<Item = &Finding> {
-        self.of(Severity::Error)
+        self.with_severity(FindingSeverity::Error)
     }
 
     /// The findings that do not.
     pub fn warnings(&self) -> impl Iterator<Item = &Finding> {
-        self.of(Severity::Warning)
+        self.with_severity(FindingSeverity::Warning)
     }
 
-    fn of(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+    fn with_severity(&self, severity: FindingSeverity) -> impl Iterator<Item = &Finding> {
         self.findings
             .iter()
             .filter(move |finding| finding.severity == severity)
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for ConfigReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, finding) in self.summary.iter().enumerate() {
             if i > 0 {
@@ -135,4 +135,4 @@ impl fmt::Display for Report {
     }
 }
 
-impl std::error::Error for Report {}
+impl std::error::Error for ConfigReport {}

@@ -3,39 +3,39 @@
 use krakend_document::short_namespace;
 use serde_json::Value;
 
-use super::model::{Endpoint, OutputEncoding};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{EndpointConfig, OutputEncoding};
 use super::namespaces::is_overridden;
-use super::walk::{Object, Walk};
 use crate::layers::{proxy, proxy_flatmap, validation_cel};
 
 const CODE: &str = "ignored-filter";
-const NO_OP: &str = "the no-op encoding passes the response through unchanged; set the endpoint's output_encoding and the backend's encoding to json";
+const NO_OP_CAUSE: &str = "the no-op encoding passes the response through unchanged; set the endpoint's output_encoding and the backend's encoding to json";
 
 /// Checks one backend of an endpoint whose output encoding is `no-op`.
-pub fn check_no_op_backend(walk: &mut Walk, backend: &Object<'_>) {
+pub fn check_no_op_backend(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
     for filter in ["allow", "deny"] {
         // Authors write `"allow": ["*"]` to mean no filter.
         let is_field = |field: &String| !field.is_empty() && (filter == "deny" || field != "*");
         if backend.strings(filter).iter().any(is_field) {
-            let message = format!("{filter:?} filters nothing, because {NO_OP}");
-            walk.unprotected(CODE, backend.to(filter), &message);
+            let message = format!("{filter:?} filters nothing, because {NO_OP_CAUSE}");
+            linter.warn_dropped_protection(CODE, backend.pointer_to(filter), &message);
         }
     }
-    check_deletions(walk, backend, NO_OP);
-    check_expressions(walk, backend);
+    check_deletions(linter, backend, NO_OP_CAUSE);
+    check_expressions(linter, backend);
 }
 
 /// Checks that a backend's filters do not replace each other: a flatmap replaces `allow` and `deny`, and `allow` replaces `deny`.
-pub fn check_precedence(walk: &mut Walk, backend: &Object<'_>) {
+pub fn check_precedence(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
     let (allowed, denied) = (backend.strings("allow"), backend.strings("deny"));
     let options = namespace(backend, proxy::NAMESPACE);
-    if options.is_some_and(|it| proxy_flatmap::Flatmap::of(it.1).is_some()) {
+    if options.is_some_and(|it| proxy_flatmap::FlatmapFilter::from_options(it.1).is_some()) {
         for (filter, fields) in [("allow", allowed), ("deny", denied)] {
             if fields.iter().any(|field| !field.is_empty()) {
                 let message = format!(
                     "{filter:?} filters nothing beside a flatmap_filter; remove the fields with its \"del\" operation"
                 );
-                walk.unprotected(CODE, backend.to(filter), &message);
+                linter.warn_dropped_protection(CODE, backend.pointer_to(filter), &message);
             }
         }
         return;
@@ -50,29 +50,33 @@ pub fn check_precedence(walk: &mut Walk, backend: &Object<'_>) {
         let message = format!(
             "\"deny\" is ignored beside \"allow\", so {field:?} is passed on; list only the wanted fields in \"allow\""
         );
-        walk.unprotected(CODE, backend.to("deny"), &message);
+        linter.warn_dropped_protection(CODE, backend.pointer_to("deny"), &message);
     }
 }
 
 /// Checks the endpoint's own filters, once its backends are read.
-pub fn check_endpoint(walk: &mut Walk, object: &Object<'_>, endpoint: &Endpoint) {
+pub fn check_endpoint(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    endpoint: &EndpointConfig,
+) {
     let regular = endpoint
         .backends
         .iter()
         .filter(|backend| proxy::shadow(backend).is_none());
     if endpoint.output_encoding == OutputEncoding::NoOp {
-        check_deletions(walk, object, NO_OP);
-        check_expressions(walk, object);
+        check_deletions(linter, object, NO_OP_CAUSE);
+        check_expressions(linter, object);
     } else if regular.count() == 1 {
         let cause = "KrakenD applies an endpoint's flatmap_filter only when it merges several backends; move it to the backend";
-        check_deletions(walk, object, cause);
+        check_deletions(linter, object, cause);
     } else {
-        check_merged_filters(walk, object);
+        check_merged_filters(linter, object);
     }
 }
 
 /// KrakenD skips an endpoint's filters for a partial response, so they protect nothing while a backend fails.
-fn check_merged_filters(walk: &mut Walk, object: &Object<'_>) {
+fn check_merged_filters(walk: &mut ConfigLinter, object: &ConfigObject<'_>) {
     let has_item = |list: &Value, is_wanted: fn(&Value) -> bool| {
         list.as_array().is_some_and(|it| it.iter().any(is_wanted))
     };
@@ -90,7 +94,7 @@ fn check_merged_filters(walk: &mut Walk, object: &Object<'_>) {
     }
 }
 
-fn check_deletions(walk: &mut Walk, object: &Object<'_>, cause: &str) {
+fn check_deletions(linter: &mut ConfigLinter, object: &ConfigObject<'_>, cause: &str) {
     let Some((pointer, options)) = namespace(object, proxy::NAMESPACE) else {
         return;
     };
@@ -100,7 +104,7 @@ fn check_deletions(walk: &mut Walk, object: &Object<'_>, cause: &str) {
         .flatten();
     if operations.any(proxy_flatmap::is_deletion) {
         let pointer = format!("{pointer}/{}", proxy_flatmap::NAME);
-        walk.unprotected(
+        linter.warn_dropped_protection(
             CODE,
             pointer,
             &format!("no field is deleted, because {cause}"),
@@ -108,7 +112,7 @@ fn check_deletions(walk: &mut Walk, object: &Object<'_>, cause: &str) {
     }
 }
 
-fn check_expressions(walk: &mut Walk, object: &Object<'_>) {
+fn check_expressions(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
     let Some((pointer, options)) = namespace(object, "validation/cel") else {
         return;
     };
@@ -120,11 +124,15 @@ fn check_expressions(walk: &mut Walk, object: &Object<'_>) {
             continue;
         };
         let pointer = format!("{pointer}/{index}/check_expr");
-        let cause = format!("resp_data is always empty, because {NO_OP}");
+        let cause = format!("resp_data is always empty, because {NO_OP_CAUSE}");
         if passes {
-            walk.unprotected(CODE, pointer, &format!("the body is not checked: {cause}"));
+            linter.warn_dropped_protection(
+                CODE,
+                pointer,
+                &format!("the body is not checked: {cause}"),
+            );
         } else {
-            walk.warn(
+            linter.warn(
                 CODE,
                 pointer,
                 format!("this expression rejects valid responses: {cause}"),
@@ -134,10 +142,10 @@ fn check_expressions(walk: &mut Walk, object: &Object<'_>) {
 }
 
 /// The pointer and options of a namespace, under whichever of its names counts.
-pub fn namespace<'v>(object: &Object<'v>, short: &str) -> Option<(String, &'v Value)> {
+pub fn namespace<'v>(object: &ConfigObject<'v>, short: &str) -> Option<(String, &'v Value)> {
     let extra = object.object("extra_config")?;
     let mut members = extra.map.iter();
     let (name, options) =
         members.find(|(name, _)| short_namespace(name) == short && !is_overridden(&extra, name))?;
-    Some((extra.to(name), options))
+    Some((extra.pointer_to(name), options))
 }

@@ -2,11 +2,11 @@
 
 use serde_json::{Map, Value};
 
-use super::client_ip::{ClientIpRules, bad_proxy};
-use super::levels::{ERROR_BODY, Kind, ROUTER};
+use super::client_ip::{ClientIpRules, first_invalid_proxy};
+use super::linter::{ConfigLinter, ConfigObject, is_zero_value, type_name};
 use super::model::{GzipProfile, RouterOptions};
-use super::walk::{Object, Walk, is_inert, type_name};
-use crate::engine::escape::clean;
+use super::schema::{ConfigValueType, ERROR_BODY, ROUTER};
+use crate::engine::escape::clean_path;
 use crate::layers::ignored_by_community_edition;
 
 /// KrakenD decodes this option on its own, so its type affects no other option.
@@ -23,8 +23,11 @@ const ALWAYS_APPLIED: [&str; 7] = [
 ];
 
 /// The options that KrakenD applies: one of the wrong type makes it ignore most others too.
-pub fn effective_options(walk: &mut Walk, router: &Object<'_>) -> Map<String, Value> {
-    walk.check_keys(router, &ROUTER);
+pub fn effective_options(
+    linter: &mut ConfigLinter,
+    router: &ConfigObject<'_>,
+) -> Map<String, Value> {
+    linter.check_keys(router, &ROUTER);
     let mut options = router.map.clone();
     let mut fails_to_decode = false;
     for (name, value) in router.map {
@@ -45,62 +48,66 @@ pub fn effective_options(walk: &mut Walk, router: &Object<'_>) -> Map<String, Va
             "{name} must be {expected}, not {}; KrakenD ignores {ignored}",
             type_name(value)
         );
-        walk.warn_at_value("wrong-type", router.to(name), message);
+        linter.warn_at_value("wrong-type", router.pointer_to(name), message);
     }
     if fails_to_decode {
         options.retain(|name, _| ALWAYS_APPLIED.contains(&name.as_str()));
         if router
             .map
             .get("trusted_proxies")
-            .is_some_and(|proxies| !is_inert(proxies))
+            .is_some_and(|proxies| !is_zero_value(proxies))
         {
             let message = "every client can choose its own address, because KrakenD ignores trusted_proxies while an option of the router has the wrong type; correct that option";
-            walk.unprotected("wrong-type", router.to("trusted_proxies"), message);
+            linter.warn_dropped_protection(
+                "wrong-type",
+                router.pointer_to("trusted_proxies"),
+                message,
+            );
         }
     }
     options
 }
 
 /// The type that `value` should have, if it has another.
-fn expected_type(kind: Kind, value: &Value) -> Option<&'static str> {
+fn expected_type(kind: ConfigValueType, value: &Value) -> Option<&'static str> {
     let is_text = |item: &Value| item.is_string() || item.is_null();
-    let (fits, expected) = match kind {
-        Kind::Flag => (value.is_boolean(), "true or false"),
-        Kind::Number => (value.is_number(), "a number"),
-        Kind::Texts => (
+    let (is_valid, expected) = match kind {
+        ConfigValueType::Flag => (value.is_boolean(), "true or false"),
+        ConfigValueType::Number => (value.is_number(), "a number"),
+        ConfigValueType::Texts => (
             value
                 .as_array()
                 .is_some_and(|items| items.iter().all(is_text)),
             "an array of strings",
         ),
-        Kind::Object(_) => (value.is_object(), "an object"),
+        ConfigValueType::Object(_) => (value.is_object(), "an object"),
         _ => (value.is_string(), "a string"),
     };
-    (!fits && !value.is_null()).then_some(expected)
+    (!is_valid && !value.is_null()).then_some(expected)
 }
 
-fn read_health_path(walk: &mut Walk, router: &Object<'_>) -> Option<String> {
-    let path = router.text("health_path")?;
+fn read_health_path(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> Option<String> {
+    let path = router.non_empty_string("health_path")?;
     if path.contains(['{', '}', '*', ':']) {
         let message = "health_path must have no parameters; use a value like \"/health\"";
-        walk.error("bad-path", router.to("health_path"), message);
+        linter.error("bad-path", router.pointer_to("health_path"), message);
     }
     Some(health_route(&path))
 }
 
 /// The path at which KrakenD serves a `health_path`: its router cleans it, and adds a missing first slash.
-pub fn health_route(written: &str) -> String {
-    clean(written).into_owned()
+pub fn health_route(raw: &str) -> String {
+    clean_path(raw).into_owned()
 }
 
 /// Reads the result of [`effective_options`].
-pub fn read(walk: &mut Walk, router: &Object<'_>) -> RouterOptions {
-    let path = read_health_path(walk, router);
+pub fn read(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> RouterOptions {
+    let path = read_health_path(linter, router);
     let health_path =
         (!router.boolean("disable_health")).then(|| path.unwrap_or_else(|| "/__health".to_owned()));
     let error_body = router.object("error_body");
     if let Some(body) = &error_body {
-        walk.check_keys(body, &ERROR_BODY);
+        linter.check_keys(body, &ERROR_BODY);
     }
     let body = |status: &str| {
         let body = error_body.as_ref()?.map.get(status);
@@ -116,29 +123,29 @@ pub fn read(walk: &mut Walk, router: &Object<'_>) -> RouterOptions {
         checks_parameters: !router.boolean("disable_path_decoding"),
         auto_options: router.boolean("auto_options"),
         return_error_msg: router.boolean("return_error_msg"),
-        client_ip: read_client_ip(walk, router),
-        gzip: read_gzip(walk, router),
-        max_payload: read_max_payload(walk, router),
-        not_found: body("404"),
-        wrong_method: body("405"),
+        client_ip: read_client_ip(linter, router),
+        gzip: read_gzip(linter, router),
+        max_payload: read_max_payload(linter, router),
+        not_found_body: body("404"),
+        method_not_allowed_body: body("405"),
         ..RouterOptions::default()
     }
 }
 
-fn needs_embedded(walk: &mut Walk, router: &Object<'_>, name: &str) {
+fn needs_embedded(linter: &mut ConfigLinter, router: &ConfigObject<'_>, name: &str) {
     let message = ignored_by_community_edition(name);
-    walk.needs_embedded("doubtful-option", router.to(name), message.into());
+    linter.needs_embedded("doubtful-option", router.pointer_to(name), message.into());
 }
 
 /// KrakenD Enterprise compresses by default and CE never does. So only an option that is written out turns it on.
-fn read_gzip(walk: &mut Walk, router: &Object<'_>) -> Option<GzipProfile> {
-    let name = router.text("gzip_profile");
+fn read_gzip(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> Option<GzipProfile> {
+    let name = router.non_empty_string("gzip_profile");
     let is_disabled = router.map.get("disable_gzip").and_then(Value::as_bool);
     if is_disabled.unwrap_or(name.is_none()) {
         return None;
     }
     needs_embedded(
-        walk,
+        linter,
         router,
         if name.is_some() {
             "gzip_profile"
@@ -154,27 +161,27 @@ fn read_gzip(walk: &mut Walk, router: &Object<'_>) -> Option<GzipProfile> {
             let message = format!(
                 "gzip_profile {other:?} is unknown, and counts as \"balanced\"; the others are \"speed\" and \"compression\""
             );
-            walk.warn_at_value("bad-option", router.to("gzip_profile"), message);
+            linter.warn_at_value("bad-option", router.pointer_to("gzip_profile"), message);
             GzipProfile::Balanced
         }
     })
 }
 
-fn read_max_payload(walk: &mut Walk, router: &Object<'_>) -> u64 {
+fn read_max_payload(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> u64 {
     let bytes = router.map.get("max_payload").and_then(Value::as_f64);
     let bytes = bytes.unwrap_or_default() as u64;
     if bytes > 0 {
-        needs_embedded(walk, router, "max_payload");
+        needs_embedded(linter, router, "max_payload");
     }
     bytes
 }
 
-fn read_client_ip(walk: &mut Walk, router: &Object<'_>) -> ClientIpRules {
-    if let Some(proxy) = bad_proxy(router.map) {
+fn read_client_ip(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> ClientIpRules {
+    if let Some(proxy) = first_invalid_proxy(router.map) {
         let message = format!(
             "{proxy:?} is not an address or a network, so KrakenD trusts neither it nor the entries after it; use a value like \"10.0.0.0/8\""
         );
-        walk.warn_at_value("bad-option", router.to("trusted_proxies"), message);
+        linter.warn_at_value("bad-option", router.pointer_to("trusted_proxies"), message);
     }
     ClientIpRules::read(router.map)
 }
@@ -183,8 +190,8 @@ fn read_client_ip(walk: &mut Walk, router: &Object<'_>) -> ClientIpRules {
 mod tests {
     #[test]
     fn a_health_path_is_served_where_gin_registers_it() {
-        for written in ["/health", "health", "//health", "./health"] {
-            assert_eq!(super::health_route(written), "/health");
+        for raw in ["/health", "health", "//health", "./health"] {
+            assert_eq!(super::health_route(raw), "/health");
         }
     }
 }

@@ -6,26 +6,26 @@ use std::time::Duration;
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
-use super::convert::whole_number;
+use super::coerce::coerce_integer;
 use super::duration::parse_duration;
-use super::levels::SERVICE;
-use super::model::{Endpoint, RouterOptions, ServiceConfig};
-use super::protections::Scope;
-use super::routes::{RouteConflicts, clean_routes};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{EndpointConfig, RouterOptions, ServiceConfig};
+use super::protections::FindingScope;
+use super::routes::{RouteConflictDetector, clean_routes};
+use super::schema::SERVICE;
 use super::unfilled::variable_in;
-use super::walk::{Object, Walk};
 use super::{backend, endpoint, exposed_routes, extra, tls_keys, transport};
 use crate::engine::RouteTable;
 use crate::server::TlsSettings;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
-const DNS_CACHE_TTL: Duration = Duration::from_secs(30);
+const DEFAULT_DNS_CACHE_TTL: Duration = Duration::from_secs(30);
 /// A shorter one has no effect in KrakenD.
-const LEAST_DNS_CACHE_TTL: Duration = Duration::from_secs(1);
+const MIN_DNS_CACHE_TTL: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 8080;
 
 /// What endpoints and backends inherit.
-pub struct Inherited {
+pub struct ServiceDefaults {
     pub timeout: Duration,
     pub cache_ttl: Duration,
     pub output_encoding: Option<String>,
@@ -37,72 +37,72 @@ pub struct Inherited {
 }
 
 /// Reads the service. `None` when there is nothing to build on; the walk then holds the errors.
-pub fn read(walk: &mut Walk, value: &Value) -> Option<ServiceConfig> {
-    let root = Object::new(value, String::new())?;
-    walk.has_mtls = tls_keys::has_mtls(&root);
-    walk.check_keys(&root, &SERVICE);
-    tls_keys::check_sections(walk, &root);
-    let is_secure = check_tls(walk, &root);
-    let (mut router, extra) = extra::read_service(walk, &root);
+pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
+    let root = ConfigObject::new(value, String::new())?;
+    linter.has_mtls = tls_keys::has_mtls(&root);
+    linter.check_keys(&root, &SERVICE);
+    tls_keys::check_sections(linter, &root);
+    let is_secure = check_tls(linter, &root);
+    let (mut router, extra) = extra::read_service(linter, &root);
     router.has_debug = root.boolean("debug_endpoint");
     router.has_echo = root.boolean("echo_endpoint");
-    let inherited = Inherited {
-        timeout: walk.duration(&root, "timeout").unwrap_or(DEFAULT_TIMEOUT),
-        cache_ttl: walk.duration(&root, "cache_ttl").unwrap_or_default(),
-        output_encoding: root.text("output_encoding"),
-        hosts: backend::read_hosts(walk, &root),
+    let inherited = ServiceDefaults {
+        timeout: linter.duration(&root, "timeout").unwrap_or(DEFAULT_TIMEOUT),
+        cache_ttl: linter.duration(&root, "cache_ttl").unwrap_or_default(),
+        output_encoding: root.non_empty_string("output_encoding"),
+        hosts: backend::read_hosts(linter, &root),
         dns_cache_ttl: root
             .string("dns_cache_ttl")
             .and_then(|text| parse_duration(&text).ok())
-            .filter(|ttl| *ttl >= LEAST_DNS_CACHE_TTL)
-            .unwrap_or(DNS_CACHE_TTL),
+            .filter(|ttl| *ttl >= MIN_DNS_CACHE_TTL)
+            .unwrap_or(DEFAULT_DNS_CACHE_TTL),
         parameters_anywhere: root.boolean("disable_rest"),
     };
-    let (endpoints, pointers) = read_endpoints(walk, &root, &inherited, &router);
+    let (endpoints, pointers) = read_endpoints(linter, &root, &inherited, &router);
     for agent in root.objects("async_agent") {
         for backend in agent.objects("backend") {
             if !backend.boolean("disable_host_sanitize") {
-                backend::read_hosts(walk, &backend);
+                backend::read_hosts(linter, &backend);
             }
         }
     }
     let config = ServiceConfig {
-        syntax: walk.syntax,
+        syntax: linter.syntax,
         name: root.string("name").unwrap_or_default(),
-        port: read_port(walk, &root),
-        listen_ip: read_listen_ip(walk, &root),
-        read_header_timeout: walk.duration(&root, "read_header_timeout"),
-        write_timeout: walk.duration(&root, "write_timeout"),
-        max_shutdown_wait: walk.duration(&root, "max_shutdown_wait_time"),
+        port: read_port(linter, &root),
+        listen_ip: read_listen_ip(linter, &root),
+        read_header_timeout: linter.duration(&root, "read_header_timeout"),
+        write_timeout: linter.duration(&root, "write_timeout"),
+        max_shutdown_wait: linter.duration(&root, "max_shutdown_wait_time"),
         is_secure,
-        transport: transport::read(walk, &root),
+        transport: transport::read(linter, &root),
         router,
         extra,
         endpoints,
         unsupported: Vec::new(),
     };
-    check_route_table(walk, &config);
-    exposed_routes::check_other_methods(walk, &config, &pointers);
+    check_route_table(linter, &config);
+    exposed_routes::check_other_methods(linter, &config, &pointers);
     Some(config)
 }
 
 /// Whether the document, as it was written, is of a version that is read here. Nothing else is worth telling of one that is not.
-pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
+pub fn check_version(linter: &mut ConfigLinter, value: &Value) -> bool {
     let Some(map) = value.as_object() else {
         return true;
     };
-    let written = map
+    let member = map
         .iter()
         .find(|(name, value)| name.eq_ignore_ascii_case("version") && !value.is_null());
-    let Some((_, version)) = written else {
+    let Some((_, version)) = member else {
         let message =
             "the document has no \"version\"; add \"version\": 3 for KrakenD 2, or 4 for KrakenD 3";
-        walk.error("missing-version", String::new(), message);
+        linter.error("missing-version", String::new(), message);
         return true;
     };
-    let number = whole_number(version);
+    let number = coerce_integer(version);
     if let Some(syntax) = number.and_then(SyntaxVersion::from_number) {
-        walk.syntax = syntax;
+        linter.syntax = syntax;
         return true;
     }
     let message = match number {
@@ -114,40 +114,40 @@ pub fn has_version(walk: &mut Walk, value: &Value) -> bool {
             "version {other} is not supported; write \"version\": 3 for KrakenD 2, or 4 for KrakenD 3"
         ),
     };
-    walk.error("unsupported-version", "/version".to_owned(), message);
+    linter.error("unsupported-version", "/version".to_owned(), message);
     false
 }
 
 /// Whether clients come over TLS. The files are on the nodes: this looks at the words alone.
-fn check_tls(walk: &mut Walk, root: &Object<'_>) -> bool {
+fn check_tls(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> bool {
     match TlsSettings::read(root.map) {
         Ok(None) => false,
         Ok(Some(settings)) => {
-            for note in settings.notes {
-                walk.warn("tls", root.to("tls"), note);
+            for warning in settings.warnings {
+                linter.warn("tls", root.pointer_to("tls"), warning);
             }
             true
         }
         Err(error) => {
-            walk.error("bad-tls", root.to("tls"), error.to_string());
+            linter.error("bad-tls", root.pointer_to("tls"), error.to_string());
             true
         }
     }
 }
 
-fn read_port(walk: &mut Walk, root: &Object<'_>) -> u16 {
+fn read_port(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> u16 {
     match root.integer("port") {
         None | Some(0) => DEFAULT_PORT,
         Some(port) => u16::try_from(port).unwrap_or_else(|_| {
             let message = format!("port {port} is out of range; choose one from 1 to 65535");
-            walk.error("bad-port", root.to("port"), message);
+            linter.error("bad-port", root.pointer_to("port"), message);
             DEFAULT_PORT
         }),
     }
 }
 
-fn read_listen_ip(walk: &mut Walk, root: &Object<'_>) -> Option<IpAddr> {
-    let text = root.text("listen_ip")?;
+fn read_listen_ip(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> Option<IpAddr> {
+    let text = root.non_empty_string("listen_ip")?;
     match text.parse() {
         Ok(ip) => Some(ip),
         Err(_) => {
@@ -157,7 +157,7 @@ fn read_listen_ip(walk: &mut Walk, root: &Object<'_>) -> Option<IpAddr> {
                     "listen_ip {text:?} is not an IP address; use a value like \"0.0.0.0\" or \"::\""
                 ),
             };
-            walk.error("bad-listen-ip", root.to("listen_ip"), message);
+            linter.error("bad-listen-ip", root.pointer_to("listen_ip"), message);
             None
         }
     }
@@ -165,18 +165,19 @@ fn read_listen_ip(walk: &mut Walk, root: &Object<'_>) -> Option<IpAddr> {
 
 /// The endpoints, and the JSON pointers of their paths.
 fn read_endpoints(
-    walk: &mut Walk,
-    root: &Object<'_>,
-    inherited: &Inherited,
+    linter: &mut ConfigLinter,
+    root: &ConfigObject<'_>,
+    inherited: &ServiceDefaults,
     router: &RouterOptions,
-) -> (Vec<Endpoint>, Vec<String>) {
+) -> (Vec<EndpointConfig>, Vec<String>) {
     let health_path = router.health_path.as_deref();
-    let mut conflicts = RouteConflicts::new(inherited.parameters_anywhere, router.auto_options);
+    let mut conflicts =
+        RouteConflictDetector::new(inherited.parameters_anywhere, router.auto_options);
     let mut endpoints = Vec::with_capacity(root.array("endpoints").len());
     let mut pointers = Vec::with_capacity(endpoints.capacity());
     for object in root.objects("endpoints") {
-        let read = |walk: &mut Walk| endpoint::read(walk, &object, inherited);
-        let Some(endpoint) = walk.within(Scope::endpoint(&object), read) else {
+        let read = |linter: &mut ConfigLinter| endpoint::read(linter, &object, inherited);
+        let Some(endpoint) = linter.with_scope(FindingScope::endpoint(&object), read) else {
             continue;
         };
         if endpoint.method == "GET" && health_path == Some(&endpoint.endpoint) {
@@ -184,25 +185,25 @@ fn read_endpoints(
                 "{} is the health endpoint; choose another path, or move health_path",
                 endpoint.endpoint
             );
-            walk.error("reserved-path", object.near("endpoint"), message);
+            linter.error("reserved-path", object.nearest_pointer("endpoint"), message);
         }
-        conflicts.add(walk, &object, &endpoint);
+        conflicts.add(linter, &object, &endpoint);
         endpoints.push(endpoint);
-        pointers.push(object.near("endpoint"));
+        pointers.push(object.nearest_pointer("endpoint"));
     }
     clean_routes(&mut endpoints, &conflicts);
     (endpoints, pointers)
 }
 
 /// Reports endpoints that gin keeps apart and the engine's route table cannot.
-fn check_route_table(walk: &mut Walk, config: &ServiceConfig) {
-    if walk.is_lenient() || walk.findings.has_errors() {
+fn check_route_table(linter: &mut ConfigLinter, config: &ServiceConfig) {
+    if linter.is_lenient() || linter.findings.has_errors() {
         return;
     }
-    if let Err(endpoint) = RouteTable::new(config).is_complete() {
+    if let Err(endpoint) = RouteTable::new(config).check_complete() {
         let message = format!(
             "the embedded gateway cannot tell {endpoint} from another route; change its path"
         );
-        walk.error("duplicate-endpoint", "/endpoints".to_owned(), message);
+        linter.error("duplicate-endpoint", "/endpoints".to_owned(), message);
     }
 }

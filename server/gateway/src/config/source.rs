@@ -2,33 +2,33 @@
 
 use serde_json::Value;
 
-use super::duplicate_parser::{self, Duplicates};
+use super::duplicate_parser::{self, DuplicateKeyTree};
 use super::positions::{offset_from_serde, position_of};
-use super::report::{Finding, Severity};
-use super::unfilled::{Unfilled, variable_at};
+use super::report::{Finding, FindingSeverity};
+use super::unfilled::{UnfilledPlaceholder, variable_at};
 
 /// The longest document that is read, in bytes.
 pub const MAX_DOCUMENT_BYTES: usize = 16 * 1024 * 1024;
 
-const COMMENTS: &str = "comments are not JSON; remove them, or write them as members whose name begins with \"@\", such as \"@comment\": \"…\"";
-const YAML: &str = "this is YAML; the command lines read it from a file whose name ends in .yml or .yaml, and the HTTP API takes only JSON";
-const TOML: &str = "this is TOML; the command lines read it from a file whose name ends in .toml, and the HTTP API takes only JSON";
-const UTF_16: &str =
+const COMMENTS_HINT: &str = "comments are not JSON; remove them, or write them as members whose name begins with \"@\", such as \"@comment\": \"…\"";
+const YAML_HINT: &str = "this is YAML; the command lines read it from a file whose name ends in .yml or .yaml, and the HTTP API takes only JSON";
+const TOML_HINT: &str = "this is TOML; the command lines read it from a file whose name ends in .toml, and the HTTP API takes only JSON";
+const UTF_16_HINT: &str =
     "the document is UTF-16, as some editors and PowerShell save it; save it as UTF-8";
 
 /// A document that is valid JSON.
 #[derive(Debug)]
-pub struct Source<'d> {
+pub struct ParsedDocument<'d> {
     pub text: &'d str,
     pub value: Value,
-    pub duplicates: Duplicates,
+    pub duplicates: DuplicateKeyTree,
 }
 
 /// Parses a document.
-pub fn read(document: &[u8]) -> Result<Source<'_>, Box<Finding>> {
-    let refuse = |code, line, column, message| {
+pub fn read(document: &[u8]) -> Result<ParsedDocument<'_>, Box<Finding>> {
+    let error_at = |code, line, column, message| {
         Box::new(Finding {
-            severity: Severity::Error,
+            severity: FindingSeverity::Error,
             code,
             pointer: String::new(),
             line,
@@ -44,24 +44,29 @@ pub fn read(document: &[u8]) -> Result<Source<'_>, Box<Finding>> {
             "the document has {} bytes, more than the {MAX_DOCUMENT_BYTES} allowed; split the gateway or remove what is not used",
             document.len()
         );
-        return Err(refuse("document-too-large", 1, 1, message));
+        return Err(error_at("document-too-large", 1, 1, message));
     }
     let text = std::str::from_utf8(document).map_err(|error| {
-        let good = String::from_utf8_lossy(&document[..error.valid_up_to()]).into_owned();
-        let place = position_of(&good, good.len());
+        let valid_prefix = String::from_utf8_lossy(&document[..error.valid_up_to()]).into_owned();
+        let position = position_of(&valid_prefix, valid_prefix.len());
         let message = match document {
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => UTF_16,
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => UTF_16_HINT,
             _ => "the document is not UTF-8; save it as UTF-8",
         };
-        refuse("invalid-json", place.line, place.column, message.to_owned())
+        error_at(
+            "invalid-json",
+            position.line,
+            position.column,
+            message.to_owned(),
+        )
     })?;
     let (value, duplicates) = duplicate_parser::parse(text).map_err(|error| {
         let offset = offset_from_serde(text, error.line(), error.column());
-        let place = position_of(text, offset);
-        let message = why(text, offset, &error.to_string());
-        refuse("invalid-json", place.line, place.column, message)
+        let position = position_of(text, offset);
+        let message = explain_syntax_error(text, offset, &error.to_string());
+        error_at("invalid-json", position.line, position.column, message)
     })?;
-    Ok(Source {
+    Ok(ParsedDocument {
         text,
         value,
         duplicates,
@@ -69,7 +74,7 @@ pub fn read(document: &[u8]) -> Result<Source<'_>, Box<Finding>> {
 }
 
 /// Why a text is no JSON, by what stands where the parser gave up.
-fn why(text: &str, offset: usize, reason: &str) -> String {
+fn explain_syntax_error(text: &str, offset: usize, reason: &str) -> String {
     if text.trim().is_empty() {
         return "the document is empty".to_owned();
     }
@@ -79,19 +84,19 @@ fn why(text: &str, offset: usize, reason: &str) -> String {
     }
     let (before, after) = text.split_at(offset);
     // The parser may stop at the first of two letters or at the second.
-    let at = |two: &str| {
-        after.starts_with(two) || before.ends_with(&two[..1]) && after.starts_with(&two[1..])
+    let is_at = |pair: &str| {
+        after.starts_with(pair) || before.ends_with(&pair[..1]) && after.starts_with(&pair[1..])
     };
-    if at("{{") {
-        return Unfilled::Template.message();
+    if is_at("{{") {
+        return UnfilledPlaceholder::Template.message();
     }
     if !text.trim_start().starts_with(['{', '['])
-        && let Some(other) = another_language(text)
+        && let Some(other) = other_format_hint(text)
     {
         return other.to_owned();
     }
-    if after.starts_with('#') || at("//") || at("/*") {
-        return COMMENTS.to_owned();
+    if after.starts_with('#') || is_at("//") || is_at("/*") {
+        return COMMENTS_HINT.to_owned();
     }
     if let Some(variable) = variable_at(after) {
         return variable.message();
@@ -105,18 +110,18 @@ fn why(text: &str, offset: usize, reason: &str) -> String {
 }
 
 /// What a text without a bracket at its beginning is, going by its first line that says something.
-fn another_language(text: &str) -> Option<&'static str> {
+fn other_format_hint(text: &str) -> Option<&'static str> {
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'))?;
     let name_ends = |c: char| !c.is_ascii_alphanumeric() && !"_-\"'@$".contains(c);
     let rest = first.trim_start_matches(|c| !name_ends(c)).trim_start();
     match rest.chars().next() {
-        _ if first.starts_with("---") || first.starts_with("%YAML") => Some(YAML),
-        Some(':') => Some(YAML),
-        Some('=') => Some(TOML),
-        _ if first.starts_with('[') => Some(TOML),
-        _ if first.starts_with("//") || first.starts_with("/*") => Some(COMMENTS),
-        _ => text.trim_start().starts_with('#').then_some(COMMENTS),
+        _ if first.starts_with("---") || first.starts_with("%YAML") => Some(YAML_HINT),
+        Some(':') => Some(YAML_HINT),
+        Some('=') => Some(TOML_HINT),
+        _ if first.starts_with('[') => Some(TOML_HINT),
+        _ if first.starts_with("//") || first.starts_with("/*") => Some(COMMENTS_HINT),
+        _ => text.trim_start().starts_with('#').then_some(COMMENTS_HINT),
     }
 }
 
@@ -125,8 +130,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_json_is_told_by_its_cause_and_place() {
-        for (text, words, place) in [
+    fn invalid_json_is_reported_with_its_cause_and_position() {
+        for (text, expected, position) in [
             (
                 "{\n \"version\": 3, # mine\n}",
                 "comments are not JSON",
@@ -163,8 +168,12 @@ mod tests {
             ("{'version': 3}", "double quotes", (1, 2)),
         ] {
             let finding = read(text.as_bytes()).expect_err(text);
-            assert!(finding.message.contains(words), "{text}: {finding}");
-            assert_eq!((finding.line, finding.column), place, "{text}: {finding}");
+            assert!(finding.message.contains(expected), "{text}: {finding}");
+            assert_eq!(
+                (finding.line, finding.column),
+                position,
+                "{text}: {finding}"
+            );
         }
         let utf_16 = read(b"\xff\xfe{\0}\0").expect_err("UTF-16");
         assert!(utf_16.message.contains("UTF-16"), "{utf_16}");

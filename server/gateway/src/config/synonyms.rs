@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::namespaces::{ignored, known_names, loss};
-use super::nearest::did_you_mean;
-use super::walk::{Object, Walk, is_comment, is_inert};
+use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
+use super::namespaces::{consequence_of_ignoring, known_names, warn_ignored};
+use super::suggest::did_you_mean;
 
 /// Namespaces without their family, normalized. Generic words such as `basic` or `service` may be a plugin's, and are left out.
 const BARE_NAMESPACES: [(&str, &str); 17] = [
@@ -43,7 +43,7 @@ const QUALIFIERS: [&str; 7] = [
 ];
 
 /// Normalized synonyms of `max_rate`.
-const RATES: [&str; 14] = [
+const RATE_SYNONYMS: [&str; 14] = [
     "limit",
     "max",
     "maxlimit",
@@ -75,46 +75,46 @@ pub fn normalize(name: &str) -> String {
 /// Reports the unknown member `name` if it is a namespace with other separators, without its family, or split into nested
 /// objects. Returns whether it is.
 pub fn check_namespace(
-    walk: &mut Walk,
+    linter: &mut ConfigLinter,
     code: &'static str,
-    parent: &Object<'_>,
+    parent: &ConfigObject<'_>,
     name: &str,
 ) -> bool {
     let Some(value) = parent.map.get(name) else {
         return false;
     };
     let nested = nested_namespaces(parent, name, "");
-    for (pointer, meant) in &nested {
+    for (pointer, intended) in &nested {
         let message = format!(
-            "KrakenD does not read a namespace from nested objects, so {}; did you mean {meant:?}, as one key of \"extra_config\"?",
-            loss(meant)
+            "KrakenD does not read a namespace from nested objects, so {}; did you mean {intended:?}, as one key of \"extra_config\"?",
+            consequence_of_ignoring(intended)
         );
-        ignored(walk, code, pointer.clone(), meant, message);
+        warn_ignored(linter, code, pointer.clone(), intended, message);
     }
     if !nested.is_empty() {
         return true;
     }
     // With a slash it is a misspelling; `false` or `0` switches nothing on.
-    let is_candidate = !name.contains('/') && (value.is_object() || !is_inert(value));
-    let Some(meant) = namespace(&normalize(name)).filter(|_| is_candidate) else {
+    let is_candidate = !name.contains('/') && (value.is_object() || !is_zero_value(value));
+    let Some(intended) = namespace(&normalize(name)).filter(|_| is_candidate) else {
         return false;
     };
     let message = format!(
-        "KrakenD ignores {name:?}, so {}; did you mean {meant:?} in \"extra_config\"?",
-        loss(meant)
+        "KrakenD ignores {name:?}, so {}; did you mean {intended:?} in \"extra_config\"?",
+        consequence_of_ignoring(intended)
     );
-    let beside = parent
+    let in_extra_config = parent
         .map
         .get("extra_config")
-        .and_then(|extra| extra.get(meant));
-    if parent.map.get(meant).or(beside) == Some(value) {
-        walk.warn(
+        .and_then(|extra| extra.get(intended));
+    if parent.map.get(intended).or(in_extra_config) == Some(value) {
+        linter.warn(
             code,
-            parent.to(name),
-            format!("KrakenD ignores {name:?}, which repeats {meant:?}"),
+            parent.pointer_to(name),
+            format!("KrakenD ignores {name:?}, which repeats {intended:?}"),
         );
     } else {
-        ignored(walk, code, parent.to(name), meant, message);
+        warn_ignored(linter, code, parent.pointer_to(name), intended, message);
     }
     true
 }
@@ -128,7 +128,11 @@ fn namespace(normalized: &str) -> Option<&'static str> {
 }
 
 /// The pointers and names of the namespaces that the members of `name` complete. `prefix` holds the normalized outer names.
-fn nested_namespaces(parent: &Object<'_>, name: &str, prefix: &str) -> Vec<(String, &'static str)> {
+fn nested_namespaces(
+    parent: &ConfigObject<'_>,
+    name: &str,
+    prefix: &str,
+) -> Vec<(String, &'static str)> {
     let token = normalize(name);
     let prefix = format!("{prefix}{token}");
     let completions = || {
@@ -139,12 +143,12 @@ fn nested_namespaces(parent: &Object<'_>, name: &str, prefix: &str) -> Vec<(Stri
     if token.is_empty() || completions().next().is_none() {
         return Vec::new();
     }
-    let Some(holder) = parent.object(name) else {
+    let Some(container) = parent.object(name) else {
         return Vec::new();
     };
     let mut found = Vec::new();
-    for member in holder.map.keys().filter(|member| !is_comment(member)) {
-        let deeper = nested_namespaces(&holder, member, &prefix);
+    for member in container.map.keys().filter(|member| !is_comment(member)) {
+        let deeper = nested_namespaces(&container, member, &prefix);
         if !deeper.is_empty() {
             found.extend(deeper);
             continue;
@@ -153,18 +157,22 @@ fn nested_namespaces(parent: &Object<'_>, name: &str, prefix: &str) -> Vec<(Stri
         let endings = completions().map(|(key, _)| &key[prefix.len()..]);
         // Short endings such as `cel` are one edit away from unrelated words.
         let endings = endings.filter(|ending| ending.len() > 5 || *ending == token);
-        let meant = match did_you_mean(&token, endings) {
+        let intended = match did_you_mean(&token, endings) {
             Some(ending) => namespace(&format!("{prefix}{ending}")),
             None if prefix == "qos" && token == "ratelimit" => namespace(&token),
             None => None,
         };
-        found.extend(meant.map(|meant| (holder.to(member), meant)));
+        found.extend(intended.map(|intended| (container.pointer_to(member), intended)));
     }
     found
 }
 
 /// Reports synonyms of restricting options in the namespace with the short name `short`. Returns their pointers.
-pub fn check_options(walk: &mut Walk, options: &Object<'_>, short: &str) -> Vec<String> {
+pub fn check_options(
+    linter: &mut ConfigLinter,
+    options: &ConfigObject<'_>,
+    short: &str,
+) -> Vec<String> {
     let find = match short {
         "auth/validator" => validator_option,
         _ if short.starts_with("qos/ratelimit/") => rate_option,
@@ -177,40 +185,47 @@ pub fn check_options(walk: &mut Walk, options: &Object<'_>, short: &str) -> Vec<
         };
         let message = format!(
             "KrakenD ignores the option {name:?}; did you mean {:?}?",
-            synonym.meant
+            synonym.intended
         );
-        if synonym.is_covered || is_inert(value) {
-            walk.warn("bad-option", options.to(name), message);
+        if synonym.is_covered || is_zero_value(value) {
+            linter.warn("bad-option", options.pointer_to(name), message);
         } else {
-            walk.unprotected("bad-option", options.to(name), &message);
+            linter.warn_dropped_protection("bad-option", options.pointer_to(name), &message);
         }
-        reported.push(options.to(name));
+        reported.push(options.pointer_to(name));
     }
     reported
 }
 
 /// An option under a name that KrakenD ignores.
-struct Synonym {
-    meant: &'static str,
+struct OptionSynonym {
+    intended: &'static str,
     /// Whether a real option provides the protection anyway.
     is_covered: bool,
 }
 
-fn validator_option(options: &Object<'_>, name: &str, value: &Value) -> Option<Synonym> {
+fn validator_option(
+    options: &ConfigObject<'_>,
+    name: &str,
+    value: &Value,
+) -> Option<OptionSynonym> {
     let unqualified = QUALIFIERS.iter().find_map(|word| name.strip_prefix(word));
-    let (meant, _) = VALIDATOR_OPTIONS.into_iter().find(|(meant, synonyms)| {
-        unqualified == Some(meant) || synonyms.contains(&unqualified.unwrap_or(name))
+    let (intended, _) = VALIDATOR_OPTIONS.into_iter().find(|(intended, synonyms)| {
+        unqualified == Some(intended) || synonyms.contains(&unqualified.unwrap_or(name))
     })?;
-    let is_covered = options.map.get(meant).is_some_and(|real| {
+    let is_covered = options.map.get(intended).is_some_and(|real| {
         real == value
             || real
                 .as_array()
                 .is_some_and(|items| items == std::slice::from_ref(value))
     });
-    Some(Synonym { meant, is_covered })
+    Some(OptionSynonym {
+        intended,
+        is_covered,
+    })
 }
 
-fn rate_option(options: &Object<'_>, name: &str, _: &Value) -> Option<Synonym> {
+fn rate_option(options: &ConfigObject<'_>, name: &str, _: &Value) -> Option<OptionSynonym> {
     let is_set = |option: &str| {
         options
             .map
@@ -221,10 +236,10 @@ fn rate_option(options: &Object<'_>, name: &str, _: &Value) -> Option<Synonym> {
     let per_client = name
         .strip_prefix("client")
         .or_else(|| name.strip_suffix("perclient"));
-    RATES
+    RATE_SYNONYMS
         .contains(&per_client.unwrap_or(name))
-        .then(|| Synonym {
-            meant: if per_client.is_some() {
+        .then(|| OptionSynonym {
+            intended: if per_client.is_some() {
                 "client_max_rate"
             } else {
                 "max_rate"

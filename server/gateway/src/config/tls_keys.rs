@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use super::levels::{Kind, Level, SERVICE, TLS};
-use super::nearest::did_you_mean;
+use super::linter::{ConfigLinter, ConfigObject, is_zero_value};
+use super::schema::{ConfigValueType, SERVICE, SectionSchema, TLS};
+use super::suggest::did_you_mean;
 use super::synonyms::normalize;
-use super::walk::{Object, Walk, is_inert};
 
 const ENABLE_MTLS: &str = "enable_mtls";
 const DISABLE_SYSTEM_CA_POOL: &str = "disable_system_ca_pool";
@@ -22,57 +22,69 @@ const MTLS_SYNONYMS: [&str; 7] = [
 ];
 
 /// Checks the keys of `tls`, `client_tls` and the objects in them.
-pub fn check_sections(walk: &mut Walk, root: &Object<'_>) {
+pub fn check_sections(linter: &mut ConfigLinter, root: &ConfigObject<'_>) {
     for name in ["tls", "client_tls"] {
         let kind = SERVICE.key(name).map(|key| key.kind);
-        if let (Some(section), Some(Kind::Object(level))) = (root.object(name), kind)
+        if let (Some(section), Some(ConfigValueType::Object(schema))) = (root.object(name), kind)
             && !section.boolean("disabled")
         {
-            check_section(walk, &section, level);
+            check_section(linter, &section, schema);
         }
     }
 }
 
-fn check_section(walk: &mut Walk, section: &Object<'_>, level: &'static Level) {
-    walk.check_keys(section, level);
-    for key in level.keys {
-        if let Kind::Objects(inner) = key.kind {
+fn check_section(
+    linter: &mut ConfigLinter,
+    section: &ConfigObject<'_>,
+    schema: &'static SectionSchema,
+) {
+    linter.check_keys(section, schema);
+    for key in schema.keys {
+        if let ConfigValueType::Objects(inner) = key.kind {
             for item in section.objects(key.name) {
-                walk.check_keys(&item, inner);
+                linter.check_keys(&item, inner);
             }
         }
     }
 }
 
 /// Whether the document's port demands client certificates.
-pub fn has_mtls(root: &Object<'_>) -> bool {
+pub fn has_mtls(root: &ConfigObject<'_>) -> bool {
     root.object("tls").is_some_and(|it| it.boolean(ENABLE_MTLS))
 }
 
 /// Reports the unknown member `name` if it was meant to restrict the certificates that are accepted. Returns whether it was.
-pub fn check_ignored(walk: &mut Walk, code: &'static str, parent: &Object<'_>, name: &str) -> bool {
-    let Some(value) = parent.map.get(name).filter(|value| !is_inert(value)) else {
+pub fn check_ignored(
+    linter: &mut ConfigLinter,
+    code: &'static str,
+    parent: &ConfigObject<'_>,
+    name: &str,
+) -> bool {
+    let Some(value) = parent.map.get(name).filter(|value| !is_zero_value(value)) else {
         return false;
     };
     // The TLS sections are the service's. A backend's unknown keys would be about its own connections.
-    if !walk.scope.is_service() {
+    if !linter.scope.is_service() {
         return false;
     }
-    let near = did_you_mean(name, TLS.names());
+    let suggestion = did_you_mean(name, TLS.names());
     let mut members = value.as_object().into_iter().flatten();
     let wraps_mtls = members.any(|(key, value)| key == ENABLE_MTLS && *value == Value::Bool(true));
-    let message = if !walk.has_mtls && (wraps_mtls || near == Some(ENABLE_MTLS) || is_mtls(name)) {
+    let message = if !linter.has_mtls
+        && (wraps_mtls || suggestion == Some(ENABLE_MTLS) || is_mtls(name))
+    {
         format!(
             "KrakenD ignores {name:?} here, so clients need no certificate; write {ENABLE_MTLS:?}: true in \"tls\", at the top level"
         )
-    } else if near == Some(DISABLE_SYSTEM_CA_POOL) && !parent.boolean(DISABLE_SYSTEM_CA_POOL) {
+    } else if suggestion == Some(DISABLE_SYSTEM_CA_POOL) && !parent.boolean(DISABLE_SYSTEM_CA_POOL)
+    {
         format!(
             "KrakenD ignores {name:?} here, so every public authority is trusted; write {DISABLE_SYSTEM_CA_POOL:?} in \"tls\" or \"client_tls\""
         )
     } else {
         return false;
     };
-    walk.unprotected(code, parent.to(name), &message);
+    linter.warn_dropped_protection(code, parent.pointer_to(name), &message);
     true
 }
 

@@ -1,25 +1,25 @@
 //! CEL expressions on a token that never see one. Only an endpoint's `auth/validator` evaluates them.
 
+use super::linter::{ConfigLinter, ConfigObject};
 use super::response_filters::namespace;
-use super::walk::{Object, Walk};
 use crate::layers::validation_cel;
 
-pub fn check_endpoint(walk: &mut Walk, endpoint: &Object<'_>) {
+pub fn check_endpoint(linter: &mut ConfigLinter, endpoint: &ConfigObject<'_>) {
     if namespace(endpoint, "auth/validator").is_none() {
         report(
-            walk,
+            linter,
             endpoint,
             "the endpoint has no \"auth/validator\"; add one",
         );
     }
 }
 
-pub fn check_backend(walk: &mut Walk, backend: &Object<'_>) {
+pub fn check_backend(linter: &mut ConfigLinter, backend: &ConfigObject<'_>) {
     let cause = "backends do not see the token; move it to the endpoint, beside \"auth/validator\"";
-    report(walk, backend, cause);
+    report(linter, backend, cause);
 }
 
-fn report(walk: &mut Walk, owner: &Object<'_>, cause: &str) {
+fn report(linter: &mut ConfigLinter, owner: &ConfigObject<'_>, cause: &str) {
     let Some((pointer, options)) = namespace(owner, "validation/cel") else {
         return;
     };
@@ -27,7 +27,7 @@ fn report(walk: &mut Walk, owner: &Object<'_>, cause: &str) {
         let source = entry["check_expr"].as_str();
         if source.is_some_and(validation_cel::is_token_rule) {
             let message = format!("this expression on JWT is never evaluated, because {cause}");
-            walk.unprotected(
+            linter.warn_dropped_protection(
                 "ignored-key",
                 format!("{pointer}/{index}/check_expr"),
                 &message,

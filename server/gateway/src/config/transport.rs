@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::duration::nanoseconds;
-use super::walk::{Object, Walk};
-use crate::tls::{Side, Spoken, TlsError, is_true, texts};
+use super::duration::parse_nanoseconds;
+use super::linter::{ConfigLinter, ConfigObject};
+use crate::tls::{TlsConfigSection, TlsError, TlsProtocols, is_true, strings};
 
-const SIDE: Side = Side {
-    section: "client_tls",
-    others: "backends",
+const TLS_SECTION: TlsConfigSection = TlsConfigSection {
+    name: "client_tls",
+    peers: "backends",
 };
 const MAX_IDLE_PER_HOST: usize = 250;
 /// As in Go's default transport. KrakenD has none, and never closes its connections to a host that DNS has stopped naming.
@@ -21,9 +21,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Everything about connections to backends. Configurations with equal ones share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transport {
+pub struct TransportConfig {
     /// `None` where the configuration says nothing of it.
-    pub tls: Option<ClientTls>,
+    pub tls: Option<ClientTlsConfig>,
     /// Whether answers are asked for without gzip.
     pub disable_compression: bool,
     pub disable_keep_alives: bool,
@@ -41,22 +41,22 @@ pub struct Transport {
 
 /// The section `client_tls`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientTls {
+pub struct ClientTlsConfig {
     /// Takes any certificate.
     pub allow_insecure: bool,
     pub ca_certs: Vec<PathBuf>,
     /// Whether those that the machine trusts are trusted as well.
-    pub system_authorities: bool,
-    pub spoken: Spoken,
+    pub trusts_system_cas: bool,
+    pub protocols: TlsProtocols,
     /// Certificates with their keys.
     pub certificates: Vec<(PathBuf, PathBuf)>,
     /// SHA-256 of public keys, of which a server must have one, where there are any.
     pub pins: Vec<Vec<u8>>,
 }
 
-impl Default for Transport {
+impl Default for TransportConfig {
     fn default() -> Self {
-        Transport {
+        TransportConfig {
             tls: None,
             disable_compression: false,
             disable_keep_alives: false,
@@ -70,42 +70,47 @@ impl Default for Transport {
     }
 }
 
-pub fn read(walk: &mut Walk, root: &Object<'_>) -> Transport {
-    let positive = |key: &str| signed(root, key).and_then(Result::ok);
+pub fn read(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> TransportConfig {
+    let positive = |key: &str| signed_duration(root, key).and_then(Result::ok);
     // Below zero it is switched off, and zero is the default.
-    let unless_off = |key: &str, default: Duration| match signed(root, key) {
+    let unless_disabled = |key: &str, default: Duration| match signed_duration(root, key) {
         Some(Ok(duration)) => Some(duration),
-        Some(Err(Negative)) => None,
+        Some(Err(NegativeDurationError)) => None,
         None => Some(default),
     };
     let number = |key: &str| root.integer(key).filter(|number| *number != 0);
     // Nothing is kept below zero, and the bound for all hosts holds for each.
-    let kept = |number: i64| usize::try_from(number).unwrap_or(0);
-    let per_host = number("max_idle_connections_per_host").map_or(MAX_IDLE_PER_HOST, kept);
-    let in_all = number("max_idle_connections").filter(|all| *all > 0);
-    Transport {
-        tls: read_tls(walk, root),
+    let pool_size = |number: i64| usize::try_from(number).unwrap_or(0);
+    let per_host = number("max_idle_connections_per_host").map_or(MAX_IDLE_PER_HOST, pool_size);
+    let total_limit = number("max_idle_connections").filter(|all| *all > 0);
+    TransportConfig {
+        tls: read_tls(linter, root),
         disable_compression: root.boolean("disable_compression"),
         disable_keep_alives: root.boolean("disable_keep_alives"),
-        max_idle_per_host: in_all.map_or(per_host, |all| per_host.min(kept(all))),
+        max_idle_per_host: total_limit.map_or(per_host, |all| per_host.min(pool_size(all))),
         idle_timeout: positive("idle_connection_timeout").unwrap_or(IDLE_TIMEOUT),
         response_header_timeout: positive("response_header_timeout"),
         dialer_timeout: positive("dialer_timeout"),
-        dialer_fallback_delay: unless_off("dialer_fallback_delay", FALLBACK_DELAY),
-        dialer_keep_alive: unless_off("dialer_keep_alive", KEEP_ALIVE),
+        dialer_fallback_delay: unless_disabled("dialer_fallback_delay", FALLBACK_DELAY),
+        dialer_keep_alive: unless_disabled("dialer_keep_alive", KEEP_ALIVE),
     }
 }
 
-struct Negative;
+struct NegativeDurationError;
 
 /// A duration that is set.
-fn signed(root: &Object<'_>, key: &str) -> Option<Result<Duration, Negative>> {
-    let nanoseconds = nanoseconds(&root.text(key)?).ok().filter(|it| *it != 0)?;
+fn signed_duration(
+    root: &ConfigObject<'_>,
+    key: &str,
+) -> Option<Result<Duration, NegativeDurationError>> {
+    let nanoseconds = parse_nanoseconds(&root.non_empty_string(key)?)
+        .ok()
+        .filter(|it| *it != 0)?;
     let duration = u64::try_from(nanoseconds).map(Duration::from_nanos);
-    Some(duration.map_err(|_| Negative))
+    Some(duration.map_err(|_| NegativeDurationError))
 }
 
-fn read_tls(walk: &mut Walk, root: &Object<'_>) -> Option<ClientTls> {
+fn read_tls(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> Option<ClientTlsConfig> {
     let insecure = root.boolean("allow_insecure_connections");
     let section = root.object("client_tls");
     if section.is_none() && !insecure {
@@ -113,17 +118,21 @@ fn read_tls(walk: &mut Walk, root: &Object<'_>) -> Option<ClientTls> {
     }
     let empty = Map::new();
     let map = section.map_or(&empty, |section| section.map);
-    let mut notes = Vec::new();
+    let mut warnings = Vec::new();
     // The files are on the nodes: this looks at the words alone.
-    match client_tls(map, insecure, &mut notes) {
+    match client_tls(map, insecure, &mut warnings) {
         Ok(tls) => {
-            for note in notes {
-                walk.aside("tls", root.near("client_tls"), note);
+            for warning in warnings {
+                linter.warn_if_embedded("tls", root.nearest_pointer("client_tls"), warning);
             }
             Some(tls)
         }
         Err(error) => {
-            walk.unsupported("bad-tls", root.near("client_tls"), error.to_string());
+            linter.unsupported(
+                "bad-tls",
+                root.nearest_pointer("client_tls"),
+                error.to_string(),
+            );
             None
         }
     }
@@ -132,19 +141,19 @@ fn read_tls(walk: &mut Walk, root: &Object<'_>) -> Option<ClientTls> {
 fn client_tls(
     section: &Map<String, Value>,
     insecure: bool,
-    notes: &mut Vec<String>,
-) -> Result<ClientTls, TlsError> {
+    warnings: &mut Vec<String>,
+) -> Result<ClientTlsConfig, TlsError> {
     let certificates = section.get("client_certs").and_then(Value::as_array);
     let certificates = certificates.into_iter().flatten().filter_map(|pair| {
         let file = |key| pair.get(key).and_then(Value::as_str).unwrap_or_default();
         let pair = (file("certificate"), file("private_key"));
         (pair != ("", "")).then(|| (pair.0.into(), pair.1.into()))
     });
-    Ok(ClientTls {
+    Ok(ClientTlsConfig {
         allow_insecure: insecure || is_true(section, "allow_insecure_connections"),
-        ca_certs: texts(section, "ca_certs").map(PathBuf::from).collect(),
-        system_authorities: !is_true(section, "disable_system_ca_pool"),
-        spoken: Spoken::read(section, SIDE, notes)?,
+        ca_certs: strings(section, "ca_certs").map(PathBuf::from).collect(),
+        trusts_system_cas: !is_true(section, "disable_system_ca_pool"),
+        protocols: TlsProtocols::read(section, TLS_SECTION, warnings)?,
         certificates: certificates.collect(),
         pins: Vec::new(),
     })
@@ -153,14 +162,14 @@ fn client_tls(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Strictness, parse};
-    use crate::tls::Version;
+    use crate::config::{CheckStrictness, parse};
+    use crate::tls::TlsVersion;
 
-    fn read(settings: &str) -> Transport {
+    fn read(settings: &str) -> TransportConfig {
         let document = format!(
             r#"{{"version": 3, {settings}, "endpoints": [{{"endpoint": "/a", "backend": [{{"host": ["https://b"]}}]}}]}}"#
         );
-        let parsed = parse(document.as_bytes(), Strictness::Strict);
+        let parsed = parse(document.as_bytes(), CheckStrictness::Strict);
         parsed
             .unwrap_or_else(|report| panic!("{report}"))
             .0
@@ -170,9 +179,9 @@ mod tests {
     #[test]
     fn settings_mean_what_they_mean_to_go() {
         let seconds = |s| Some(Duration::from_secs(s));
-        assert_eq!(read(r#""name": "x""#), Transport::default());
+        assert_eq!(read(r#""name": "x""#), TransportConfig::default());
         let zeros = r#""max_idle_connections_per_host": 0, "dialer_keep_alive": "0s", "dialer_timeout": "0""#;
-        assert_eq!(read(zeros), Transport::default());
+        assert_eq!(read(zeros), TransportConfig::default());
         let off = read(
             r#""dialer_keep_alive": "-1s", "dialer_fallback_delay": "-1s", "max_idle_connections_per_host": -1"#,
         );
@@ -196,17 +205,20 @@ mod tests {
     }
 
     #[test]
-    fn without_a_version_only_the_newest_is_spoken() {
+    fn without_a_min_version_only_tls_1_3_is_enabled() {
         let tls = read(r#""allow_insecure_connections": true"#)
             .tls
             .expect("TLS");
-        assert!(tls.allow_insecure && tls.system_authorities);
-        assert_eq!(tls.spoken.versions, [Version::Tls13]);
+        assert!(tls.allow_insecure && tls.trusts_system_cas);
+        assert_eq!(tls.protocols.versions, [TlsVersion::Tls13]);
         let section = r#""client_tls": {"min_version": "TLS12", "disable_system_ca_pool": true, "ca_certs": ["a.pem"],
             "client_certs": [{"certificate": "b.pem", "private_key": "b.key"}]}"#;
         let tls = read(section).tls.expect("TLS");
-        assert!(!tls.allow_insecure && !tls.system_authorities);
-        assert_eq!(tls.spoken.versions, [Version::Tls12, Version::Tls13]);
+        assert!(!tls.allow_insecure && !tls.trusts_system_cas);
+        assert_eq!(
+            tls.protocols.versions,
+            [TlsVersion::Tls12, TlsVersion::Tls13]
+        );
         assert_eq!(tls.ca_certs, [PathBuf::from("a.pem")]);
         assert_eq!(tls.certificates, [("b.pem".into(), "b.key".into())]);
     }

@@ -3,25 +3,25 @@
 use krakend_redact::push_token;
 use serde_json::Value;
 
-use super::walk::{Walk, is_comment};
+use super::linter::{ConfigLinter, is_comment};
 
 /// What stands in a text instead of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfilled<'t> {
+pub enum UnfilledPlaceholder<'t> {
     /// As written: `$PORT` or `${PORT}`.
     Variable(&'t str),
     /// `{{ … }}`.
     Template,
 }
 
-impl Unfilled<'_> {
+impl UnfilledPlaceholder<'_> {
     /// What it is, and what to do.
     pub fn message(self) -> String {
         match self {
-            Unfilled::Variable(name) => format!(
+            UnfilledPlaceholder::Variable(name) => format!(
                 "an unsubstituted variable: `{name}`; write its value, or leave it to the nodes: \"${{NAME}}\" (\"${{json:NAME}}\" for a number) and `config publish --variables`"
             ),
-            Unfilled::Template => {
+            UnfilledPlaceholder::Template => {
                 "an unrendered template: set FC_ENABLE=1 for `run` and `check`, or publish its directory (`config publish DIR`)".to_owned()
             }
         }
@@ -29,16 +29,16 @@ impl Unfilled<'_> {
 }
 
 /// The first variable or template in a text.
-pub fn variable_in(text: &str) -> Option<Unfilled<'_>> {
+pub fn variable_in(text: &str) -> Option<UnfilledPlaceholder<'_>> {
     if text.contains("{{") {
-        return Some(Unfilled::Template);
+        return Some(UnfilledPlaceholder::Template);
     }
     text.match_indices('$')
-        .find_map(|(at, _)| variable_at(&text[at..]))
+        .find_map(|(offset, _)| variable_at(&text[offset..]))
 }
 
 /// The variable that begins a text.
-pub fn variable_at(text: &str) -> Option<Unfilled<'_>> {
+pub fn variable_at(text: &str) -> Option<UnfilledPlaceholder<'_>> {
     let rest = text.strip_prefix('$')?;
     let inner = rest.strip_prefix('{').unwrap_or(rest);
     let length = inner
@@ -54,36 +54,36 @@ pub fn variable_at(text: &str) -> Option<Unfilled<'_>> {
         // With what stands behind the name, as in ${PORT:-8080}.
         true => text.find('}')? + 1,
     };
-    Some(Unfilled::Variable(&text[..end]))
+    Some(UnfilledPlaceholder::Variable(&text[..end]))
 }
 
 /// Warns of every string at or below `pointer` that still holds a template action or a `${NAME}`.
-pub fn check_leftovers(walk: &mut Walk, value: &Value, pointer: &mut String) {
-    let mut descend = |walk: &mut Walk, token: &str, child: &Value| {
+pub fn check_placeholders(linter: &mut ConfigLinter, value: &Value, pointer: &mut String) {
+    let mut descend = |linter: &mut ConfigLinter, token: &str, child: &Value| {
         let length = pointer.len();
         push_token(pointer, token);
-        check_leftovers(walk, child, pointer);
+        check_placeholders(linter, child, pointer);
         pointer.truncate(length);
     };
     match value {
         Value::Object(members) => {
             for (name, child) in members.iter().filter(|(name, _)| !is_comment(name)) {
-                descend(walk, name, child);
+                descend(linter, name, child);
             }
         }
         Value::Array(items) => {
             for (index, child) in items.iter().enumerate() {
-                descend(walk, &index.to_string(), child);
+                descend(linter, &index.to_string(), child);
             }
         }
         Value::String(text) if has_action(text) => {
             let message = "this value holds a template action ({{ … }}), which is served literally unless the gateway has FC_ENABLE=1; set that for `run`, or publish the file's directory with it (`FC_ENABLE=1 config publish DIR`)";
-            walk.warn_at_value("unrendered-template", pointer.clone(), message);
+            linter.warn_at_value("unrendered-template", pointer.clone(), message);
         }
         // A host with a variable has a finding of its own.
         Value::String(text) if has_braced_variable(text) && !pointer.contains("/host/") => {
             let message = "this value holds a ${NAME}, which is served literally; to have the nodes fill it in, publish with --variables";
-            walk.warn_at_value("unfilled-variable", pointer.clone(), message);
+            linter.warn_at_value("unfilled-variable", pointer.clone(), message);
         }
         _ => {}
     }
@@ -107,7 +107,7 @@ fn has_action(text: &str) -> bool {
 
 fn has_braced_variable(text: &str) -> bool {
     let mut starts = text.match_indices("${");
-    starts.any(|(at, _)| variable_at(&text[at..]).is_some())
+    starts.any(|(offset, _)| variable_at(&text[offset..]).is_some())
 }
 
 #[cfg(test)]
@@ -117,12 +117,12 @@ mod tests {
     #[test]
     fn variables_and_templates_are_told_from_text() {
         for (text, found) in [
-            ("$PORT,", Some(Unfilled::Variable("$PORT"))),
+            ("$PORT,", Some(UnfilledPlaceholder::Variable("$PORT"))),
             (
                 "http://${HOST:-a}:80",
-                Some(Unfilled::Variable("${HOST:-a}")),
+                Some(UnfilledPlaceholder::Variable("${HOST:-a}")),
             ),
-            ("{{ .port }}", Some(Unfilled::Template)),
+            ("{{ .port }}", Some(UnfilledPlaceholder::Template)),
             ("costs 5$", None),
             ("$1.00 ${", None),
         ] {

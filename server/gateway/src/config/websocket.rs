@@ -1,25 +1,29 @@
 //! Makes a WebSocket endpoint a no-op one, so that its handshake passes through the same layers as any request.
 
-use super::model::{AllowList, Backend, Endpoint, OutputEncoding};
-use super::walk::{Object, Walk};
+use super::linter::{ConfigLinter, ConfigObject};
+use super::model::{AllowList, BackendConfig, EndpointConfig, OutputEncoding};
 use crate::layers::websocket::{NAMESPACE, WebSocketOptions};
 
 /// The backend needs them whatever `input_headers` says.
 const HANDSHAKE_HEADERS: [&str; 2] = ["Sec-WebSocket-Key", "Sec-WebSocket-Protocol"];
 
-pub fn is_direct(endpoint: &Endpoint) -> bool {
-    WebSocketOptions::of(endpoint).is_some()
+pub fn is_direct(endpoint: &EndpointConfig) -> bool {
+    WebSocketOptions::for_endpoint(endpoint).is_some()
 }
 
-pub fn adapt_endpoint(walk: &mut Walk, object: &Object<'_>, endpoint: &mut Endpoint) {
-    let Some(options) = WebSocketOptions::of(endpoint) else {
+pub fn adapt_endpoint(
+    linter: &mut ConfigLinter,
+    object: &ConfigObject<'_>,
+    endpoint: &mut EndpointConfig,
+) {
+    let Some(options) = WebSocketOptions::for_endpoint(endpoint) else {
         return;
     };
     if endpoint.method != "GET" {
         let message = format!(
             "an endpoint with {NAMESPACE:?} needs the method GET, with which clients open a socket"
         );
-        walk.strict("bad-method", object.near("method"), message);
+        linter.error_if_embedded("bad-method", object.nearest_pointer("method"), message);
     }
     endpoint.output_encoding = OutputEncoding::NoOp;
     let mut names = options.input_headers;
@@ -36,7 +40,7 @@ pub fn adapt_endpoint(walk: &mut Walk, object: &Object<'_>, endpoint: &mut Endpo
     };
 }
 
-pub fn adapt_backend(backend: &mut Backend) {
+pub fn adapt_backend(backend: &mut BackendConfig) {
     if let AllowList::Only(names) = &mut backend.input_headers {
         names.extend(HANDSHAKE_HEADERS.map(str::to_owned));
     }

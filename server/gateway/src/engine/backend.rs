@@ -8,59 +8,69 @@ use futures::future::BoxFuture;
 use http::{Method, StatusCode, Uri};
 use tokio::time::timeout_at;
 
-use super::client::CallError;
+use super::client::BackendCallError;
 use super::escape;
-use super::exchange::{Answer, NextProxy, Proxy, Request};
-use super::failover::{HostPool, ResponseTime, RetryState, RetryableRequest};
-use super::headers::Passing;
-use super::hosts::{Host, Hosts};
-use super::wildcards::REST;
-use crate::config::{self, AllowList, Piece, UrlPattern, placeholder};
-use crate::layers::Place;
-use crate::layers::failing::Failing;
-use crate::statistics::{BackendSeries, Outcome};
+use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use super::failover::{HostPool, PeakResponseTime, RetryState, RetryableRequest};
+use super::headers::HeaderAllowList;
+use super::hosts::{BackendHost, BackendHosts};
+use super::wildcards::REST_PARAM;
+use crate::config::{self, AllowList, UrlPattern, UrlPatternPart, placeholder};
+use crate::layers::BuildContext;
+use crate::layers::failing::RejectAllLayer;
+use crate::statistics::{BackendCallOutcome, BackendSeries};
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
-pub struct Backend {
+pub struct BackendProxy {
     /// `None` for the client's.
     method: Option<Method>,
-    input_headers: Passing,
+    input_headers: HeaderAllowList,
     input_query_strings: AllowList,
     pattern: UrlPattern,
     /// Whether the rest of the client's path is appended to the pattern.
     is_wildcard: bool,
-    hosts: Hosts,
+    hosts: BackendHosts,
     /// `None` without failover.
     pool: Option<Arc<HostPool>>,
-    response_time: ResponseTime,
+    response_time: PeakResponseTime,
     next: NextProxy,
 }
 
-impl Backend {
-    pub fn wrap(backend: &config::Backend, next: NextProxy, place: &Place<'_>) -> NextProxy {
+impl BackendProxy {
+    pub fn wrap(
+        backend: &config::BackendConfig,
+        next: NextProxy,
+        context: &BuildContext<'_>,
+    ) -> NextProxy {
         let Ok(method) = Method::from_bytes(backend.method.as_bytes()) else {
-            return Failing::new(
+            return RejectAllLayer::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the backend's method is invalid",
             );
         };
-        Arc::new(Backend {
+        Arc::new(BackendProxy {
             method: Some(method).filter(|_| !backend.forwards_method),
-            input_headers: Passing::backend(&backend.input_headers),
+            input_headers: HeaderAllowList::for_backend(&backend.input_headers),
             input_query_strings: backend.input_query_strings.clone(),
             pattern: UrlPattern::compile(&backend.url_pattern),
-            is_wildcard: place.endpoint.is_some_and(config::Endpoint::is_wildcard),
-            hosts: Hosts::new(backend, place.statistics),
-            pool: HostPool::of(backend, place),
-            response_time: ResponseTime::default(),
+            is_wildcard: context
+                .endpoint
+                .is_some_and(config::EndpointConfig::is_wildcard),
+            hosts: BackendHosts::new(backend, context.statistics),
+            pool: HostPool::for_backend(backend, context),
+            response_time: PeakResponseTime::default(),
             next,
         })
     }
 
-    async fn ask(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+    async fn forward(
+        &self,
+        mut request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         request.path = path(&self.pattern, &request, self.is_wildcard)?;
         if self.is_wildcard {
-            request.path = with_rest(&request.path, request.param(REST).unwrap_or_default());
+            request.path =
+                append_wildcard_rest(&request.path, request.param(REST_PARAM).unwrap_or_default());
         }
         if let AllowList::Only(names) = &self.input_query_strings {
             request.query.retain(|(name, _)| names.contains(name));
@@ -68,7 +78,7 @@ impl Backend {
         if let Some(method) = &self.method {
             request.method = method.clone();
         }
-        self.input_headers.narrow(&mut request.headers);
+        self.input_headers.retain_allowed(&mut request.headers);
         if let Some(pool) = &self.pool {
             return Box::pin(self.call_with_failover(pool, request)).await;
         }
@@ -77,7 +87,11 @@ impl Backend {
         self.attempt(&host, request, deadline, None).await
     }
 
-    fn url(&self, host: &Host, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
+    fn url(
+        &self,
+        host: &BackendHost,
+        request: &ProxyRequest,
+    ) -> Result<Uri, http::uri::InvalidUri> {
         if self.pattern.is_fixed() && !self.is_wildcard && request.query.is_empty() {
             host.url(|| url(&host.address, request))
         } else {
@@ -89,16 +103,16 @@ impl Backend {
     async fn call_with_failover(
         &self,
         pool: &HostPool,
-        request: Box<Request>,
-    ) -> Result<Answer, CallError> {
+        request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         let (deadline, is_safe) = (request.deadline, request.method.is_safe());
         let hosts = self.hosts.all(deadline).await?;
         let request = RetryableRequest::new(request);
         let is_repeatable = is_safe && !request.has_streamed_body();
         let mut retries =
             RetryState::new(pool, &hosts, &self.response_time, deadline, is_repeatable);
-        let first = pool.choose(&hosts, &[], self.hosts.next_turn());
-        let mut host = first.ok_or(CallError::NoAddress)?;
+        let first = pool.choose(&hosts, &[], self.hosts.advance_cursor());
+        let mut host = first.ok_or(BackendCallError::NoAddress)?;
         loop {
             let (progress, deadline) = retries.begin_attempt(&host);
             let result = self
@@ -122,12 +136,12 @@ impl Backend {
 
     async fn attempt(
         &self,
-        host: &Host,
-        mut request: Box<Request>,
+        host: &BackendHost,
+        mut request: Box<ProxyRequest>,
         mut deadline: tokio::time::Instant,
         mut retries: Option<&mut RetryState<'_>>,
-    ) -> Result<Answer, CallError> {
-        let recorder = CallRecorder::new(&host.series);
+    ) -> Result<ProxyResponse, BackendCallError> {
+        let recorder = BackendCallRecorder::new(&host.series);
         request.url = Some(self.url(host, &request)?);
         let mut call = self.next.call(request);
         let result = loop {
@@ -136,7 +150,7 @@ impl Backend {
             }
             match retries.as_mut().and_then(|it| it.extend_attempt()) {
                 Some(later) => deadline = later,
-                None => break Err(CallError::Timeout),
+                None => break Err(BackendCallError::Timeout),
             }
         };
         recorder.finish(&result);
@@ -144,37 +158,46 @@ impl Backend {
     }
 }
 
-impl Proxy for Backend {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        self.ask(request).boxed()
+impl Proxy for BackendProxy {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        self.forward(request).boxed()
     }
 }
 
 /// The path, with the pattern's own query.
-fn path(pattern: &UrlPattern, request: &Request, is_wildcard: bool) -> Result<String, CallError> {
+fn path(
+    pattern: &UrlPattern,
+    request: &ProxyRequest,
+    is_wildcard: bool,
+) -> Result<String, BackendCallError> {
     let mut path = String::with_capacity(64);
-    for piece in &pattern.pieces {
+    for piece in &pattern.parts {
         match piece {
-            Piece::Literal(text) => path.push_str(text),
-            Piece::Path(name) | Piece::Query(name) => match request.param(name) {
+            UrlPatternPart::Literal(text) => path.push_str(text),
+            UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => match request.param(name) {
                 // The rest of the client's path would move into the place of an empty claim.
-                Some("") if is_wildcard && matches!(piece, Piece::Path(_)) => {
+                Some("") if is_wildcard && matches!(piece, UrlPatternPart::Path(_)) => {
                     path.push_str(&placeholder(name))
                 }
-                Some(value) => push_value(&mut path, value, matches!(piece, Piece::Query(_)))?,
+                Some(value) => {
+                    push_value(&mut path, value, matches!(piece, UrlPatternPart::Query(_)))?
+                }
                 // Never a shorter path, which may stand for more.
                 None => path.push_str(&placeholder(name)),
             },
         }
     }
     match path.bytes().any(|byte| byte.is_ascii_control()) {
-        true => Err(CallError::ControlCharacter),
-        false => Ok(escape::target(path)),
+        true => Err(BackendCallError::ControlCharacter),
+        false => Ok(escape::encode_target(path)),
     }
 }
 
 /// Appends the rest of a wildcard's path, before the pattern's own query.
-fn with_rest(target: &str, rest: &str) -> String {
+fn append_wildcard_rest(target: &str, rest: &str) -> String {
     // A backend's script or rule about `/admin` must match `/%61dmin` too.
     let rest = escape::decode_unreserved(rest);
     let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
@@ -182,30 +205,30 @@ fn with_rest(target: &str, rest: &str) -> String {
 }
 
 /// A value stays in its place: clients, tokens and earlier backends add no parameter to a query and end no path.
-fn push_value(path: &mut String, value: &str, in_query: bool) -> Result<(), CallError> {
-    let is_step = |segment: &str| {
-        let plain = escape::decode(segment);
-        matches!(plain.as_deref().unwrap_or(segment), "." | "..")
+fn push_value(path: &mut String, value: &str, in_query: bool) -> Result<(), BackendCallError> {
+    let is_dot_segment = |segment: &str| {
+        let decoded = escape::decode(segment);
+        matches!(decoded.as_deref().unwrap_or(segment), "." | "..")
     };
-    if !in_query && value.split('/').any(is_step) {
-        return Err(CallError::StepUp);
+    if !in_query && value.split('/').any(is_dot_segment) {
+        return Err(BackendCallError::PathTraversal);
     }
-    let leads_away = |c: char| c == '#' || c == if in_query { '&' } else { '?' };
+    let is_delimiter = |c: char| c == '#' || c == if in_query { '&' } else { '?' };
     let mut rest = value;
-    while let Some(at) = rest.find(leads_away) {
-        path.push_str(&rest[..at]);
-        path.push_str(match rest.as_bytes()[at] {
+    while let Some(index) = rest.find(is_delimiter) {
+        path.push_str(&rest[..index]);
+        path.push_str(match rest.as_bytes()[index] {
             b'#' => "%23",
             b'&' => "%26",
             _ => "%3F",
         });
-        rest = &rest[at + 1..];
+        rest = &rest[index + 1..];
     }
     path.push_str(rest);
     Ok(())
 }
 
-fn url(host: &str, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
+fn url(host: &str, request: &ProxyRequest) -> Result<Uri, http::uri::InvalidUri> {
     let mut url = String::with_capacity(host.len() + request.path.len() + 32);
     url.push_str(host);
     url.push_str(&request.path);
@@ -221,36 +244,36 @@ fn url(host: &str, request: &Request) -> Result<Uri, http::uri::InvalidUri> {
 }
 
 /// Counts a backend's call; one that is dropped unfinished was abandoned by its client.
-struct CallRecorder<'t> {
+struct BackendCallRecorder<'t> {
     series: &'t Arc<BackendSeries>,
     started: Instant,
     /// `None` if the backend was skipped.
-    outcome: Option<Outcome>,
+    outcome: Option<BackendCallOutcome>,
 }
 
-impl<'t> CallRecorder<'t> {
+impl<'t> BackendCallRecorder<'t> {
     fn new(series: &'t Arc<BackendSeries>) -> Self {
-        CallRecorder {
+        BackendCallRecorder {
             series,
             started: Instant::now(),
-            outcome: Some(Outcome::Abandoned),
+            outcome: Some(BackendCallOutcome::Abandoned),
         }
     }
 
-    fn finish(mut self, result: &Result<Answer, CallError>) {
+    fn finish(mut self, result: &Result<ProxyResponse, BackendCallError>) {
         self.outcome = match result {
             // `return_error_details` turns a failure into an incomplete response.
-            Ok(answer) if !answer.is_complete => Some(Outcome::Error),
-            Ok(_) => Some(Outcome::Answered),
-            Err(CallError::Timeout) => Some(Outcome::Timeout),
-            Err(error) if error.limit_status().is_some() => Some(Outcome::Abandoned),
-            Err(CallError::Refused(refusal)) if refusal.is_skip => None,
-            Err(_) => Some(Outcome::Error),
+            Ok(response) if !response.is_complete => Some(BackendCallOutcome::Error),
+            Ok(_) => Some(BackendCallOutcome::Success),
+            Err(BackendCallError::Timeout) => Some(BackendCallOutcome::Timeout),
+            Err(error) if error.limit_status().is_some() => Some(BackendCallOutcome::Abandoned),
+            Err(BackendCallError::Rejected(rejection)) if rejection.is_skip => None,
+            Err(_) => Some(BackendCallOutcome::Error),
         };
     }
 }
 
-impl Drop for CallRecorder<'_> {
+impl Drop for BackendCallRecorder<'_> {
     fn drop(&mut self) {
         if let Some(outcome) = self.outcome {
             self.series.record(outcome, self.started.elapsed());
@@ -263,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_stays_in_its_place() {
+    fn a_parameter_value_cannot_change_the_structure_of_the_url() {
         for (value, in_query, expected) in [
             ("a/b c", false, Some("a/b c")),
             ("a?b#c&d", false, Some("a%3Fb%23c&d")),

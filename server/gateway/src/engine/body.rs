@@ -10,13 +10,13 @@ use http::{Method, StatusCode};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::Sleep;
 
-use super::client::{AnswerBody, CallError};
+use super::client::{BackendBody, BackendCallError};
 use super::failover::LazyBody;
 use super::gzip::GzipBody;
 use super::payload_limit;
 use crate::body_buffer::{ReadBodyError, read_body};
 use crate::memory_budget;
-use crate::server::{Incoming, UpgradedConnection};
+use crate::server::{IncomingBody, UpgradedConnection};
 use crate::statistics::RequestRecorder;
 
 /// Why an answer ended before its end.
@@ -27,7 +27,7 @@ pub enum BodyError {
     Backend(#[source] std::io::Error),
     /// It says that it is packed, and cannot be unpacked.
     #[error("the backend's response is not valid gzip: {0}")]
-    Packed(#[source] std::io::Error),
+    Decompression(#[source] std::io::Error),
     /// The encoder for the client failed.
     #[error("the response cannot be compressed: {0}")]
     Compression(#[source] std::io::Error),
@@ -40,20 +40,20 @@ pub enum BodyError {
 
 /// The body of the engine's responses. It is boxed, because every layer moves it.
 #[derive(Debug)]
-pub struct Body(Box<BodyState>);
+pub struct GatewayBody(Box<BodyState>);
 
 #[derive(Debug)]
 struct BodyState {
-    kind: Kind,
+    source: BodySource,
     recorder: Option<RequestRecorder>,
     is_counted: bool,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum BodySource {
     Full(Option<Bytes>),
     Stream {
-        inner: AnswerBody,
+        inner: BackendBody,
         deadline: tokio::time::Instant,
         /// Set once there is something to wait for.
         timer: Option<Pin<Box<Sleep>>>,
@@ -61,10 +61,10 @@ enum Kind {
     Gzip(Box<GzipBody>),
 }
 
-impl Body {
-    fn new(kind: Kind) -> Self {
-        Body(Box::new(BodyState {
-            kind,
+impl GatewayBody {
+    fn new(source: BodySource) -> Self {
+        GatewayBody(Box::new(BodyState {
+            source,
             recorder: None,
             is_counted: false,
         }))
@@ -73,12 +73,14 @@ impl Body {
     /// A body that is there already; may be empty.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = memory_budget::count(bytes.into());
-        Self::new(Kind::Full(Some(bytes).filter(|bytes| !bytes.is_empty())))
+        Self::new(BodySource::Full(
+            Some(bytes).filter(|bytes| !bytes.is_empty()),
+        ))
     }
 
     /// A backend's body, passed on as it comes.
-    pub(crate) fn stream(inner: AnswerBody, deadline: tokio::time::Instant) -> Self {
-        Self::new(Kind::Stream {
+    pub(crate) fn stream(inner: BackendBody, deadline: tokio::time::Instant) -> Self {
+        Self::new(BodySource::Stream {
             inner,
             deadline,
             timer: None,
@@ -87,35 +89,35 @@ impl Body {
 
     /// The end of the endpoint's timeout, if the body still occupies a backend.
     pub fn deadline(&self) -> Option<tokio::time::Instant> {
-        match &self.0.kind {
-            Kind::Full(_) => None,
-            Kind::Stream { deadline, .. } => Some(*deadline),
-            Kind::Gzip(body) => body.inner.deadline(),
+        match &self.0.source {
+            BodySource::Full(_) => None,
+            BodySource::Stream { deadline, .. } => Some(*deadline),
+            BodySource::Gzip(body) => body.inner.deadline(),
         }
     }
 
     /// Puts an encoder around the data. The request stays counted here, with the bytes that the client gets.
     pub(super) fn compressed(mut self, encoder: impl FnOnce(Self) -> GzipBody) -> Self {
-        let inner = Self::new(self.0.kind);
-        self.0.kind = Kind::Gzip(Box::new(encoder(inner)));
+        let inner = Self::new(self.0.source);
+        self.0.source = BodySource::Gzip(Box::new(encoder(inner)));
         self
     }
 
     /// Whether it comes from a backend that has declared no length.
-    pub(super) fn is_open_ended(&self) -> bool {
-        matches!(&self.0.kind, Kind::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
+    pub(super) fn has_unknown_length(&self) -> bool {
+        matches!(&self.0.source, BodySource::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
     }
 
     /// The connection of a backend that has switched protocols.
     pub(super) fn into_upgraded(self) -> Option<UpgradedConnection> {
-        match self.0.kind {
-            Kind::Stream { inner, .. } => inner.into_upgraded(),
-            Kind::Full(_) | Kind::Gzip(_) => None,
+        match self.0.source {
+            BodySource::Stream { inner, .. } => inner.into_upgraded(),
+            BodySource::Full(_) | BodySource::Gzip(_) => None,
         }
     }
 
     /// Counts the request when this body has been sent.
-    pub(crate) fn recorded(mut self, recorder: RequestRecorder) -> Self {
+    pub(crate) fn with_recorder(mut self, recorder: RequestRecorder) -> Self {
         self.0.recorder = Some(recorder);
         self.0.is_counted = true;
         self
@@ -170,7 +172,7 @@ impl Body {
     }
 }
 
-impl hyper::body::Body for Body {
+impl hyper::body::Body for GatewayBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -179,16 +181,18 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        let polled = match &mut this.0.kind {
-            Kind::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Kind::Gzip(body) => body.poll_frame(cx),
-            Kind::Stream {
+        let polled = match &mut this.0.source {
+            BodySource::Full(bytes) => {
+                Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes))))
+            }
+            BodySource::Gzip(body) => body.poll_frame(cx),
+            BodySource::Stream {
                 inner,
                 deadline,
                 timer,
             } => {
                 let polled = Pin::new(&mut *inner).poll_frame(cx);
-                let is_late = match &polled {
+                let is_timed_out = match &polled {
                     Poll::Pending => timer
                         .get_or_insert_with(|| Box::pin(tokio::time::sleep_until(*deadline)))
                         .as_mut()
@@ -200,7 +204,7 @@ impl hyper::body::Body for Body {
                     }
                     Poll::Ready(_) => false,
                 };
-                if is_late {
+                if is_timed_out {
                     Poll::Ready(Some(Err(BodyError::Timeout)))
                 } else {
                     polled
@@ -214,18 +218,20 @@ impl hyper::body::Body for Body {
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.0.kind {
-            Kind::Full(bytes) => bytes.is_none(),
-            Kind::Stream { inner, .. } => inner.is_end_stream(),
-            Kind::Gzip(body) => body.is_end_stream(),
+        match &self.0.source {
+            BodySource::Full(bytes) => bytes.is_none(),
+            BodySource::Stream { inner, .. } => inner.is_end_stream(),
+            BodySource::Gzip(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.0.kind {
-            Kind::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Kind::Stream { inner, .. } => inner.size_hint(),
-            Kind::Gzip(_) => SizeHint::default(),
+        match &self.0.source {
+            BodySource::Full(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64)
+            }
+            BodySource::Stream { inner, .. } => inner.size_hint(),
+            BodySource::Gzip(_) => SizeHint::default(),
         }
     }
 }
@@ -236,13 +242,13 @@ pub enum ClientBody {
     Empty,
     Full(Option<Bytes>),
     /// The client's body as it comes.
-    Stream(Incoming),
+    Stream(IncomingBody),
     /// A streamed body that another host may still get.
     Retryable(Box<LazyBody>),
 }
 
-impl From<Incoming> for ClientBody {
-    fn from(body: Incoming) -> Self {
+impl From<IncomingBody> for ClientBody {
+    fn from(body: IncomingBody) -> Self {
         match hyper::body::Body::is_end_stream(&body) {
             true => ClientBody::Empty,
             false => ClientBody::Stream(body),
@@ -265,14 +271,17 @@ impl ClientBody {
     }
 
     /// Reads it, so that it can be looked at and copied.
-    pub async fn read(&mut self, deadline: tokio::time::Instant) -> Result<Bytes, CallError> {
+    pub async fn read(
+        &mut self,
+        deadline: tokio::time::Instant,
+    ) -> Result<Bytes, BackendCallError> {
         let bytes = match std::mem::replace(self, ClientBody::Empty) {
             ClientBody::Empty => Bytes::new(),
             ClientBody::Full(bytes) => bytes.unwrap_or_default(),
             ClientBody::Stream(body) => read_until(body, deadline).await?,
             ClientBody::Retryable(body) => {
                 let shared = body.shared();
-                let bytes = read_until(Incoming::Wrapped(body), deadline).await?;
+                let bytes = read_until(IncomingBody::Wrapped(body), deadline).await?;
                 shared.store(bytes.clone());
                 bytes
             }
@@ -292,12 +301,18 @@ impl ClientBody {
     }
 }
 
-async fn read_until(body: Incoming, deadline: tokio::time::Instant) -> Result<Bytes, CallError> {
-    let read = tokio::time::timeout_at(deadline, read_body(body)).await;
-    read.map_err(|_| CallError::Timeout)?
+async fn read_until(
+    body: IncomingBody,
+    deadline: tokio::time::Instant,
+) -> Result<Bytes, BackendCallError> {
+    let result = tokio::time::timeout_at(deadline, read_body(body)).await;
+    result
+        .map_err(|_| BackendCallError::Timeout)?
         .map_err(|error| match error {
-            ReadBodyError::Budget(error) => CallError::from_request_budget(error),
-            ReadBodyError::Read(error) => payload_limit::attribute(CallError::Body(error)),
+            ReadBodyError::Budget(error) => BackendCallError::from_request_budget(error),
+            ReadBodyError::Read(error) => {
+                payload_limit::attribute_to_client(BackendCallError::Body(error))
+            }
         })
 }
 

@@ -1,11 +1,11 @@
 //! Calling a backend: one HTTP exchange as Go's client has it, with redirects and the retry of a stale connection.
 
-mod answer;
+mod backend_body;
 mod cached;
 mod connect;
+mod connection;
 mod credentials;
-mod line;
-mod observed;
+mod instrumented;
 mod outgoing;
 mod pins;
 mod pool;
@@ -24,41 +24,41 @@ use http::header::{self, Entry, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
 use tokio::sync::oneshot;
 
-pub use answer::{AnswerBody, Listener, is_packed};
+pub use backend_body::{BackendBody, BodyObserver, is_gzip};
 pub use cached::ServedByCache;
+pub use connection::ResponseBody;
 pub use credentials::without_credentials;
-pub use line::Answering;
-pub use pool::{ExchangeError, Pool, Sent};
+pub use pool::{ConnectionPool, HttpExchangeError, RequestBody};
 
-use self::connect::Connector;
-use self::outgoing::Outgoing;
-use self::proxies::Proxies;
-use self::redirect::{Hop, MAX_REQUESTS};
+use self::connect::BackendConnector;
+use self::outgoing::OutgoingBody;
+use self::proxies::ForwardProxies;
+use self::redirect::{MAX_REQUESTS, RequestHop};
 use super::body::ClientBody;
-use super::exchange::Refusal;
-use crate::config::Transport;
+use super::exchange::RejectionError;
+use crate::config::TransportConfig;
 use crate::content_coding;
-use crate::layers::Exchanges;
+use crate::layers::HttpClientTelemetry;
 use crate::layers::qos_http_cache::BackendCache;
-use crate::memory_budget::{BudgetError, ExceededLimit};
+use crate::memory_budget::{ExceededLimit, MemoryBudgetError};
 use crate::server::RequestBodyError;
-use crate::tls::Stamps;
+use crate::tls::FileChangeStamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 /// What Go calls itself where nobody else has a name, such as behind a backend's `input_headers`.
-const GO: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
+const GO_USER_AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
 /// Why a call gave no usable answer.
 #[derive(Debug, thiserror::Error)]
-pub enum CallError {
+pub enum BackendCallError {
     #[error("the backend's address is not a URL: {0}")]
     Address(#[from] http::uri::InvalidUri),
-    #[error("the backend request failed: {}", whole(.0))]
-    Exchange(#[from] ExchangeError),
+    #[error("the backend request failed: {}", format_with_causes(.0))]
+    Exchange(#[from] HttpExchangeError),
     /// The first host has responded, so the request may have had its effect.
-    #[error("the backend request failed after a redirect: {}", whole(.0))]
-    AfterRedirect(ExchangeError),
+    #[error("the backend request failed after a redirect: {}", format_with_causes(.0))]
+    AfterRedirect(HttpExchangeError),
     #[error("the backend switched protocols without a valid WebSocket handshake")]
     BadHandshake,
     #[error("the request body is too large to process: {0}")]
@@ -69,30 +69,30 @@ pub enum CallError {
     ResponseTooLarge(ExceededLimit),
     #[error("the response is nested more than {0} levels deep, which only JSON output allows")]
     ResponseTooDeep(usize),
-    #[error("{}", BudgetError::Exhausted)]
+    #[error("{}", MemoryBudgetError::Exhausted)]
     Overloaded,
     /// Neither 200 nor 201. In KrakenD's words: clients may read them.
-    #[error("invalid status code {} {asked}", .status.as_u16())]
+    #[error("invalid status code {} {target}", .status.as_u16())]
     Status {
         status: StatusCode,
         /// Method, pattern and address.
-        asked: String,
+        target: String,
     },
     #[error("the backend's answer could not be read: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
     #[error("the backend's answer could not be decoded: {0}")]
     Decode(String),
     /// Of several backends that all failed.
-    #[error("{}", lines(.0))]
-    Several(Vec<CallError>),
+    #[error("{}", join_errors(.0))]
+    Multiple(Vec<BackendCallError>),
     #[error("a parameter contains a control character, which URLs do not allow")]
     ControlCharacter,
     #[error("a parameter would escape the path of the backend's url_pattern")]
-    StepUp,
+    PathTraversal,
     #[error("no host was chosen for the backend")]
     NoAddress,
     #[error("{0}")]
-    Refused(Box<Refusal>),
+    Rejected(Box<RejectionError>),
     #[error("the backend did not answer in time")]
     Timeout,
     #[error("the backend redirected {MAX_REQUESTS} times")]
@@ -101,18 +101,18 @@ pub enum CallError {
     BadRedirect(String),
 }
 
-impl CallError {
-    pub fn from_request_budget(error: BudgetError) -> Self {
+impl BackendCallError {
+    pub fn from_request_budget(error: MemoryBudgetError) -> Self {
         match error {
-            BudgetError::TooLarge(limit) => Self::BodyTooLarge(limit),
-            BudgetError::Exhausted => Self::Overloaded,
+            MemoryBudgetError::TooLarge(limit) => Self::BodyTooLarge(limit),
+            MemoryBudgetError::Exhausted => Self::Overloaded,
         }
     }
 
-    pub fn from_response_budget(error: BudgetError) -> Self {
+    pub fn from_response_budget(error: MemoryBudgetError) -> Self {
         match error {
-            BudgetError::TooLarge(limit) => Self::ResponseTooLarge(limit),
-            BudgetError::Exhausted => Self::Overloaded,
+            MemoryBudgetError::TooLarge(limit) => Self::ResponseTooLarge(limit),
+            MemoryBudgetError::Exhausted => Self::Overloaded,
         }
     }
 
@@ -122,19 +122,19 @@ impl CallError {
             Self::BodyTooLarge(_) => Some(StatusCode::PAYLOAD_TOO_LARGE),
             Self::RequestBody(error) => Some(error.status()),
             Self::Overloaded => Some(StatusCode::SERVICE_UNAVAILABLE),
-            Self::Several(errors) => errors.iter().find_map(Self::limit_status),
+            Self::Multiple(errors) => errors.iter().find_map(Self::limit_status),
             _ => None,
         }
     }
 }
 
-fn lines(errors: &[CallError]) -> String {
-    let lines: Vec<_> = errors.iter().map(CallError::to_string).collect();
-    lines.join("\n")
+fn join_errors(errors: &[BackendCallError]) -> String {
+    let messages: Vec<_> = errors.iter().map(BackendCallError::to_string).collect();
+    messages.join("\n")
 }
 
 /// An error with what led to it, which alone says what to do.
-fn whole(error: &dyn std::error::Error) -> String {
+fn format_with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -148,31 +148,35 @@ fn whole(error: &dyn std::error::Error) -> String {
 /// The client for the backends of a configuration. Clones share its connections.
 #[derive(Clone)]
 pub struct HttpClient {
-    shared: Arc<Shared>,
+    state: Arc<HttpClientState>,
     /// Of a backend that wants one.
     cache: Option<BackendCache>,
     /// Of a backend that telemetry is told of.
-    exchanges: Option<Arc<Exchanges>>,
+    telemetry: Option<Arc<HttpClientTelemetry>>,
     /// Whether a redirect may get the body as well, which has been read then.
-    pub sends_again: bool,
+    pub resends_body_on_redirect: bool,
     pub follows_redirects: bool,
 }
 
-struct Shared {
-    pool: Pool<Outgoing>,
-    transport: Transport,
-    files: Stamps,
-    proxies: Arc<Proxies>,
+struct HttpClientState {
+    pool: ConnectionPool<OutgoingBody>,
+    transport: TransportConfig,
+    tls_file_stamps: FileChangeStamps,
+    proxies: Arc<ForwardProxies>,
 }
 
-impl Shared {
-    fn new(transport: &Transport, files: Stamps, proxies: Arc<Proxies>) -> Self {
-        let connector = Connector::new(transport, proxies.clone());
-        let pool = Pool::new(transport, connector);
-        Shared {
+impl HttpClientState {
+    fn new(
+        transport: &TransportConfig,
+        tls_file_stamps: FileChangeStamps,
+        proxies: Arc<ForwardProxies>,
+    ) -> Self {
+        let connector = BackendConnector::new(transport, proxies.clone());
+        let pool = ConnectionPool::new(transport, connector);
+        HttpClientState {
             pool,
             transport: transport.clone(),
-            files,
+            tls_file_stamps,
             proxies,
         }
     }
@@ -180,29 +184,35 @@ impl Shared {
 
 impl HttpClient {
     /// One with these settings: `previous` with its connections, where nothing has changed, nor any file that is named.
-    pub fn new(transport: &Transport, previous: Option<&Self>) -> Self {
-        let files = files(transport);
-        let is_same = |it: &&Arc<Shared>| it.transport == *transport && it.files == files;
-        let shared = match previous.map(|it| &it.shared).filter(is_same) {
+    pub fn new(transport: &TransportConfig, previous: Option<&Self>) -> Self {
+        let tls_file_stamps = tls_file_stamps(transport);
+        let is_same = |it: &&Arc<HttpClientState>| {
+            it.transport == *transport && it.tls_file_stamps == tls_file_stamps
+        };
+        let state = match previous.map(|it| &it.state).filter(is_same) {
             Some(same) => same.clone(),
-            None => Arc::new(Shared::new(transport, files, Proxies::of_environment())),
+            None => Arc::new(HttpClientState::new(
+                transport,
+                tls_file_stamps,
+                ForwardProxies::from_environment(),
+            )),
         };
         HttpClient {
-            shared,
+            state,
             cache: None,
-            exchanges: None,
-            sends_again: false,
+            telemetry: None,
+            resends_body_on_redirect: false,
             follows_redirects: true,
         }
     }
 
     pub fn close_idle_connections(&self) {
-        self.shared.pool.close_idle();
+        self.state.pool.close_idle();
     }
 
     /// Identifies the versions of the `client_tls` files that this client uses.
-    pub fn tls_files(&self) -> &Stamps {
-        &self.shared.files
+    pub fn tls_files(&self) -> &FileChangeStamps {
+        &self.state.tls_file_stamps
     }
 
     /// The same for a backend with `qos/http-cache`.
@@ -213,13 +223,13 @@ impl HttpClient {
         }
     }
 
-    async fn ask(
+    async fn dispatch(
         &self,
-        hop: &mut Hop,
+        hop: &mut RequestHop,
         body: ClientBody,
-    ) -> Result<Response<AnswerBody>, CallError> {
-        match (&self.exchanges, &self.cache) {
-            (Some(exchanges), _) => Box::pin(self.ask_and_tell(exchanges, hop, body)).await,
+    ) -> Result<Response<BackendBody>, BackendCallError> {
+        match (&self.telemetry, &self.cache) {
+            (Some(telemetry), _) => Box::pin(self.send_instrumented(telemetry, hop, body)).await,
             (None, Some(cache)) => Box::pin(self.send_cached(cache, hop, body)).await,
             (None, None) => self.send(hop, body).await,
         }
@@ -227,86 +237,92 @@ impl HttpClient {
 
     async fn send(
         &self,
-        hop: &Hop,
+        hop: &RequestHop,
         mut body: ClientBody,
-    ) -> Result<Response<AnswerBody>, CallError> {
+    ) -> Result<Response<BackendBody>, BackendCallError> {
         let is_repeatable = body.is_none() && hop.method.is_safe();
-        let asks_for_gzip = self.asks_for_gzip(hop);
+        let requests_gzip = self.requests_gzip(hop);
         let response = loop {
             let body = std::mem::replace(&mut body, ClientBody::Empty);
-            let request = self.request(hop, body, asks_for_gzip);
-            let sent = match self.shared.transport.response_header_timeout {
-                None => self.shared.pool.request(request).await,
-                Some(limit) => Box::pin(self.send_within(limit, request)).await?,
+            let request = self.request(hop, body, requests_gzip);
+            let result = match self.state.transport.response_header_timeout {
+                None => self.state.pool.request(request).await,
+                Some(timeout) => Box::pin(self.send_with_header_timeout(timeout, request)).await?,
             };
             // The backend closed a pooled connection while the request was on its way. Each attempt uses up one of them.
-            if !(is_repeatable && matches!(sent, Err(ExchangeError::Stale(_)))) {
-                break sent?;
+            if !(is_repeatable && matches!(result, Err(HttpExchangeError::Stale(_)))) {
+                break result?;
             }
         };
         let (mut parts, body) = response.into_parts();
         let has_body = || !hyper::body::Body::is_end_stream(&body);
-        if !asks_for_gzip || !is_packed(&parts.headers) || !has_body() {
-            return Ok(Response::from_parts(parts, AnswerBody::Plain(body)));
+        if !requests_gzip || !is_gzip(&parts.headers) || !has_body() {
+            return Ok(Response::from_parts(parts, BackendBody::Plain(body)));
         }
         content_coding::mark_decompressed(&mut parts.headers);
-        Ok(Response::from_parts(parts, AnswerBody::packed(body)))
+        Ok(Response::from_parts(parts, BackendBody::from_gzip(body)))
     }
 
     /// The answer's head must come so soon after the request's end.
-    async fn send_within(
+    async fn send_with_header_timeout(
         &self,
-        limit: Duration,
-        mut request: Request<Outgoing>,
-    ) -> Result<Result<Response<Answering<Outgoing>>, ExchangeError>, CallError> {
+        timeout: Duration,
+        mut request: Request<OutgoingBody>,
+    ) -> Result<Result<Response<ResponseBody<OutgoingBody>>, HttpExchangeError>, BackendCallError>
+    {
         let (sent, was_sent) = oneshot::channel();
         request.body_mut().sent = Some(sent);
-        let too_late = async {
+        let timed_out = async {
             let _ = was_sent.await;
-            tokio::time::sleep(limit).await;
+            tokio::time::sleep(timeout).await;
         };
         tokio::select! {
-            response = self.shared.pool.request(request) => Ok(response),
-            () = too_late => Err(CallError::Timeout),
+            response = self.state.pool.request(request) => Ok(response),
+            () = timed_out => Err(BackendCallError::Timeout),
         }
     }
 
     /// As Go's transport, which asks for gzip where nobody else had a wish.
-    fn asks_for_gzip(&self, hop: &Hop) -> bool {
-        let wish = hop.headers.get(header::ACCEPT_ENCODING);
-        !self.shared.transport.disable_compression
-            && wish.is_none_or(HeaderValue::is_empty)
+    fn requests_gzip(&self, hop: &RequestHop) -> bool {
+        let accept_encoding = hop.headers.get(header::ACCEPT_ENCODING);
+        !self.state.transport.disable_compression
+            && accept_encoding.is_none_or(HeaderValue::is_empty)
             && !hop.headers.contains_key(header::RANGE)
             && hop.method != Method::HEAD
     }
 
-    fn request(&self, hop: &Hop, body: ClientBody, asks_for_gzip: bool) -> Request<Outgoing> {
+    fn request(
+        &self,
+        hop: &RequestHop,
+        body: ClientBody,
+        requests_gzip: bool,
+    ) -> Request<OutgoingBody> {
         let mut headers = hop.headers.clone();
         if let Some(credentials) = credentials::basic_authorization(&hop.uri) {
             headers.entry(header::AUTHORIZATION).or_insert(credentials);
         }
         match headers.entry(header::USER_AGENT) {
-            Entry::Vacant(missing) => drop(missing.insert(GO)),
+            Entry::Vacant(missing) => drop(missing.insert(GO_USER_AGENT)),
             // Go sends one.
-            Entry::Occupied(mut several) if several.iter().nth(1).is_some() => {
-                let first = several.get().clone();
-                several.insert(first);
+            Entry::Occupied(mut values) if values.iter().nth(1).is_some() => {
+                let first = values.get().clone();
+                values.insert(first);
             }
             Entry::Occupied(_) => {}
         }
         if body.is_none() && matches!(hop.method, Method::POST | Method::PUT | Method::PATCH) {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
-        if asks_for_gzip {
+        if requests_gzip {
             headers.insert(header::ACCEPT_ENCODING, GZIP);
         }
-        if self.shared.transport.disable_keep_alives && !headers.contains_key(header::UPGRADE) {
+        if self.state.transport.disable_keep_alives && !headers.contains_key(header::UPGRADE) {
             headers.insert(header::CONNECTION, CLOSE);
         }
-        if let Some(authorization) = self.shared.proxies.authorization(&hop.uri) {
+        if let Some(authorization) = self.state.proxies.authorization(&hop.uri) {
             headers.insert(header::PROXY_AUTHORIZATION, authorization.clone());
         }
-        let mut request = Request::new(Outgoing { body, sent: None });
+        let mut request = Request::new(OutgoingBody { body, sent: None });
         *request.method_mut() = hop.method.clone();
         *request.uri_mut() = hop.uri.clone();
         *request.headers_mut() = headers;
@@ -323,23 +339,29 @@ pub async fn exchange(
     uri: Uri,
     headers: HeaderMap,
     body: ClientBody,
-) -> Result<Response<AnswerBody>, CallError> {
-    let again = match client.sends_again {
+) -> Result<Response<BackendBody>, BackendCallError> {
+    let body_copy = match client.resends_body_on_redirect {
         true => body.copy(),
         false => ClientBody::Empty,
     };
-    let is_gone = !body.is_none() && again.is_none();
-    let mut hop = Hop {
+    let is_body_consumed = !body.is_none() && body_copy.is_none();
+    let mut hop = RequestHop {
         method,
         uri,
         headers,
     };
-    let response = client.ask(&mut hop, body).await?;
-    match redirect::location(response.status(), response.headers(), is_gone) {
+    let response = client.dispatch(&mut hop, body).await?;
+    match redirect::location(response.status(), response.headers(), is_body_consumed) {
         Some(_) if client.follows_redirects => {
-            let followed = Box::pin(follow(client, hop, response, (is_gone, again))).await;
+            let followed = Box::pin(follow_redirects(
+                client,
+                hop,
+                response,
+                (is_body_consumed, body_copy),
+            ))
+            .await;
             followed.map_err(|error| match error {
-                CallError::Exchange(error) => CallError::AfterRedirect(error),
+                BackendCallError::Exchange(error) => BackendCallError::AfterRedirect(error),
                 other => other,
             })
         }
@@ -347,34 +369,35 @@ pub async fn exchange(
     }
 }
 
-async fn follow(
+async fn follow_redirects(
     client: &HttpClient,
-    mut hop: Hop,
-    mut response: Response<AnswerBody>,
-    (is_gone, mut body): (bool, ClientBody),
-) -> Result<Response<AnswerBody>, CallError> {
-    let first = hop.uri.clone();
+    mut hop: RequestHop,
+    mut response: Response<BackendBody>,
+    (is_body_consumed, mut body): (bool, ClientBody),
+) -> Result<Response<BackendBody>, BackendCallError> {
+    let original_uri = hop.uri.clone();
     for _ in 1..MAX_REQUESTS {
         let status = response.status();
-        let Some(location) = redirect::location(status, response.headers(), is_gone) else {
+        let Some(location) = redirect::location(status, response.headers(), is_body_consumed)
+        else {
             return Ok(response);
         };
-        hop = hop.follow(status, location, &first)?;
+        hop = hop.follow(status, location, &original_uri)?;
         if !redirect::keeps_body(status) {
             body = ClientBody::Empty;
         }
-        response = client.ask(&mut hop, body.copy()).await?;
+        response = client.dispatch(&mut hop, body.copy()).await?;
     }
-    match redirect::location(response.status(), response.headers(), is_gone) {
-        Some(_) => Err(CallError::TooManyRedirects),
+    match redirect::location(response.status(), response.headers(), is_body_consumed) {
+        Some(_) => Err(BackendCallError::TooManyRedirects),
         None => Ok(response),
     }
 }
 
-fn files(transport: &Transport) -> Stamps {
+fn tls_file_stamps(transport: &TransportConfig) -> FileChangeStamps {
     let tls = transport.tls.iter();
-    Stamps::of(tls.flat_map(|tls| {
-        let own = tls.certificates.iter().flat_map(|(a, b)| [a, b]);
-        tls.ca_certs.iter().chain(own)
+    FileChangeStamps::read(tls.flat_map(|tls| {
+        let client_cert_files = tls.certificates.iter().flat_map(|(a, b)| [a, b]);
+        tls.ca_certs.iter().chain(client_cert_files)
     }))
 }

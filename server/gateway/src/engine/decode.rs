@@ -2,47 +2,51 @@
 
 use bytes::Bytes;
 
-use crate::config::Encoding;
-use crate::json::{Json, Object};
+use crate::config::BackendEncoding;
+use crate::json::{JsonObject, LazyJson};
 
-use super::client::CallError;
+use super::client::BackendCallError;
 use super::{feed, xml};
 
-pub fn data(encoding: Encoding, is_collection: bool, text: &Bytes) -> Result<Json, CallError> {
+pub fn data(
+    encoding: BackendEncoding,
+    is_collection: bool,
+    text: &Bytes,
+) -> Result<LazyJson, BackendCallError> {
     let json = match encoding {
-        Encoding::String => {
-            return Ok(under("content", Json::string_of(text)));
+        BackendEncoding::String => {
+            return Ok(wrap_in_object("content", LazyJson::string_from_bytes(text)));
         }
-        Encoding::Xml => {
+        BackendEncoding::Xml => {
             let document = xml::read(text)?;
             return Ok(match is_collection {
-                true => under("collection", document),
+                true => wrap_in_object("collection", document),
                 false => document,
             });
         }
-        Encoding::Rss => return feed::read(text),
-        _ => Json::read(text).map_err(|error| CallError::Decode(error.to_string()))?,
+        BackendEncoding::Rss => return feed::parse(text),
+        _ => LazyJson::parse(text).map_err(|error| BackendCallError::Decode(error.to_string()))?,
     };
-    let wrong = |expected: &str| {
-        Err(CallError::Decode(format!(
+    let type_error = |expected: &str| {
+        Err(BackendCallError::Decode(format!(
             "it is not {expected}; see the backend's encoding and is_collection"
         )))
     };
     match encoding {
-        Encoding::SafeJson if json.is_object() => Ok(json),
-        Encoding::SafeJson if json.is_array() => Ok(under("collection", json)),
-        Encoding::SafeJson => Ok(under("content", json)),
+        BackendEncoding::SafeJson if json.is_object() => Ok(json),
+        BackendEncoding::SafeJson if json.is_array() => Ok(wrap_in_object("collection", json)),
+        BackendEncoding::SafeJson => Ok(wrap_in_object("content", json)),
         _ if is_collection => match json.is_array() || json.is_null() {
-            true => Ok(under("collection", json)),
-            false => wrong("an array"),
+            true => Ok(wrap_in_object("collection", json)),
+            false => type_error("an array"),
         },
         _ => match json.is_object() || json.is_null() {
             true => Ok(json),
-            false => wrong("an object"),
+            false => type_error("an object"),
         },
     }
 }
 
-fn under(name: &'static str, value: Json) -> Json {
-    Object::from([(name.into(), value)]).into()
+fn wrap_in_object(name: &'static str, value: LazyJson) -> LazyJson {
+    JsonObject::from([(name.into(), value)]).into()
 }

@@ -11,20 +11,20 @@ use hickory_resolver::proto::rr::RData;
 use hickory_resolver::{ResolverBuilder, TokioResolver};
 use tokio::sync::OnceCell;
 
-use super::hosts::Host;
-use crate::config::Discovery;
-use crate::statistics::Statistics;
+use super::hosts::BackendHost;
+use crate::config::DnsDiscovery;
+use crate::statistics::GatewayStatistics;
 
 /// How soon a service is looked for again that had no host.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Parts that the weights of more hosts are cut into, as with KrakenD.
-const PARTS: usize = 100;
+const MAX_TOTAL_WEIGHT: usize = 100;
 /// More hosts than these are not asked.
 const MAX_HOSTS: usize = 1_000;
 
 /// Where a service is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Location {
+pub struct SrvRecord {
     pub priority: u16,
     pub weight: u16,
     /// As DNS has it, with a dot at its end.
@@ -33,64 +33,64 @@ pub struct Location {
 }
 
 /// Asks for the locations of a service.
-pub type Lookup = Box<dyn Fn(String) -> BoxFuture<'static, Vec<Location>> + Send + Sync>;
+pub type SrvLookup = Box<dyn Fn(String) -> BoxFuture<'static, Vec<SrvRecord>> + Send + Sync>;
 
 /// The hosts of one backend. They are looked up with the first request, and then again and again.
-pub struct Found {
-    discovery: Discovery,
+pub struct DiscoveredHosts {
+    discovery: DnsDiscovery,
     /// The backend's pattern in the statistics.
     pattern: String,
-    statistics: Arc<Statistics>,
-    lookup: Lookup,
-    begun: OnceCell<()>,
-    hosts: RwLock<Arc<[Arc<Host>]>>,
+    statistics: Arc<GatewayStatistics>,
+    lookup: SrvLookup,
+    started: OnceCell<()>,
+    hosts: RwLock<Arc<[Arc<BackendHost>]>>,
 }
 
-impl Found {
+impl DiscoveredHosts {
     pub fn new(
-        discovery: Discovery,
+        discovery: DnsDiscovery,
         pattern: String,
-        statistics: Arc<Statistics>,
-        lookup: Lookup,
+        statistics: Arc<GatewayStatistics>,
+        lookup: SrvLookup,
     ) -> Arc<Self> {
-        Arc::new(Found {
+        Arc::new(DiscoveredHosts {
             discovery,
             pattern,
             statistics,
             lookup,
-            begun: OnceCell::new(),
+            started: OnceCell::new(),
             hosts: RwLock::new(Arc::new([])),
         })
     }
 
     /// Each as often as its weight says.
-    pub async fn hosts(self: &Arc<Self>) -> Arc<[Arc<Host>]> {
-        let begin = || async {
-            self.renew().await;
-            tokio::spawn(go_on(Arc::downgrade(self)));
+    pub async fn hosts(self: &Arc<Self>) -> Arc<[Arc<BackendHost>]> {
+        let start = || async {
+            self.refresh().await;
+            tokio::spawn(refresh_periodically(Arc::downgrade(self)));
         };
-        self.begun.get_or_init(begin).await;
-        self.known()
+        self.started.get_or_init(start).await;
+        self.current()
     }
 
-    fn known(&self) -> Arc<[Arc<Host>]> {
+    fn current(&self) -> Arc<[Arc<BackendHost>]> {
         let hosts = self.hosts.read();
         hosts.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// What was known stays when nothing is found.
-    async fn renew(&self) {
-        let found = spread((self.lookup)(self.discovery.name.clone()).await);
-        if found.is_empty() {
+    async fn refresh(&self) {
+        let authorities = expand_by_weight((self.lookup)(self.discovery.name.clone()).await);
+        if authorities.is_empty() {
             tracing::warn!(name = %self.discovery.name, "DNS has no SRV record for this service");
             return;
         }
-        let mut known = HashMap::new();
-        let hosts = found.iter().map(|place| {
-            let host = known.entry(place).or_insert_with(|| {
-                let address = format!("{}://{place}", self.discovery.scheme);
+        let mut by_authority = HashMap::new();
+        let hosts = authorities.iter().map(|authority| {
+            let host = by_authority.entry(authority).or_insert_with(|| {
+                let address = format!("{}://{authority}", self.discovery.scheme);
                 let series = self.statistics.backend(&address, &self.pattern);
-                Host::new(address, series)
+                BackendHost::new(address, series)
             });
             host.clone()
         });
@@ -100,50 +100,53 @@ impl Found {
 }
 
 /// Ends with the backend.
-async fn go_on(backend: Weak<Found>) {
+async fn refresh_periodically(backend: Weak<DiscoveredHosts>) {
     loop {
-        let Some(pause) = backend.upgrade().map(|it| match it.known().is_empty() {
-            true => RETRY_AFTER.min(it.discovery.renewed_every),
-            false => it.discovery.renewed_every,
+        let Some(interval) = backend.upgrade().map(|it| match it.current().is_empty() {
+            true => RETRY_INTERVAL.min(it.discovery.refresh_interval),
+            false => it.discovery.refresh_interval,
         }) else {
             return;
         };
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(interval).await;
         if let Some(backend) = backend.upgrade() {
-            backend.renew().await;
+            backend.refresh().await;
         }
     }
 }
 
 /// Hosts with their ports, those of the best priority alone, each as often as its weight says.
-fn spread(mut found: Vec<Location>) -> Vec<String> {
-    found.sort_by(|a, b| {
+fn expand_by_weight(mut records: Vec<SrvRecord>) -> Vec<String> {
+    records.sort_by(|a, b| {
         let order = a.priority.cmp(&b.priority).then(b.weight.cmp(&a.weight));
         order.then_with(|| (&a.target, a.port).cmp(&(&b.target, b.port)))
     });
-    let best = found.first().map(|it| it.priority);
-    found.retain(|it| Some(it.priority) == best);
-    found.truncate(MAX_HOSTS);
-    let weights: Vec<usize> = found.iter().map(|it| usize::from(it.weight)).collect();
-    let (sum, parts) = (weights.iter().sum::<usize>(), PARTS.max(found.len()));
-    let cut = |weight: usize| match sum > parts {
-        true => weight * parts / sum,
+    let best_priority = records.first().map(|it| it.priority);
+    records.retain(|it| Some(it.priority) == best_priority);
+    records.truncate(MAX_HOSTS);
+    let weights: Vec<usize> = records.iter().map(|it| usize::from(it.weight)).collect();
+    let (sum, max_total) = (
+        weights.iter().sum::<usize>(),
+        MAX_TOTAL_WEIGHT.max(records.len()),
+    );
+    let scale = |weight: usize| match sum > max_total {
+        true => weight * max_total / sum,
         false => weight,
     };
-    let mut times: Vec<usize> = weights.into_iter().map(cut).collect();
-    let divisor = times.iter().copied().fold(0, greatest_common_divisor);
+    let mut copies: Vec<usize> = weights.into_iter().map(scale).collect();
+    let divisor = copies.iter().copied().fold(0, greatest_common_divisor);
     match divisor {
         // KrakenD finds no host where none weighs anything. They are meant to be equal.
-        0 => times.fill(1),
-        _ => times.iter_mut().for_each(|times| *times /= divisor),
+        0 => copies.fill(1),
+        _ => copies.iter_mut().for_each(|copies| *copies /= divisor),
     }
-    let hosts = found.iter().zip(times);
-    let hosts = hosts.flat_map(|(it, times)| {
-        let place = match it.target.contains(':') {
+    let hosts = records.iter().zip(copies);
+    let hosts = hosts.flat_map(|(it, copies)| {
+        let authority = match it.target.contains(':') {
             true => format!("[{}]:{}", it.target, it.port),
             false => format!("{}:{}", it.target, it.port),
         };
-        std::iter::repeat_n(place, times)
+        std::iter::repeat_n(authority, copies)
     });
     hosts.collect()
 }
@@ -156,27 +159,27 @@ fn greatest_common_divisor(a: usize, b: usize) -> usize {
 }
 
 /// Asks the servers that this machine asks.
-pub fn ask_dns() -> Lookup {
+pub fn system_srv_lookup() -> SrvLookup {
     // Made anew each time: the machine's servers may change.
-    Box::new(|name| Box::pin(ask(TokioResolver::builder_tokio(), name)))
+    Box::new(|name| Box::pin(lookup_srv(TokioResolver::builder_tokio(), name)))
 }
 
-async fn ask(
+async fn lookup_srv(
     resolver: Result<ResolverBuilder<TokioRuntimeProvider>, NetError>,
     name: String,
-) -> Vec<Location> {
+) -> Vec<SrvRecord> {
     let resolver = resolver.and_then(|mut builder| {
         builder.options_mut().cache_size = 0;
         builder.build()
     });
-    let answer = match resolver {
+    let response = match resolver {
         Ok(resolver) => resolver.srv_lookup(name.clone()).await,
         Err(error) => Err(error),
     };
-    let answer = answer.inspect_err(|error| tracing::warn!(%name, %error, "no SRV records"));
-    let records = answer.iter().flat_map(|answer| answer.answers());
-    let locations = records.filter_map(|record| match &record.data {
-        RData::SRV(it) => Some(Location {
+    let response = response.inspect_err(|error| tracing::warn!(%name, %error, "no SRV records"));
+    let records = response.iter().flat_map(|response| response.answers());
+    let srv_records = records.filter_map(|record| match &record.data {
+        RData::SRV(it) => Some(SrvRecord {
             priority: it.priority,
             weight: it.weight,
             target: it.target.to_ascii(),
@@ -184,7 +187,7 @@ async fn ask(
         }),
         _ => None,
     });
-    locations.collect()
+    srv_records.collect()
 }
 
 #[cfg(test)]
@@ -196,8 +199,8 @@ mod tests {
 
     use super::*;
 
-    fn at(target: &str, priority: u16, weight: u16) -> Location {
-        Location {
+    fn srv_record(target: &str, priority: u16, weight: u16) -> SrvRecord {
+        SrvRecord {
             priority,
             weight,
             target: format!("{target}."),
@@ -205,12 +208,12 @@ mod tests {
         }
     }
 
-    fn counted(found: Vec<Location>) -> Vec<(String, usize)> {
+    fn count_hosts(records: Vec<SrvRecord>) -> Vec<(String, usize)> {
         let mut counts: Vec<(String, usize)> = Vec::new();
-        for place in spread(found) {
-            match counts.last_mut().filter(|(last, _)| *last == place) {
-                Some((_, times)) => *times += 1,
-                None => counts.push((place, 1)),
+        for authority in expand_by_weight(records) {
+            match counts.last_mut().filter(|(last, _)| *last == authority) {
+                Some((_, copies)) => *copies += 1,
+                None => counts.push((authority, 1)),
             }
         }
         counts
@@ -218,51 +221,65 @@ mod tests {
 
     #[test]
     fn hosts_get_their_share_by_priority_and_weight() {
-        let times = |expected: &[(&str, usize)]| {
+        let with_ports = |expected: &[(&str, usize)]| {
             let named = expected.iter().map(|(name, n)| (format!("{name}.:80"), *n));
             named.collect::<Vec<_>>()
         };
-        for (found, expected) in [
+        for (records, expected) in [
             (vec![], vec![]),
             (
-                vec![at("b", 1, 1), at("a", 1, 1), at("c", 2, 9)],
+                vec![
+                    srv_record("b", 1, 1),
+                    srv_record("a", 1, 1),
+                    srv_record("c", 2, 9),
+                ],
                 vec![("a", 1), ("b", 1)],
             ),
             (
-                vec![at("a", 1, 20), at("b", 1, 40)],
+                vec![srv_record("a", 1, 20), srv_record("b", 1, 40)],
                 vec![("b", 2), ("a", 1)],
             ),
             (
-                vec![at("a", 1, 300), at("b", 1, 100)],
+                vec![srv_record("a", 1, 300), srv_record("b", 1, 100)],
                 vec![("a", 3), ("b", 1)],
             ),
-            (vec![at("a", 1, 65_535), at("b", 1, 1)], vec![("a", 1)]),
-            (vec![at("a", 1, 0), at("b", 1, 0)], vec![("a", 1), ("b", 1)]),
+            (
+                vec![srv_record("a", 1, 65_535), srv_record("b", 1, 1)],
+                vec![("a", 1)],
+            ),
+            (
+                vec![srv_record("a", 1, 0), srv_record("b", 1, 0)],
+                vec![("a", 1), ("b", 1)],
+            ),
         ] {
-            assert_eq!(counted(found.clone()), times(&expected), "{found:?}");
+            assert_eq!(
+                count_hosts(records.clone()),
+                with_ports(&expected),
+                "{records:?}"
+            );
         }
     }
 
     /// Answers one question with an SRV record.
-    async fn name_server() -> std::net::SocketAddr {
+    async fn start_name_server() -> std::net::SocketAddr {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0")
             .await
             .expect("a port");
         let address = socket.local_addr().expect("an address");
         tokio::spawn(async move {
-            let mut question = [0; 512];
-            while let Ok((length, client)) = socket.recv_from(&mut question).await {
-                let (id, asked) = (&question[..2], &question[12..length]);
+            let mut query = [0; 512];
+            while let Ok((length, client)) = socket.recv_from(&mut query).await {
+                let (id, sections) = (&query[..2], &query[12..length]);
                 // Up to the class of the question; what follows is about the protocol.
-                let end = asked
+                let end = sections
                     .iter()
                     .position(|byte| *byte == 0)
-                    .map_or(0, |at| at + 5);
+                    .map_or(0, |index| index + 5);
                 let head = [0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
                 let record = [0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 9, 0, 14];
                 let data = b"\x00\x01\x00\x05\x1f\x90\x01a\x04test\x00";
-                let answer = [id, &head, &asked[..end], &record, data].concat();
-                let _ = socket.send_to(&answer, client).await;
+                let response = [id, &head, &sections[..end], &record, data].concat();
+                let _ = socket.send_to(&response, client).await;
             }
         });
         address
@@ -270,7 +287,7 @@ mod tests {
 
     #[tokio::test]
     async fn srv_records_are_asked_for_and_read() {
-        let address = name_server().await;
+        let address = start_name_server().await;
         let mut server = NameServerConfig::udp(address.ip());
         server
             .connections
@@ -278,47 +295,48 @@ mod tests {
             .for_each(|it| it.port = address.port());
         let config = ResolverConfig::from_parts(None, vec![], vec![server]);
         let resolver = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let found = ask(Ok(resolver), "_http._tcp.orders.test.".to_owned()).await;
-        let expected = Location {
+        let records = lookup_srv(Ok(resolver), "_http._tcp.orders.test.".to_owned()).await;
+        let expected = SrvRecord {
             priority: 1,
             weight: 5,
             target: "a.test.".to_owned(),
             port: 8080,
         };
-        assert_eq!(found, [expected]);
+        assert_eq!(records, [expected]);
     }
 
     #[tokio::test]
     async fn hosts_are_renewed_until_their_backend_is_gone() {
-        let asked = Arc::new(AtomicUsize::new(0));
-        let counter = asked.clone();
-        let lookup: Lookup = Box::new(move |name| {
+        let lookups = Arc::new(AtomicUsize::new(0));
+        let counter = lookups.clone();
+        let lookup: SrvLookup = Box::new(move |name| {
             assert_eq!(name, "orders");
             let found = match counter.fetch_add(1, Ordering::Relaxed) {
                 0 | 2 => vec![],
-                1 => vec![at("a", 1, 1)],
-                _ => vec![at("b", 1, 1)],
+                1 => vec![srv_record("a", 1, 1)],
+                _ => vec![srv_record("b", 1, 1)],
             };
             Box::pin(std::future::ready(found))
         });
-        let discovery = Discovery {
+        let discovery = DnsDiscovery {
             name: "orders".to_owned(),
             scheme: "https".to_owned(),
-            renewed_every: Duration::from_millis(5),
+            refresh_interval: Duration::from_millis(5),
         };
-        let found = Found::new(discovery, "/".to_owned(), Statistics::new(), lookup);
-        let mut seen = vec![None];
-        while seen.last() != Some(&Some("https://b.:80".to_owned())) {
+        let found =
+            DiscoveredHosts::new(discovery, "/".to_owned(), GatewayStatistics::new(), lookup);
+        let mut observed = vec![None];
+        while observed.last() != Some(&Some("https://b.:80".to_owned())) {
             let host = found.hosts().await.first().map(|it| it.address.clone());
-            if seen.last() != Some(&host) {
-                seen.push(host);
+            if observed.last() != Some(&host) {
+                observed.push(host);
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // What DNS has lost stays until there is something else.
-        assert!(!seen[1..].contains(&None), "{seen:?}");
+        assert!(!observed[1..].contains(&None), "{observed:?}");
         drop(found);
-        while Arc::strong_count(&asked) > 1 {
+        while Arc::strong_count(&lookups) > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

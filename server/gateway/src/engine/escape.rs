@@ -6,14 +6,14 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-const STANDS_IN: std::ops::RangeInclusive<char> = '\u{10FEFF}'..='\u{10FFFF}';
+const RAW_BYTE_CHARS: std::ops::RangeInclusive<char> = '\u{10FEFF}'..='\u{10FFFF}';
 /// Stands for an empty part of a path where there has to be something. No client can send it.
-pub const EMPTY: &str = "\u{10FEFF}";
+pub const EMPTY_SEGMENT: &str = "\u{10FEFF}";
 
 /// A path with its encoding taken away; `None` when that is broken.
 pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     match path.contains('%') {
-        true => unescaped(path, false).map(Cow::Owned),
+        true => unescape(path, false).map(Cow::Owned),
         false => Some(Cow::Borrowed(path)),
     }
 }
@@ -23,7 +23,7 @@ pub fn decode_unreserved(path: &str) -> String {
     let mut parts = path.split('%');
     let mut normalized = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let digit = |at: usize| hex(*part.as_bytes().get(at)?);
+        let digit = |index: usize| hex_digit(*part.as_bytes().get(index)?);
         let byte = digit(0).zip(digit(1)).map(|(high, low)| high << 4 | low);
         let (first, rest) =
             match byte.filter(|it| it.is_ascii_alphanumeric() || b"-._~".contains(it)) {
@@ -37,23 +37,23 @@ pub fn decode_unreserved(path: &str) -> String {
 }
 
 /// The pairs of a query in their order. Go drops those that are encoded badly or hold a semicolon.
-pub fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
+pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let pairs = query.split('&');
     let pairs = pairs.filter(|pair| !pair.is_empty() && !pair.contains(';'));
     pairs.filter_map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Some((unescaped(name, true)?, unescaped(value, true)?))
+        Some((unescape(name, true)?, unescape(value, true)?))
     })
 }
 
-fn unescaped(text: &str, plus_is_space: bool) -> Option<String> {
+fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
     // A pattern's text may hold what a client sent, taken out of its encoding already.
-    let given = match text.is_ascii() {
+    let input = match text.is_ascii() {
         true => Cow::Borrowed(text.as_bytes()),
         false => Cow::Owned(self::bytes(text)),
     };
     let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = &*given;
+    let mut rest = &*input;
     while let [byte, tail @ ..] = rest {
         rest = tail;
         match byte {
@@ -61,23 +61,23 @@ fn unescaped(text: &str, plus_is_space: bool) -> Option<String> {
                 let [high, low, tail @ ..] = rest else {
                     return None;
                 };
-                bytes.push(hex(*high)? << 4 | hex(*low)?);
+                bytes.push(hex_digit(*high)? << 4 | hex_digit(*low)?);
                 rest = tail;
             }
             b'+' if plus_is_space => bytes.push(b' '),
             byte => bytes.push(*byte),
         }
     }
-    Some(text_of(bytes))
+    Some(from_bytes(bytes))
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn hex_digit(digit: u8) -> Option<u8> {
     let value = char::from(digit).to_digit(16)?;
     u8::try_from(value).ok()
 }
 
 /// As people may read it.
-pub fn shown(text: &str) -> String {
+pub fn to_lossy_string(text: &str) -> String {
     String::from_utf8_lossy(&bytes(text)).into_owned()
 }
 
@@ -85,52 +85,52 @@ pub fn shown(text: &str) -> String {
 pub fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for c in text.chars() {
-        bytes.extend_from_slice(bytes_of(c, &mut [0; 4]));
+        bytes.extend_from_slice(char_bytes(c, &mut [0; 4]));
     }
     bytes
 }
 
 /// Bytes as text, from which [`bytes`] makes the same bytes again.
-pub fn text_of(bytes: Vec<u8>) -> String {
+pub fn from_bytes(bytes: Vec<u8>) -> String {
     let bytes = match String::from_utf8(bytes) {
-        Ok(text) if !text.contains(|c| STANDS_IN.contains(&c)) => return text,
+        Ok(text) if !text.contains(|c| RAW_BYTE_CHARS.contains(&c)) => return text,
         Ok(text) => text.into_bytes(),
         Err(error) => error.into_bytes(),
     };
-    let stand_in = |byte: &u8| char::from_u32(0x10_FF00 + u32::from(*byte));
+    let raw_byte_char = |byte: &u8| char::from_u32(0x10_FF00 + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len() * 2);
     for part in bytes.utf8_chunks() {
         for c in part.valid().chars() {
-            match STANDS_IN.contains(&c) {
+            match RAW_BYTE_CHARS.contains(&c) {
                 true => text.extend(
                     c.encode_utf8(&mut [0; 4])
                         .as_bytes()
                         .iter()
-                        .filter_map(stand_in),
+                        .filter_map(raw_byte_char),
                 ),
                 false => text.push(c),
             }
         }
-        text.extend(part.invalid().iter().filter_map(stand_in));
+        text.extend(part.invalid().iter().filter_map(raw_byte_char));
     }
     text
 }
 
-fn bytes_of(c: char, room: &mut [u8; 4]) -> &[u8] {
-    match STANDS_IN.contains(&c) {
-        true if c == *STANDS_IN.start() => &[],
+fn char_bytes(c: char, buffer: &mut [u8; 4]) -> &[u8] {
+    match RAW_BYTE_CHARS.contains(&c) {
+        true if c == *RAW_BYTE_CHARS.start() => &[],
         true => {
-            room[0] = (u32::from(c) & 0xFF) as u8;
-            &room[..1]
+            buffer[0] = (u32::from(c) & 0xFF) as u8;
+            &buffer[..1]
         }
-        false => c.encode_utf8(room).as_bytes(),
+        false => c.encode_utf8(buffer).as_bytes(),
     }
 }
 
-fn push(out: &mut String, text: &str, is_plain: fn(u8) -> bool) {
+fn push_encoded(out: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
     for c in text.chars() {
-        for byte in bytes_of(c, &mut [0; 4]) {
-            match is_plain(*byte) {
+        for byte in char_bytes(c, &mut [0; 4]) {
+            match is_allowed(*byte) {
                 true => out.push(char::from(*byte)),
                 false => {
                     // Writing to a String cannot fail.
@@ -143,38 +143,39 @@ fn push(out: &mut String, text: &str, is_plain: fn(u8) -> bool) {
 
 /// A name or a value of a query.
 pub fn push_query(out: &mut String, text: &str) {
-    for (at, word) in text.split(' ').enumerate() {
-        if at > 0 {
+    for (index, part) in text.split(' ').enumerate() {
+        if index > 0 {
             out.push('+');
         }
-        push(out, word, is_unreserved);
+        push_encoded(out, part, is_unreserved);
     }
 }
 
 /// A decoded path.
 pub fn push_path(out: &mut String, path: &str) {
-    push(out, path, |byte| {
+    push_encoded(out, path, |byte| {
         is_unreserved(byte) || b"$&+,/:;=@".contains(&byte)
     });
 }
 
 /// A backend's path and query, parameters filled in. Go leaves a path alone as long as nothing in it needs an encoding, else it
 /// writes all of it anew; a query stays as it is.
-pub fn target(text: String) -> String {
-    let is_in_query = |byte: u8| matches!(byte, b'!' | b'$'..=b';' | b'=' | b'?'..=b'~');
-    let is_in_path = |byte: u8| is_unreserved(byte) || b"!$&'()*+,;=:@[]%/".contains(&byte);
+pub fn encode_target(text: String) -> String {
+    let is_query_byte = |byte: u8| matches!(byte, b'!' | b'$'..=b';' | b'=' | b'?'..=b'~');
+    let is_path_byte = |byte: u8| is_unreserved(byte) || b"!$&'()*+,;=:@[]%/".contains(&byte);
     let text_end = text.find('#').unwrap_or(text.len());
     let path_end = text[..text_end].find('?').unwrap_or(text_end);
     let (path, query) = (&text[..path_end], &text[path_end..text_end]);
-    if path.bytes().all(is_in_path) && query.bytes().all(is_in_query) && text_end == text.len() {
+    if path.bytes().all(is_path_byte) && query.bytes().all(is_query_byte) && text_end == text.len()
+    {
         return text;
     }
     let mut out = String::with_capacity(text.len() + 16);
-    match decode(path).filter(|_| !path.bytes().all(is_in_path)) {
+    match decode(path).filter(|_| !path.bytes().all(is_path_byte)) {
         Some(decoded) => push_path(&mut out, &decoded),
-        None => push(&mut out, path, is_in_path),
+        None => push_encoded(&mut out, path, is_path_byte),
     }
-    push(&mut out, query, is_in_query);
+    push_encoded(&mut out, query, is_query_byte);
     out
 }
 
@@ -183,24 +184,24 @@ fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Without `.`, `..` and empty segments; a slash at the end stays.
-pub fn clean(path: &str) -> Cow<'_, str> {
+pub fn clean_path(path: &str) -> Cow<'_, str> {
     let is_clean = path.starts_with('/') && !path.contains("//") && !path.contains("/.");
     if is_clean {
         return Cow::Borrowed(path);
     }
-    let mut kept: Vec<&str> = Vec::new();
+    let mut segments: Vec<&str> = Vec::new();
     for segment in path.split('/') {
         match segment {
             "" | "." => {}
             ".." => {
-                kept.pop();
+                segments.pop();
             }
-            segment => kept.push(segment),
+            segment => segments.push(segment),
         }
     }
-    let ends_in_slash = !kept.is_empty() && (path.ends_with('/') || path.ends_with("/."));
+    let ends_in_slash = !segments.is_empty() && (path.ends_with('/') || path.ends_with("/."));
     let end = if ends_in_slash { "/" } else { "" };
-    Cow::Owned(format!("/{}{end}", kept.join("/")))
+    Cow::Owned(format!("/{}{end}", segments.join("/")))
 }
 
 #[cfg(test)]
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn bytes_come_out_as_they_went_in() {
-        for (sent, written) in [
+        for (input, expected) in [
             ("a%20b%2F", "a+b%2F"),
             ("M%FCller", "M%FCller"),
             ("%C3%BC%ff%80", "%C3%BC%FF%80"),
@@ -220,8 +221,8 @@ mod tests {
             ),
         ] {
             let mut out = String::new();
-            push_query(&mut out, &decode(sent).expect("well encoded"));
-            assert_eq!(out, written);
+            push_query(&mut out, &decode(input).expect("well encoded"));
+            assert_eq!(out, expected);
         }
         for broken in ["/%", "/%2", "/%zz"] {
             assert_eq!(decode(broken), None, "{broken}");
@@ -230,7 +231,7 @@ mod tests {
 
     #[test]
     fn queries_are_read_as_go_reads_them() {
-        let read: Vec<_> = pairs("n=M%2Bu&a=1;b=2&z=%zz&&q&y=&+x=a+b=c").collect();
+        let parsed: Vec<_> = query_pairs("n=M%2Bu&a=1;b=2&z=%zz&&q&y=&+x=a+b=c").collect();
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let expected = [
             pair("n", "M+u"),
@@ -238,12 +239,12 @@ mod tests {
             pair("y", ""),
             pair(" x", "a b=c"),
         ];
-        assert_eq!(read, expected);
+        assert_eq!(parsed, expected);
     }
 
     #[test]
     fn targets_are_written_as_go_writes_them() {
-        for (text, written) in [
+        for (text, expected) in [
             ("/u/!*'()?k=a+b&c", "/u/!*'()?k=a+b&c"),
             ("/u/a b(c)?k=a b", "/u/a%20b%28c%29?k=a%20b"),
             ("/u/a%2Fb", "/u/a%2Fb"),
@@ -251,7 +252,7 @@ mod tests {
             ("/u/x?a#b", "/u/x?a"),
             ("/u/%25/\u{10FFFC}", "/u/%25/%FC"),
         ] {
-            assert_eq!(target(text.to_owned()), written);
+            assert_eq!(encode_target(text.to_owned()), expected);
         }
     }
 
@@ -266,7 +267,7 @@ mod tests {
             ("//", "/"),
             ("/.a/..b", "/.a/..b"),
         ] {
-            assert_eq!(clean(path), cleaned, "{path}");
+            assert_eq!(clean_path(path), cleaned, "{path}");
         }
     }
 }

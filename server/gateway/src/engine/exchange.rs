@@ -13,61 +13,61 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Response, StatusCode, Uri};
 use tokio::time::Instant;
 
-use super::body::{Body, ClientBody};
-use super::client::CallError;
+use super::body::{ClientBody, GatewayBody};
+use super::client::BackendCallError;
 use super::failover::AttemptProgress;
-use crate::json::Json;
+use crate::json::LazyJson;
 
 /// Path parameters by name, and whatever layers add to them, such as `JWT.sub`.
-pub type Params = Vec<(String, String)>;
+pub type PathParams = Vec<(String, String)>;
 
 /// A client's request.
 #[derive(Debug)]
-pub struct Visit {
+pub struct ClientRequest {
     pub parts: http::request::Parts,
     pub body: ClientBody,
-    pub params: Params,
-    pub destination: Destination,
+    pub params: PathParams,
+    pub destination: RouteDestination,
     /// The client's address, by its headers where those are trusted.
-    pub client: IpAddr,
+    pub client_ip: IpAddr,
 }
 
-impl Visit {
+impl ClientRequest {
     /// Before its client's address is taken from its headers, and before routing.
     pub fn new(parts: http::request::Parts, body: ClientBody, peer: SocketAddr) -> Box<Self> {
         Box::new(Self {
             parts,
             body,
             params: Vec::new(),
-            destination: Destination::Nothing,
-            client: peer.ip(),
+            destination: RouteDestination::NotFound,
+            client_ip: peer.ip(),
         })
     }
 }
 
 /// Where a request goes, as the router found.
 #[derive(Debug)]
-pub enum Destination {
+pub enum RouteDestination {
     /// To the route with this index: an endpoint, or something that the router answers by itself.
     Route(usize),
     /// Nowhere: its path has other methods only.
-    OtherMethod,
+    MethodNotAllowed,
     /// Nowhere. Also as long as nobody has looked.
-    Nothing,
+    NotFound,
 }
 
 /// A step between a client and the pipe to its backends.
 pub trait Responder: Send + Sync {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>>;
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>>;
 }
 
 /// What goes towards the backends.
 #[derive(Debug)]
-pub struct Request {
+pub struct ProxyRequest {
     pub method: Method,
     /// As the client sent it, without its encoding; for a backend's own layers the path that it is asked.
     pub path: String,
-    pub params: Params,
+    pub params: PathParams,
     pub query: Vec<(String, String)>,
     pub headers: HeaderMap,
     pub body: ClientBody,
@@ -79,7 +79,7 @@ pub struct Request {
     pub progress: Option<AttemptProgress>,
 }
 
-impl Request {
+impl ProxyRequest {
     pub fn param(&self, name: &str) -> Option<&str> {
         let found = self.params.iter().find(|(param, _)| param == name);
         found.map(|(_, value)| value.as_str())
@@ -87,7 +87,7 @@ impl Request {
 
     /// One more of the same. A body that was not read yet stays with this one: see [`ClientBody::read`].
     pub fn copy(&self) -> Box<Self> {
-        Box::new(Request {
+        Box::new(ProxyRequest {
             method: self.method.clone(),
             path: self.path.clone(),
             params: self.params.clone(),
@@ -103,26 +103,26 @@ impl Request {
 
 /// What the backends gave.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ProxyResponse {
     /// An object, or `null`.
-    pub data: Json,
+    pub data: LazyJson,
     pub is_complete: bool,
     /// Of a backend's answer that is passed through.
     pub status: StatusCode,
     /// Sent to the client where there is data, or the answer is passed through.
     pub headers: HeaderMap,
     /// A backend's answer that is passed through.
-    pub body: Option<Body>,
+    pub body: Option<GatewayBody>,
     /// A backend's text that is no UTF-8, for clients who get it as text.
     pub raw_text: Option<Bytes>,
     /// What went wrong on the way to an answer that is there all the same.
-    pub errors: Vec<CallError>,
+    pub errors: Vec<BackendCallError>,
 }
 
-impl Answer {
+impl ProxyResponse {
     /// A whole one with this data.
-    pub fn of(data: Json) -> Self {
-        Answer {
+    pub fn from_data(data: LazyJson) -> Self {
+        ProxyResponse {
             data,
             is_complete: true,
             status: StatusCode::OK,
@@ -136,13 +136,16 @@ impl Answer {
 
 /// A step on the way to the backends.
 pub trait Proxy: Send + Sync {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>>;
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>>;
 }
 
 /// An answer that a layer gives instead of the backends.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct RejectionError {
     pub status: StatusCode,
     /// For the client where the router returns errors (`return_error_msg`), else for the log.
     pub message: Cow<'static, str>,
@@ -153,9 +156,9 @@ pub struct Refusal {
     pub is_skip: bool,
 }
 
-impl Refusal {
+impl RejectionError {
     pub fn new(status: StatusCode, message: impl Into<Cow<'static, str>>) -> Self {
-        Refusal {
+        RejectionError {
             status,
             message: message.into(),
             content_type: None,

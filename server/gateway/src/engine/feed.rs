@@ -4,30 +4,30 @@ use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use serde_json::{Map, Value, json};
 
-use super::client::CallError;
-use super::xml_tree::{self, Element};
-use crate::json::Json;
+use super::client::BackendCallError;
+use super::xml_tree::{self, XmlElement};
+use crate::json::LazyJson;
 
 /// Prefixes of names that belong to the feed's own.
-const OWN: [&str; 4] = ["", "rss", "rdf", "content"];
+const CORE_PREFIXES: [&str; 4] = ["", "rss", "rdf", "content"];
 
-pub fn read(document: &[u8]) -> Result<Json, CallError> {
+pub fn parse(document: &[u8]) -> Result<LazyJson, BackendCallError> {
     let start = document.iter().find(|byte| !byte.is_ascii_whitespace());
     let feed = if start == Some(&b'{') {
-        let wrong = |error: serde_json::Error| CallError::Decode(error.to_string());
-        from_json(&serde_json::from_slice(document).map_err(wrong)?)
+        let decode_error = |error: serde_json::Error| BackendCallError::Decode(error.to_string());
+        from_json(&serde_json::from_slice(document).map_err(decode_error)?)
     } else {
-        let root = xml_tree::read(document)?;
+        let root = xml_tree::parse(document)?;
         match root.name.to_lowercase().as_str() {
             "rss" | "rdf" => from_rss(&root),
             "feed" => from_atom(&root),
             other => {
                 let message = format!("{other:?} is not an RSS or Atom feed");
-                return Err(CallError::Decode(message));
+                return Err(BackendCallError::Decode(message));
             }
         }
     };
-    Ok(Json::of(&feed))
+    Ok(LazyJson::from_serializable(&feed))
 }
 
 /// Members that are there even when the feed has nothing for them.
@@ -40,8 +40,8 @@ fn feed(kind: &str, texts: [(&str, String); 6], items: Vec<Value>) -> Value {
     feed
 }
 
-fn from_rss(root: &Element) -> Value {
-    let mut channel: Vec<&Element> = Vec::new();
+fn from_rss(root: &XmlElement) -> Value {
+    let mut channel: Vec<&XmlElement> = Vec::new();
     // Old versions have the items beside the channel.
     for child in root.children() {
         match child.name.to_lowercase().as_str() {
@@ -49,26 +49,26 @@ fn from_rss(root: &Element) -> Value {
             _ => channel.push(child),
         }
     }
-    let own = |name: &str| text(&channel, "", name);
+    let core_text = |name: &str| text(&channel, "", name);
     let or_dc = |name: &str, dc: &str| {
-        Some(own(name))
+        Some(core_text(name))
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| text(&channel, "dc", dc))
     };
-    let items = named(&channel, "item").map(rss_item);
+    let items = children_named(&channel, "item").map(rss_item);
     let texts = [
         ("title", or_dc("title", "title")),
-        ("description", own("description")),
+        ("description", core_text("description")),
         ("copyright", or_dc("copyright", "rights")),
         ("language", or_dc("language", "language")),
-        ("published", own("pubdate")),
+        ("published", core_text("pubdate")),
         ("updated", or_dc("lastbuilddate", "date")),
     ];
     let mut feed = feed("rss", texts, items.collect());
     let editor = or_dc("managingeditor", "");
     let author = [
         editor,
-        own("webmaster"),
+        core_text("webmaster"),
         text(&channel, "dc", "author"),
         text(&channel, "dc", "creator"),
         text(&channel, "itunes", "author"),
@@ -76,56 +76,70 @@ fn from_rss(root: &Element) -> Value {
     if let Some(author) = author.iter().find(|it| !it.is_empty()) {
         feed["author"] = person(author);
     }
-    let categories: Vec<_> = named(&channel, "category").map(|it| it.text()).collect();
+    let categories: Vec<_> = children_named(&channel, "category")
+        .map(|it| it.text())
+        .collect();
     if !categories.is_empty() {
         feed["categories"] = categories.into();
     }
-    if let Some(image) = named(&channel, "image").next() {
-        let parts: Vec<_> = image.children().collect();
-        feed["img_url"] = text(&parts, "", "url").into();
+    if let Some(image) = children_named(&channel, "image").next() {
+        let children: Vec<_> = image.children().collect();
+        feed["img_url"] = text(&children, "", "url").into();
     }
     feed
 }
 
-fn rss_item(item: &Element) -> Value {
-    let parts: Vec<_> = item.children().collect();
-    let own = |name: &str| text(&parts, "", name);
-    let dc = |name: &str| text(&parts, "dc", name);
+fn rss_item(item: &XmlElement) -> Value {
+    let children: Vec<_> = item.children().collect();
+    let core_text = |name: &str| text(&children, "", name);
+    let dc = |name: &str| text(&children, "dc", name);
     let or =
         |first: String, other: &dyn Fn() -> String| if first.is_empty() { other() } else { first };
-    let mut told = Map::new();
-    put(&mut told, "title", or(own("title"), &|| dc("title")));
-    put(
-        &mut told,
-        "description",
-        or(own("description"), &|| dc("description")),
+    let mut output = Map::new();
+    insert_text(
+        &mut output,
+        "title",
+        or(core_text("title"), &|| dc("title")),
     );
-    put(&mut told, "content", text(&parts, "content", "encoded"));
-    put(&mut told, "guid", own("guid"));
-    put_links(&mut told, own("link"), vec![own("link")]);
-    put_time(&mut told, "published", or(own("pubdate"), &|| dc("date")));
+    insert_text(
+        &mut output,
+        "description",
+        or(core_text("description"), &|| dc("description")),
+    );
+    insert_text(
+        &mut output,
+        "content",
+        text(&children, "content", "encoded"),
+    );
+    insert_text(&mut output, "guid", core_text("guid"));
+    insert_links(&mut output, core_text("link"), vec![core_text("link")]);
+    insert_time(
+        &mut output,
+        "published",
+        or(core_text("pubdate"), &|| dc("date")),
+    );
     let authors = [
-        own("author"),
+        core_text("author"),
         dc("author"),
         dc("creator"),
-        text(&parts, "itunes", "author"),
+        text(&children, "itunes", "author"),
     ];
     if let Some(author) = authors.iter().find(|it| !it.is_empty()) {
-        put_authors(&mut told, vec![person(author)]);
+        insert_authors(&mut output, vec![person(author)]);
     }
-    let categories = named(&parts, "category").map(|it| it.text());
-    let subjects = parts
+    let categories = children_named(&children, "category").map(|it| it.text());
+    let subjects = children
         .iter()
         .filter(|it| it.prefix == "dc" && it.name == "subject");
-    put_list(
-        &mut told,
+    insert_list(
+        &mut output,
         "categories",
         categories.chain(subjects.map(|it| it.text())),
     );
-    if let Some(it) = named(&parts, "enclosure").last() {
-        told.insert("enclosures".into(), vec![enclosure(it, "url")].into());
+    if let Some(it) = children_named(&children, "enclosure").last() {
+        output.insert("enclosures".into(), vec![enclosure(it, "url")].into());
     }
-    let known = [
+    let standard_names = [
         "title",
         "description",
         "encoded",
@@ -138,87 +152,91 @@ fn rss_item(item: &Element) -> Value {
         "guid",
         "category",
     ];
-    let others = parts.iter().filter(|it| OWN.contains(&it.prefix.as_str()));
+    let others = children
+        .iter()
+        .filter(|it| CORE_PREFIXES.contains(&it.prefix.as_str()));
     let others = others.map(|it| (it.name.to_lowercase().to_string(), Value::from(it.text())));
     let others: Map<_, _> = others
-        .filter(|(name, _)| !known.contains(&name.as_str()))
+        .filter(|(name, _)| !standard_names.contains(&name.as_str()))
         .collect();
     if !others.is_empty() {
-        told.insert("custom".into(), others.into());
+        output.insert("custom".into(), others.into());
     }
-    put_extensions(&mut told, &parts);
-    told.into()
+    insert_extensions(&mut output, &children);
+    output.into()
 }
 
-fn from_atom(root: &Element) -> Value {
-    let parts: Vec<_> = root.children().collect();
-    let own = |name: &str| text(&parts, "", name);
-    let items = named(&parts, "entry").map(atom_item);
+fn from_atom(root: &XmlElement) -> Value {
+    let children: Vec<_> = root.children().collect();
+    let core_text = |name: &str| text(&children, "", name);
+    let items = children_named(&children, "entry").map(atom_item);
     let texts = [
-        ("title", own("title")),
-        ("description", own("subtitle")),
-        ("copyright", own("rights")),
+        ("title", core_text("title")),
+        ("description", core_text("subtitle")),
+        ("copyright", core_text("rights")),
         ("language", root.attribute("lang").to_owned()),
         ("published", String::new()),
-        ("updated", own("updated")),
+        ("updated", core_text("updated")),
     ];
     let mut feed = feed("atom", texts, items.collect());
-    if let Some(author) = named(&parts, "author").next() {
+    if let Some(author) = children_named(&children, "author").next() {
         feed["author"] = atom_person(author);
     }
-    let categories = named(&parts, "category").map(|it| it.attribute("term"));
+    let categories = children_named(&children, "category").map(|it| it.attribute("term"));
     let categories: Vec<_> = categories.collect();
     if !categories.is_empty() {
         feed["categories"] = categories.into();
     }
-    if named(&parts, "logo").next().is_some() {
-        feed["img_url"] = own("logo").into();
+    if children_named(&children, "logo").next().is_some() {
+        feed["img_url"] = core_text("logo").into();
     }
     feed
 }
 
-fn atom_item(entry: &Element) -> Value {
-    let parts: Vec<_> = entry.children().collect();
-    let own = |name: &str| text(&parts, "", name);
-    let mut told = Map::new();
-    put(&mut told, "title", own("title"));
-    put(&mut told, "description", own("summary"));
-    put(&mut told, "content", own("content"));
-    put(&mut told, "guid", own("id"));
-    let relation = |it: &Element| match it.attribute("rel") {
+fn atom_item(entry: &XmlElement) -> Value {
+    let children: Vec<_> = entry.children().collect();
+    let core_text = |name: &str| text(&children, "", name);
+    let mut output = Map::new();
+    insert_text(&mut output, "title", core_text("title"));
+    insert_text(&mut output, "description", core_text("summary"));
+    insert_text(&mut output, "content", core_text("content"));
+    insert_text(&mut output, "guid", core_text("id"));
+    let relation = |it: &XmlElement| match it.attribute("rel") {
         "" => "alternate".to_owned(),
         relation => relation.to_owned(),
     };
-    let links = || named(&parts, "link").map(|it| (relation(it), it));
+    let links = || children_named(&children, "link").map(|it| (relation(it), it));
     let first = links().find(|(relation, _)| relation == "alternate");
     let first = first.map_or("", |(_, it)| it.attribute("href"));
     let all = links().filter(|(relation, _)| matches!(relation.as_str(), "alternate" | "self"));
     let all = all.map(|(_, it)| it.attribute("href").to_owned());
-    put_links(&mut told, first.to_owned(), all.collect());
-    let updated = own("updated");
-    let published = Some(own("published")).filter(|it| !it.is_empty());
-    put_time(
-        &mut told,
+    insert_links(&mut output, first.to_owned(), all.collect());
+    let updated = core_text("updated");
+    let published = Some(core_text("published")).filter(|it| !it.is_empty());
+    insert_time(
+        &mut output,
         "published",
         published.unwrap_or_else(|| updated.clone()),
     );
-    put_time(&mut told, "updated", updated);
-    let authors: Vec<_> = named(&parts, "author").map(atom_person).collect();
+    insert_time(&mut output, "updated", updated);
+    let authors: Vec<_> = children_named(&children, "author")
+        .map(atom_person)
+        .collect();
     if !authors.is_empty() {
-        put_authors(&mut told, authors);
+        insert_authors(&mut output, authors);
     }
-    put_list(
-        &mut told,
+    insert_list(
+        &mut output,
         "categories",
-        named(&parts, "category").map(|it| it.attribute("term").to_owned()),
+        children_named(&children, "category").map(|it| it.attribute("term").to_owned()),
     );
     let enclosures = links().filter(|(relation, _)| relation == "enclosure");
     let enclosures: Vec<_> = enclosures.map(|(_, it)| enclosure(it, "href")).collect();
     if !enclosures.is_empty() {
-        told.insert("enclosures".into(), enclosures.into());
+        output.insert("enclosures".into(), enclosures.into());
     }
-    put_extensions(&mut told, &parts);
-    told.into()
+    insert_extensions(&mut output, &children);
+    output.into()
 }
 
 fn from_json(document: &Value) -> Value {
@@ -226,33 +244,33 @@ fn from_json(document: &Value) -> Value {
     let author = |value: &Value| value.get("author").map(|it| person(&text(it, "name")));
     let source = document["items"].as_array().cloned().unwrap_or_default();
     let items = source.iter().map(|item| {
-        let mut told = Map::new();
-        put(&mut told, "title", text(item, "title"));
-        put(&mut told, "description", text(item, "summary"));
+        let mut output = Map::new();
+        insert_text(&mut output, "title", text(item, "title"));
+        insert_text(&mut output, "description", text(item, "summary"));
         let html = Some(text(item, "content_html")).filter(|it| !it.is_empty());
-        put(
-            &mut told,
+        insert_text(
+            &mut output,
             "content",
             html.unwrap_or_else(|| text(item, "content_text")),
         );
-        put(&mut told, "guid", text(item, "id"));
-        put_links(
-            &mut told,
+        insert_text(&mut output, "guid", text(item, "id"));
+        insert_links(
+            &mut output,
             text(item, "url"),
             vec![text(item, "url"), text(item, "external_url")],
         );
-        put_time(&mut told, "published", text(item, "date_published"));
-        put_time(&mut told, "updated", text(item, "date_modified"));
+        insert_time(&mut output, "published", text(item, "date_published"));
+        insert_time(&mut output, "updated", text(item, "date_modified"));
         if let Some(author) = author(item) {
-            put_authors(&mut told, vec![author]);
+            insert_authors(&mut output, vec![author]);
         }
         let tags = item["tags"].as_array().into_iter().flatten();
-        put_list(
-            &mut told,
+        insert_list(
+            &mut output,
             "categories",
             tags.filter_map(|it| Some(it.as_str()?.to_owned())),
         );
-        told.into()
+        output.into()
     });
     let first = source.first().unwrap_or(&Value::Null);
     let texts = [
@@ -271,17 +289,20 @@ fn from_json(document: &Value) -> Value {
     feed
 }
 
-fn named<'e>(parts: &[&'e Element], name: &'static str) -> impl Iterator<Item = &'e Element> {
-    let own = parts
+fn children_named<'e>(
+    children: &[&'e XmlElement],
+    name: &'static str,
+) -> impl Iterator<Item = &'e XmlElement> {
+    let core_elements = children
         .iter()
         .copied()
-        .filter(|it| OWN.contains(&it.prefix.as_str()));
-    own.filter(move |it| it.name.eq_ignore_ascii_case(name))
+        .filter(|it| CORE_PREFIXES.contains(&it.prefix.as_str()));
+    core_elements.filter(move |it| it.name.eq_ignore_ascii_case(name))
 }
 
 /// The text of the last element of a name, or of an extension's first.
-fn text(parts: &[&Element], prefix: &str, name: &str) -> String {
-    let mut found = parts
+fn text(children: &[&XmlElement], prefix: &str, name: &str) -> String {
+    let mut found = children
         .iter()
         .filter(|it| it.prefix == prefix && it.name.eq_ignore_ascii_case(name));
     let found = match prefix {
@@ -291,88 +312,103 @@ fn text(parts: &[&Element], prefix: &str, name: &str) -> String {
     found.map(|it| it.text()).unwrap_or_default()
 }
 
-fn put(told: &mut Map<String, Value>, name: &str, text: String) {
+fn insert_text(output: &mut Map<String, Value>, name: &str, text: String) {
     if !text.is_empty() {
-        told.insert(name.to_owned(), text.into());
+        output.insert(name.to_owned(), text.into());
     }
 }
 
-fn put_list(told: &mut Map<String, Value>, name: &str, texts: impl Iterator<Item = String>) {
+fn insert_list(output: &mut Map<String, Value>, name: &str, texts: impl Iterator<Item = String>) {
     let texts: Vec<_> = texts.collect();
     if !texts.is_empty() {
-        told.insert(name.to_owned(), texts.into());
+        output.insert(name.to_owned(), texts.into());
     }
 }
 
-fn put_links(told: &mut Map<String, Value>, first: String, all: Vec<String>) {
-    put(told, "link", first);
-    put_list(told, "links", all.into_iter().filter(|it| !it.is_empty()));
+fn insert_links(output: &mut Map<String, Value>, first: String, all: Vec<String>) {
+    insert_text(output, "link", first);
+    insert_list(output, "links", all.into_iter().filter(|it| !it.is_empty()));
 }
 
-fn put_authors(told: &mut Map<String, Value>, authors: Vec<Value>) {
+fn insert_authors(output: &mut Map<String, Value>, authors: Vec<Value>) {
     if let Some(first) = authors.first() {
-        told.insert("author".to_owned(), first.clone());
+        output.insert("author".to_owned(), first.clone());
     }
-    told.insert("authors".to_owned(), authors.into());
+    output.insert("authors".to_owned(), authors.into());
 }
 
 /// The time as it was written, and in UTC where it can be read.
-fn put_time(told: &mut Map<String, Value>, name: &str, written: String) {
-    let mail = || DateTimeParser::new().parse_timestamp(&written).ok();
-    let time = written.parse::<Timestamp>().ok().or_else(mail);
+fn insert_time(output: &mut Map<String, Value>, name: &str, raw: String) {
+    let rfc2822 = || DateTimeParser::new().parse_timestamp(&raw).ok();
+    let time = raw.parse::<Timestamp>().ok().or_else(rfc2822);
     if let Some(time) = time {
-        told.insert(format!("{name}Parsed"), time.to_string().into());
+        output.insert(format!("{name}Parsed"), time.to_string().into());
     }
-    put(told, name, written);
+    insert_text(output, name, raw);
 }
 
 /// From `a@b.c (Name)`, `Name (a@b.c)`, or one of both.
-fn person(written: &str) -> Value {
-    let (outer, inner) = match written.split_once('(') {
+fn person(raw: &str) -> Value {
+    let (outer, inner) = match raw.split_once('(') {
         Some((outer, inner)) => (outer.trim(), inner.trim_end_matches(')')),
-        None => (written, ""),
+        None => (raw, ""),
     };
     let mut person = Map::new();
     for part in [outer, inner] {
         let name = if part.contains('@') { "email" } else { "name" };
-        put(&mut person, name, part.to_owned());
+        insert_text(&mut person, name, part.to_owned());
     }
     person.into()
 }
 
-fn atom_person(element: &Element) -> Value {
-    let parts: Vec<_> = element.children().collect();
+fn atom_person(element: &XmlElement) -> Value {
+    let children: Vec<_> = element.children().collect();
     let mut person = Map::new();
-    put(&mut person, "name", text(&parts, "", "name"));
-    put(&mut person, "email", text(&parts, "", "email"));
+    insert_text(&mut person, "name", text(&children, "", "name"));
+    insert_text(&mut person, "email", text(&children, "", "email"));
     person.into()
 }
 
-fn enclosure(element: &Element, address: &str) -> Value {
-    let mut told = Map::new();
-    put(&mut told, "url", element.attribute(address).to_owned());
-    put(&mut told, "length", element.attribute("length").to_owned());
-    put(&mut told, "type", element.attribute("type").to_owned());
-    told.into()
+fn enclosure(element: &XmlElement, url_attribute: &str) -> Value {
+    let mut output = Map::new();
+    insert_text(
+        &mut output,
+        "url",
+        element.attribute(url_attribute).to_owned(),
+    );
+    insert_text(
+        &mut output,
+        "length",
+        element.attribute("length").to_owned(),
+    );
+    insert_text(&mut output, "type", element.attribute("type").to_owned());
+    output.into()
 }
 
 /// What other vocabularies add, by prefix and name.
-fn put_extensions(told: &mut Map<String, Value>, parts: &[&Element]) {
-    let mut all = Map::new();
+fn insert_extensions(output: &mut Map<String, Value>, children: &[&XmlElement]) {
+    let mut extensions = Map::new();
     let mut dublin_core = Map::new();
-    for part in parts.iter().filter(|it| !OWN.contains(&it.prefix.as_str())) {
-        let names = all.entry(part.prefix.as_str()).or_insert_with(|| json!({}));
-        push(&mut names[part.name.as_str()], extension(part));
-        if part.prefix == "dc" {
-            let texts = dublin_core.entry(part.name.as_str()).or_insert(Value::Null);
-            push(texts, part.text().into());
+    for child in children
+        .iter()
+        .filter(|it| !CORE_PREFIXES.contains(&it.prefix.as_str()))
+    {
+        let names = extensions
+            .entry(child.prefix.as_str())
+            .or_insert_with(|| json!({}));
+        push(&mut names[child.name.as_str()], extension(child));
+        if child.prefix == "dc" {
+            let texts = dublin_core
+                .entry(child.name.as_str())
+                .or_insert(Value::Null);
+            push(texts, child.text().into());
         }
     }
     if !dublin_core.is_empty() {
-        told.insert("dcExt".to_owned(), dublin_core.into());
+        output.insert("dcExt".to_owned(), dublin_core.into());
     }
-    if !all.is_empty() {
-        told.insert("extensions".to_owned(), all.into());
+    if !extensions.is_empty() {
+        output.insert("extensions".to_owned(), extensions.into());
     }
 }
 
@@ -383,7 +419,7 @@ fn push(list: &mut Value, value: Value) {
     }
 }
 
-fn extension(element: &Element) -> Value {
+fn extension(element: &XmlElement) -> Value {
     let mut children = json!({});
     for child in element.children() {
         push(&mut children[child.name.as_str()], extension(child));

@@ -7,23 +7,24 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, Uri, header};
 
-use super::body::Body;
+use super::body::GatewayBody;
 use super::client::{
-    AnswerBody, CallError, HttpClient, ServedByCache, exchange, is_packed, without_credentials,
+    BackendBody, BackendCallError, HttpClient, ServedByCache, exchange, is_gzip,
+    without_credentials,
 };
 use super::decode;
-use super::exchange::{Answer, NextProxy, Proxy, Request};
-use super::failover::Stage;
-use super::manipulate::Manipulation;
+use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use super::failover::AttemptStage;
+use super::manipulate::ResponseManipulation;
 use super::{headers, payload_limit, websocket};
 use crate::body_buffer::{ReadBodyError, read_body};
-use crate::config::{Backend, Encoding, Endpoint, UrlPattern};
-use crate::json::Json;
-use crate::layers::backend_http::OnError;
+use crate::config::{BackendConfig, BackendEncoding, EndpointConfig, UrlPattern};
+use crate::json::LazyJson;
+use crate::layers::backend_http::BackendErrorPolicy;
 use crate::layers::backend_http_client;
-use crate::layers::modifier_martian::{Modifier, NewBody};
+use crate::layers::modifier_martian::{MartianModifier, ReplacementBody};
 use crate::layers::websocket::WebSocketOptions;
-use crate::memory_budget::Reservation;
+use crate::memory_budget::MemoryReservation;
 use crate::offload;
 
 /// A larger response is decoded on another thread. JSON needs no tree, and is far cheaper than markup.
@@ -35,57 +36,64 @@ const TAG_BYTES: usize = 200;
 const CHUNKED: HeaderValue = HeaderValue::from_static("chunked");
 
 /// The innermost layer of a backend.
-pub struct Fetch {
+pub struct BackendFetcher {
     client: HttpClient,
-    encoding: Encoding,
+    encoding: BackendEncoding,
     is_collection: bool,
-    manipulation: Arc<Manipulation>,
-    on_error: OnError,
+    manipulation: Arc<ResponseManipulation>,
+    on_error: BackendErrorPolicy,
     /// Method and pattern, as errors name them.
     name: String,
-    modifier: Option<Arc<Modifier>>,
+    modifier: Option<Arc<MartianModifier>>,
     is_websocket: bool,
 }
 
-impl Fetch {
-    pub fn layer(endpoint: &Endpoint, backend: &Backend, client: &HttpClient) -> NextProxy {
+impl BackendFetcher {
+    pub fn layer(
+        endpoint: &EndpointConfig,
+        backend: &BackendConfig,
+        client: &HttpClient,
+    ) -> NextProxy {
         let pattern = UrlPattern::compile(&backend.url_pattern);
         let mut client = client.clone();
-        client.sends_again = backend_http_client::sends_again(backend);
+        client.resends_body_on_redirect = backend_http_client::sends_body_on_redirect(backend);
         client.follows_redirects = backend_http_client::follows_redirects(backend);
-        Arc::new(Fetch {
+        Arc::new(BackendFetcher {
             client,
             encoding: backend.encoding,
             is_collection: backend.is_collection,
-            manipulation: Arc::new(Manipulation::new(backend)),
-            on_error: OnError::of(backend),
-            name: format!("[{} {}]:", backend.method, pattern.templated()),
-            modifier: Modifier::of(backend),
-            is_websocket: WebSocketOptions::of(endpoint).is_some(),
+            manipulation: Arc::new(ResponseManipulation::new(backend)),
+            on_error: BackendErrorPolicy::for_backend(backend),
+            name: format!("[{} {}]:", backend.method, pattern.to_go_template()),
+            modifier: MartianModifier::for_backend(backend),
+            is_websocket: WebSocketOptions::for_endpoint(endpoint).is_some(),
         })
     }
 
-    async fn fetch(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+    async fn fetch(
+        &self,
+        mut request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         let deadline = request.deadline;
         // As in Go, only a Martian modifier can replace the host.
         request.headers.remove(header::HOST);
         let modifier = self.modifier.as_ref();
-        let sent = modifier.and_then(|it| Some((it, it.change_request(&mut request)?)));
-        let url = request.url.take().ok_or(CallError::NoAddress)?;
-        let Request {
+        let sent_request = modifier.and_then(|it| Some((it, it.modify_request(&mut request)?)));
+        let url = request.url.take().ok_or(BackendCallError::NoAddress)?;
+        let ProxyRequest {
             method,
             mut headers,
             mut body,
             progress,
             ..
         } = *request;
-        let asked = url.clone();
-        let is_read = self.client.sends_again;
-        if is_read {
+        let request_url = url.clone();
+        let is_buffered = self.client.resends_body_on_redirect;
+        if is_buffered {
             body.read(deadline).await?;
         }
         // As with KrakenD, a body goes in chunks unless it was read or the client's `Content-Length` may pass.
-        if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_read {
+        if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_buffered {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
         if self.is_websocket {
@@ -98,53 +106,55 @@ impl Fetch {
         let mut response = match exchange(&self.client, method, url, headers, body).await {
             Ok(response) => response,
             Err(error) => {
-                let error = payload_limit::attribute(error);
+                let error = payload_limit::attribute_to_client(error);
                 match &error {
-                    CallError::Exchange(cause) if cause.is_unsent() => set_stage(Stage::Unsent),
-                    CallError::Exchange(_) => set_stage(Stage::Broken),
+                    BackendCallError::Exchange(cause) if cause.is_unsent() => {
+                        set_stage(AttemptStage::Unsent)
+                    }
+                    BackendCallError::Exchange(_) => set_stage(AttemptStage::Broken),
                     _ => {}
                 }
                 return Err(error);
             }
         };
         set_stage(match response.extensions().get() {
-            Some(ServedByCache) => Stage::NotStarted,
-            None => Stage::Responded(response.status().as_u16()),
+            Some(ServedByCache) => AttemptStage::NotStarted,
+            None => AttemptStage::Responded(response.status().as_u16()),
         });
-        if let Some((modifier, sent)) = sent {
-            modifier.change_answer(&mut response, &sent);
+        if let Some((modifier, sent_request)) = sent_request {
+            modifier.modify_response(&mut response, &sent_request);
         }
-        if self.encoding == Encoding::NoOp {
-            return Ok(passed_through(response, deadline));
+        if self.encoding == BackendEncoding::NoOp {
+            return Ok(pass_through(response, deadline));
         }
-        let decoded = self.decoded(response, &asked).await;
-        if let Err(CallError::Body(_)) = decoded {
-            set_stage(Stage::Broken);
+        let decoded = self.decode_response(response, &request_url).await;
+        if let Err(BackendCallError::Body(_)) = decoded {
+            set_stage(AttemptStage::Broken);
         }
         decoded
     }
 
-    async fn decoded(
+    async fn decode_response(
         &self,
-        response: Response<AnswerBody>,
-        asked: &Uri,
-    ) -> Result<Answer, CallError> {
+        response: Response<BackendBody>,
+        target: &Uri,
+    ) -> Result<ProxyResponse, BackendCallError> {
         if !matches!(response.status(), StatusCode::OK | StatusCode::CREATED) {
             let (parts, body) = response.into_parts();
             let text = match self.on_error {
-                OnError::Hide => Bytes::new(),
-                _ => read(body).await.unwrap_or_default(),
+                BackendErrorPolicy::Hide => Bytes::new(),
+                _ => buffer_body(body).await.unwrap_or_default(),
             };
-            let asked = || format!("{} {}", self.name, without_credentials(asked));
+            let target = || format!("{} {}", self.name, without_credentials(target));
             let head = (parts.status, &parts.headers);
-            return self.on_error.answer(head, &text, asked);
+            return self.on_error.error_response(head, &text, target);
         }
         let (mut parts, body) = response.into_parts();
         let text = match parts.extensions.remove() {
-            Some(NewBody(text)) => text,
+            Some(ReplacementBody(text)) => text,
             // Packed for a client that wanted it so.
-            None if is_packed(&parts.headers) => read(body.unpacked()).await?,
-            None => read(body).await?,
+            None if is_gzip(&parts.headers) => buffer_body(body.decompressed()).await?,
+            None => buffer_body(body).await?,
         };
         let inline_bytes = if self.is_markup() {
             INLINE_MARKUP_BYTES
@@ -157,53 +167,57 @@ impl Fetch {
             let data = decode::data(self.encoding, self.is_collection, &text)?;
             self.manipulation.apply(data)
         };
-        let mut answer = Answer::of(data);
-        if self.encoding == Encoding::String && std::str::from_utf8(&text).is_err() {
-            answer.raw_text = Some(text);
+        let mut proxy_response = ProxyResponse::from_data(data);
+        if self.encoding == BackendEncoding::String && std::str::from_utf8(&text).is_err() {
+            proxy_response.raw_text = Some(text);
         }
-        Ok(answer)
+        Ok(proxy_response)
     }
 
     fn is_markup(&self) -> bool {
-        matches!(self.encoding, Encoding::Xml | Encoding::Rss)
+        matches!(self.encoding, BackendEncoding::Xml | BackendEncoding::Rss)
     }
 
-    async fn decode_large(&self, text: Bytes) -> Result<Json, CallError> {
+    async fn decode_large(&self, text: Bytes) -> Result<LazyJson, BackendCallError> {
         let (encoding, is_collection) = (self.encoding, self.is_collection);
         let (manipulation, is_markup) = (self.manipulation.clone(), self.is_markup());
         let decoding = offload::run(move || {
             let tags = is_markup.then(|| memchr::memchr_iter(b'<', &text).count());
-            let working_memory = Reservation::of(text.len() + tags.unwrap_or(0) * TAG_BYTES);
-            let _reservation = working_memory.map_err(CallError::from_response_budget)?;
+            let working_memory =
+                MemoryReservation::try_new(text.len() + tags.unwrap_or(0) * TAG_BYTES);
+            let _reservation = working_memory.map_err(BackendCallError::from_response_budget)?;
             Ok(manipulation.apply(decode::data(encoding, is_collection, &text)?))
         });
         decoding.await
     }
 }
 
-impl Proxy for Fetch {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for BackendFetcher {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.fetch(request).boxed()
     }
 }
 
-async fn read(body: AnswerBody) -> Result<Bytes, CallError> {
+async fn buffer_body(body: BackendBody) -> Result<Bytes, BackendCallError> {
     read_body(body).await.map_err(|error| match error {
-        ReadBodyError::Budget(error) => CallError::from_response_budget(error),
-        ReadBodyError::Read(error) => CallError::Body(error),
+        ReadBodyError::Budget(error) => BackendCallError::from_response_budget(error),
+        ReadBodyError::Read(error) => BackendCallError::Body(error),
     })
 }
 
-fn passed_through(response: Response<AnswerBody>, deadline: tokio::time::Instant) -> Answer {
+fn pass_through(response: Response<BackendBody>, deadline: tokio::time::Instant) -> ProxyResponse {
     let (mut parts, body) = response.into_parts();
     headers::remove_connection_options(&mut parts.headers);
     headers::remove_hop_by_hop(&mut parts.headers);
-    let mut answer = Answer::of(Json::empty_object());
-    answer.status = parts.status;
-    answer.headers = parts.headers;
-    answer.body = Some(match parts.extensions.remove() {
-        Some(NewBody(body)) => Body::full(body),
-        None => Body::stream(body, deadline),
+    let mut proxy_response = ProxyResponse::from_data(LazyJson::empty_object());
+    proxy_response.status = parts.status;
+    proxy_response.headers = parts.headers;
+    proxy_response.body = Some(match parts.extensions.remove() {
+        Some(ReplacementBody(body)) => GatewayBody::full(body),
+        None => GatewayBody::stream(body, deadline),
     });
-    answer
+    proxy_response
 }

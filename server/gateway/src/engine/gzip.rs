@@ -14,12 +14,12 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Response};
 use hyper::body::{Body as _, Frame};
 
-use super::body::{Body, BodyError};
-use super::exchange::{NextResponder, Responder, Visit};
+use super::body::{BodyError, GatewayBody};
+use super::exchange::{ClientRequest, NextResponder, Responder};
 use crate::config::GzipProfile;
 use crate::content_coding;
 use crate::header_values::{first_text, has_token, is_event_stream, items};
-use crate::memory_budget::Reservation;
+use crate::memory_budget::MemoryReservation;
 
 /// A smaller body fits into one packet anyway.
 const MIN_BYTES: u64 = 1_024;
@@ -37,7 +37,7 @@ const TEXT_SUBTYPES: [&str; 6] = [
     "x-www-form-urlencoded",
 ];
 
-struct Gzip {
+struct GzipLayer {
     level: Compression,
     next: NextResponder,
 }
@@ -45,14 +45,14 @@ struct Gzip {
 /// Another body, compressed as it is polled.
 #[derive(Debug)]
 pub struct GzipBody {
-    pub inner: Body,
+    pub inner: GatewayBody,
     /// `None` once the trailer is out.
     encoder: Option<GzEncoder<Vec<u8>>>,
     uncompressed: Bytes,
     /// Whether the encoder holds input that the client cannot decode yet.
     is_unflushed: bool,
     must_yield: bool,
-    _memory: Reservation,
+    _memory: MemoryReservation,
 }
 
 pub fn wrap(profile: Option<GzipProfile>, next: NextResponder) -> NextResponder {
@@ -62,21 +62,26 @@ pub fn wrap(profile: Option<GzipProfile>, next: NextResponder) -> NextResponder 
         Some(GzipProfile::Balanced) => Compression::new(4),
         Some(GzipProfile::Compression) => Compression::best(),
     };
-    Arc::new(Gzip { level, next })
+    Arc::new(GzipLayer { level, next })
 }
 
-impl Responder for Gzip {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let is_accepted = visit.parts.method != Method::HEAD && accepts_gzip(&visit.parts.headers);
-        let responding = self.next.respond(visit);
+impl Responder for GzipLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let is_accepted =
+            request.parts.method != Method::HEAD && accepts_gzip(&request.parts.headers);
+        let responding = self.next.respond(request);
         responding
             .map(move |response| self.compress(response, is_accepted))
             .boxed()
     }
 }
 
-impl Gzip {
-    fn compress(&self, mut response: Response<Body>, is_accepted: bool) -> Response<Body> {
+impl GzipLayer {
+    fn compress(
+        &self,
+        mut response: Response<GatewayBody>,
+        is_accepted: bool,
+    ) -> Response<GatewayBody> {
         if !is_compressible(&response) {
             return response;
         }
@@ -85,7 +90,7 @@ impl Gzip {
             headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
         }
         // Without memory to spare for an encoder, the response goes out as it is.
-        let mut memory = Reservation::default();
+        let mut memory = MemoryReservation::default();
         if !is_accepted
             || !memory.has_spare_room(ENCODER_BYTES)
             || memory.grow_to(ENCODER_BYTES).is_err()
@@ -108,22 +113,20 @@ impl Gzip {
 
 /// By RFC 9110, section 12.5.3: `gzip` itself counts before `*`, and a weight of zero refuses.
 fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let is_wanted = |wanted: &str| {
+    let accepts = |coding: &str| {
         items(headers, header::ACCEPT_ENCODING, b',').find_map(|item| {
             let mut parts = str::from_utf8(item).ok()?.split(';').map(str::trim);
-            parts.next().filter(|it| it.eq_ignore_ascii_case(wanted))?;
+            parts.next().filter(|it| it.eq_ignore_ascii_case(coding))?;
             let weight = parts.find_map(|it| it.strip_prefix(['q', 'Q'])?.strip_prefix('='));
             Some(weight.is_none_or(|it| it.parse::<f32>().is_ok_and(|it| it > 0.0)))
         })
     };
-    is_wanted("gzip")
-        .or_else(|| is_wanted("*"))
-        .unwrap_or(false)
+    accepts("gzip").or_else(|| accepts("*")).unwrap_or(false)
 }
 
-fn is_compressible(response: &Response<Body>) -> bool {
+fn is_compressible(response: &Response<GatewayBody>) -> bool {
     let (headers, status) = (response.headers(), response.status().as_u16());
-    let is_whole = status >= 200 && !matches!(status, 204 | 206 | 304);
+    let has_full_body = status >= 200 && !matches!(status, 204 | 206 | 304);
     let is_large = response
         .body()
         .size_hint()
@@ -134,7 +137,7 @@ fn is_compressible(response: &Response<Body>) -> bool {
         let media_type = content_type.split(';').next().unwrap_or_default().trim();
         media_type.starts_with("text/") || TEXT_SUBTYPES.iter().any(|it| media_type.ends_with(it))
     };
-    is_whole
+    has_full_body
         && is_large
         && is_text()
         && !is_event_stream(headers)

@@ -30,7 +30,7 @@ pub struct VersionHeaders {
 }
 
 impl VersionHeaders {
-    pub fn of(config: &ServiceConfig) -> Self {
+    pub fn from_config(config: &ServiceConfig) -> Self {
         // Static values, because each request clones them.
         let (mut response, user_agent) = match config.syntax {
             SyntaxVersion::V3 => ("Version 2.13.8", "KrakenD Version 2.13.8"),
@@ -55,8 +55,8 @@ const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
 /// Headers that the gateway adds to a backend's request.
-const OWN: usize = 8;
-const NOBODY: HeaderValue = HeaderValue::from_static("unknown");
+const ADDED_HEADERS_CAPACITY: usize = 8;
+const UNKNOWN_ADDRESS: HeaderValue = HeaderValue::from_static("unknown");
 
 /// They belong to one connection (RFC 9110, section 7.6.1) and never travel on.
 static HOP_BY_HOP: [HeaderName; 9] = [
@@ -72,19 +72,19 @@ static HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 /// Writes `X-Krakend` and `X-Krakend-Completed`, before those that a backend may have sent.
-pub fn mark(headers: &mut HeaderMap, version: &VersionHeaders, complete: bool) {
-    put_first(headers, X_KRAKEND, version.response.clone());
+pub fn add_krakend_headers(headers: &mut HeaderMap, version: &VersionHeaders, complete: bool) {
+    prepend(headers, X_KRAKEND, version.response.clone());
     let complete = HeaderValue::from_static(if complete { "true" } else { "false" });
-    put_first(headers, X_KRAKEND_COMPLETED, complete);
+    prepend(headers, X_KRAKEND_COMPLETED, complete);
 }
 
 /// Writes `X-Krakend`.
-pub fn name(headers: &mut HeaderMap, version: &VersionHeaders) {
+pub fn set_version(headers: &mut HeaderMap, version: &VersionHeaders) {
     headers.insert(X_KRAKEND, version.response.clone());
 }
 
 /// Adds a value in front of those that a header has: whoever stands further outside wrote it first.
-pub fn put_first(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
+pub fn prepend(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     match headers.entry(name) {
         Entry::Occupied(mut entry) => {
             let others: Vec<HeaderValue> = entry.iter().cloned().collect();
@@ -96,67 +96,67 @@ pub fn put_first(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) 
 }
 
 /// A header's name as Go writes it, such as `X-Request-Id`.
-pub fn canonical(name: &str) -> String {
-    let mut begins = true;
+pub fn canonical_name(name: &str) -> String {
+    let mut is_word_start = true;
     let letters = name.chars().map(|c| {
-        let written = match begins {
+        let converted = match is_word_start {
             true => c.to_ascii_uppercase(),
             false => c.to_ascii_lowercase(),
         };
-        begins = c == '-';
-        written
+        is_word_start = c == '-';
+        converted
     });
     letters.collect()
 }
 
 /// Which headers pass.
-pub enum Passing {
+pub enum HeaderAllowList {
     All,
     Only(Vec<HeaderName>),
 }
 
-impl Passing {
+impl HeaderAllowList {
     /// Through an endpoint, which lets only one through unless it says more.
-    pub fn endpoint(allowed: &AllowList) -> Self {
+    pub fn for_endpoint(allowed: &AllowList) -> Self {
         match allowed {
-            AllowList::Unset => Passing::Only(vec![header::CONTENT_TYPE]),
-            allowed => Self::backend(allowed),
+            AllowList::Unset => HeaderAllowList::Only(vec![header::CONTENT_TYPE]),
+            allowed => Self::for_backend(allowed),
         }
     }
 
     /// On to one of its backends.
-    pub fn backend(allowed: &AllowList) -> Self {
-        let AllowList::Only(written) = allowed else {
-            return Passing::All;
+    pub fn for_backend(allowed: &AllowList) -> Self {
+        let AllowList::Only(configured) = allowed else {
+            return HeaderAllowList::All;
         };
-        let mut names: Vec<HeaderName> = Vec::with_capacity(written.len());
-        for name in written.iter().filter_map(|name| name.parse().ok()) {
+        let mut names: Vec<HeaderName> = Vec::with_capacity(configured.len());
+        for name in configured.iter().filter_map(|name| name.parse().ok()) {
             if !names.contains(&name) {
                 names.push(name);
             }
         }
-        Passing::Only(names)
+        HeaderAllowList::Only(names)
     }
 
     /// Those of `headers` that pass, with room for a few more.
-    fn of(&self, headers: &HeaderMap) -> HeaderMap {
+    fn copy_allowed(&self, headers: &HeaderMap) -> HeaderMap {
         let names = match self {
-            Passing::All => return headers.clone(),
-            Passing::Only(names) => names,
+            HeaderAllowList::All => return headers.clone(),
+            HeaderAllowList::Only(names) => names,
         };
-        let mut kept = HeaderMap::with_capacity(names.len() + OWN);
+        let mut allowed = HeaderMap::with_capacity(names.len() + ADDED_HEADERS_CAPACITY);
         for name in names {
             for value in headers.get_all(name) {
-                kept.append(name.clone(), value.clone());
+                allowed.append(name.clone(), value.clone());
             }
         }
-        kept
+        allowed
     }
 
     /// Takes out what does not pass.
-    pub fn narrow(&self, headers: &mut HeaderMap) {
-        if let Passing::Only(_) = self {
-            *headers = self.of(headers);
+    pub fn retain_allowed(&self, headers: &mut HeaderMap) {
+        if let HeaderAllowList::Only(_) = self {
+            *headers = self.copy_allowed(headers);
         }
     }
 }
@@ -164,55 +164,56 @@ impl Passing {
 /// The headers for the backends: what the endpoint lets through, and the gateway's own.
 pub fn for_backends(
     client: &HeaderMap,
-    passing: &Passing,
+    allow_list: &HeaderAllowList,
     address: IpAddr,
     version: &VersionHeaders,
 ) -> HeaderMap {
-    let mut headers = passing.of(client);
+    let mut headers = allow_list.copy_allowed(client);
     remove_hop_by_hop(&mut headers);
     headers.remove(header::EXPECT);
     let host = headers
         .remove(header::HOST)
         .or_else(|| client.get(header::HOST).cloned());
-    headers.insert(X_FORWARDED_FOR, written(address));
+    headers.insert(X_FORWARDED_FOR, ip_header_value(address));
     if let Some(host) = host {
         headers.insert(X_FORWARDED_HOST, host);
     }
-    let own_agent = if headers.contains_key(header::USER_AGENT) {
+    let agent_header = if headers.contains_key(header::USER_AGENT) {
         X_FORWARDED_VIA
     } else {
         header::USER_AGENT
     };
-    headers.insert(own_agent, version.user_agent.clone());
+    headers.insert(agent_header, version.user_agent.clone());
     headers
 }
 
 /// An address as a header's value. Nearly all are IPv4, which need no formatter.
-fn written(address: IpAddr) -> HeaderValue {
+fn ip_header_value(address: IpAddr) -> HeaderValue {
     let mut text = [0_u8; 15];
     let mut length = 0;
     let IpAddr::V4(address) = address else {
-        return HeaderValue::try_from(address.to_string()).unwrap_or(NOBODY);
+        return HeaderValue::try_from(address.to_string()).unwrap_or(UNKNOWN_ADDRESS);
     };
-    for (at, part) in address.octets().into_iter().enumerate() {
-        let digits = [part / 100, part / 10 % 10, part % 10];
+    for (index, octet) in address.octets().into_iter().enumerate() {
+        let digits = [octet / 100, octet / 10 % 10, octet % 10];
         let zeros = digits.iter().take(2).take_while(|it| **it == 0).count();
         let digits = digits.iter().skip(zeros).map(|digit| b'0' + digit);
-        let point = (at > 0).then_some(b'.');
-        for byte in point.into_iter().chain(digits) {
+        let dot = (index > 0).then_some(b'.');
+        for byte in dot.into_iter().chain(digits) {
             text[length] = byte;
             length += 1;
         }
     }
-    HeaderValue::from_bytes(&text[..length]).unwrap_or(NOBODY)
+    HeaderValue::from_bytes(&text[..length]).unwrap_or(UNKNOWN_ADDRESS)
 }
 
 /// Removes the headers that `Connection` names. It must run on arrival: later, a client could name a header that the gateway wrote.
 ///
 /// `Host` and the standard hop-by-hop headers stay for scripts and checks to read.
 pub fn remove_connection_options(headers: &mut HeaderMap) {
-    let is_usual = |name: &&[u8]| matches!(*name, b"keep-alive" | b"close");
-    let named = header_values::items(headers, header::CONNECTION, b',').filter(|it| !is_usual(it));
+    let is_standard = |name: &&[u8]| matches!(*name, b"keep-alive" | b"close");
+    let named =
+        header_values::items(headers, header::CONNECTION, b',').filter(|it| !is_standard(it));
     let named = named.filter_map(|name| HeaderName::from_bytes(name).ok());
     let named = named.filter(|name| *name != header::HOST && !HOP_BY_HOP.contains(name));
     for name in named.collect::<Vec<_>>() {
@@ -234,11 +235,11 @@ pub fn query(query: Option<&str>, allowed: &AllowList) -> Vec<(String, String)> 
     let (Some(query), true) = (query, *allowed != AllowList::Unset) else {
         return Vec::new();
     };
-    let passes = |name: &String| match allowed {
+    let is_allowed = |name: &String| match allowed {
         AllowList::Only(names) => names.contains(name),
         AllowList::All | AllowList::Unset => true,
     };
-    let pairs = escape::pairs(query).filter(|(name, _)| passes(name));
+    let pairs = escape::query_pairs(query).filter(|(name, _)| is_allowed(name));
     let mut pairs: Vec<(String, String)> = pairs.collect();
     pairs.sort_by(|a, b| a.0.cmp(&b.0));
     pairs

@@ -10,16 +10,16 @@ use krakend_redact::without_secrets;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    client::CallError,
-    discovery::{Found, ask_dns},
+    client::BackendCallError,
+    discovery::{DiscoveredHosts, system_srv_lookup},
 };
 use crate::{
     config,
-    statistics::{BackendSeries, Statistics},
+    statistics::{BackendSeries, GatewayStatistics},
 };
 
 /// One host with its statistics.
-pub struct Host {
+pub struct BackendHost {
     /// What stands before the path; no URL where the configuration has none.
     pub address: String,
     pub series: Arc<BackendSeries>,
@@ -27,9 +27,9 @@ pub struct Host {
     url: OnceLock<Uri>,
 }
 
-impl Host {
+impl BackendHost {
     pub fn new(address: String, series: Arc<BackendSeries>) -> Arc<Self> {
-        Arc::new(Host {
+        Arc::new(BackendHost {
             address,
             series,
             url: OnceLock::new(),
@@ -37,11 +37,11 @@ impl Host {
     }
 
     /// The address that `made` gave the first time.
-    pub fn url(&self, made: impl FnOnce() -> Result<Uri, InvalidUri>) -> Result<Uri, InvalidUri> {
+    pub fn url(&self, build: impl FnOnce() -> Result<Uri, InvalidUri>) -> Result<Uri, InvalidUri> {
         match self.url.get() {
             Some(url) => Ok(url.clone()),
             None => {
-                let url = made()?;
+                let url = build()?;
                 Ok(self.url.get_or_init(|| url).clone())
             }
         }
@@ -49,71 +49,74 @@ impl Host {
 }
 
 /// All hosts of a backend.
-pub struct Hosts {
-    known: Known,
-    turn: AtomicUsize,
+pub struct BackendHosts {
+    source: HostSource,
+    cursor: AtomicUsize,
 }
 
-enum Known {
-    Listed(Arc<[Arc<Host>]>),
-    Found(Arc<Found>),
+enum HostSource {
+    Static(Arc<[Arc<BackendHost>]>),
+    Discovered(Arc<DiscoveredHosts>),
 }
 
-impl Hosts {
-    pub fn new(backend: &config::Backend, statistics: &Arc<Statistics>) -> Self {
+impl BackendHosts {
+    pub fn new(backend: &config::BackendConfig, statistics: &Arc<GatewayStatistics>) -> Self {
         // Statistics are for more readers than the configuration is.
         let pattern = without_secrets(&backend.url_pattern);
-        let known = match &backend.discovery {
+        let source = match &backend.discovery {
             Some(discovery) => {
                 let statistics = statistics.clone();
-                Known::Found(Found::new(
+                HostSource::Discovered(DiscoveredHosts::new(
                     discovery.clone(),
                     pattern,
                     statistics,
-                    ask_dns(),
+                    system_srv_lookup(),
                 ))
             }
             None => {
                 let hosts = backend.hosts.iter().map(|address| {
                     let series = statistics.backend(&without_secrets(address), &pattern);
-                    Host::new(address.clone(), series)
+                    BackendHost::new(address.clone(), series)
                 });
-                Known::Listed(hosts.collect())
+                HostSource::Static(hosts.collect())
             }
         };
-        Hosts {
-            known,
-            turn: AtomicUsize::new(0),
+        BackendHosts {
+            source,
+            cursor: AtomicUsize::new(0),
         }
     }
 
     /// The next host in turn.
-    pub async fn next(&self, deadline: Instant) -> Result<Arc<Host>, CallError> {
-        match &self.known {
-            Known::Listed(hosts) => self.choose(hosts),
-            Known::Found(_) => self.choose(&self.all(deadline).await?),
+    pub async fn next(&self, deadline: Instant) -> Result<Arc<BackendHost>, BackendCallError> {
+        match &self.source {
+            HostSource::Static(hosts) => self.choose(hosts),
+            HostSource::Discovered(_) => self.choose(&self.all(deadline).await?),
         }
     }
 
     /// Each as often as its weight says.
-    pub async fn all(&self, deadline: Instant) -> Result<Arc<[Arc<Host>]>, CallError> {
-        match &self.known {
-            Known::Listed(hosts) => Ok(hosts.clone()),
-            Known::Found(found) => timeout_at(deadline, found.hosts())
+    pub async fn all(
+        &self,
+        deadline: Instant,
+    ) -> Result<Arc<[Arc<BackendHost>]>, BackendCallError> {
+        match &self.source {
+            HostSource::Static(hosts) => Ok(hosts.clone()),
+            HostSource::Discovered(discovered) => timeout_at(deadline, discovered.hosts())
                 .await
-                .map_err(|_| CallError::Timeout),
+                .map_err(|_| BackendCallError::Timeout),
         }
     }
 
-    pub fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Ordering::Relaxed)
+    pub fn advance_cursor(&self) -> usize {
+        self.cursor.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn choose(&self, hosts: &[Arc<Host>]) -> Result<Arc<Host>, CallError> {
-        let turn = match hosts.len() {
+    fn choose(&self, hosts: &[Arc<BackendHost>]) -> Result<Arc<BackendHost>, BackendCallError> {
+        let index = match hosts.len() {
             0 | 1 => 0,
-            hosts => self.next_turn() % hosts,
+            hosts => self.advance_cursor() % hosts,
         };
-        hosts.get(turn).cloned().ok_or(CallError::NoAddress)
+        hosts.get(index).cloned().ok_or(BackendCallError::NoAddress)
     }
 }

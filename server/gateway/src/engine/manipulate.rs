@@ -4,52 +4,52 @@ use std::collections::HashMap;
 
 use compact_str::CompactString;
 
-use crate::config::Backend;
-use crate::json::{Json, Object};
+use crate::config::BackendConfig;
+use crate::json::{JsonObject, LazyJson};
 use crate::layers::proxy;
-use crate::layers::proxy_flatmap::Flatmap;
+use crate::layers::proxy_flatmap::FlatmapFilter;
 
 /// The manipulations of one backend, prepared.
 #[derive(Debug)]
-pub struct Manipulation {
+pub struct ResponseManipulation {
     target: Vec<String>,
-    filter: Filter,
+    filter: FieldFilter,
     mapping: Vec<(String, String)>,
     group: Option<String>,
 }
 
 #[derive(Debug)]
-enum Filter {
+enum FieldFilter {
     None,
-    Allow(Tree),
-    Deny(Tree),
+    Allow(FieldTree),
+    Deny(FieldTree),
     /// In place of all others.
-    Flatmap(Flatmap),
+    Flatmap(FlatmapFilter),
 }
 
 /// Dotted fields as a tree; a `None` is the end of a field.
 #[derive(Debug, Default)]
-struct Tree(HashMap<String, Option<Tree>>);
+struct FieldTree(HashMap<String, Option<FieldTree>>);
 
-impl Manipulation {
-    pub fn new(backend: &Backend) -> Self {
+impl ResponseManipulation {
+    pub fn new(backend: &BackendConfig) -> Self {
         let options = backend.extra.get(proxy::NAMESPACE);
-        let flatmap = options.and_then(Flatmap::of);
+        let flatmap = options.and_then(FlatmapFilter::from_options);
         let mapping = match flatmap {
             Some(_) => Vec::new(),
             None => backend.mapping.clone(),
         };
         let filter = match (flatmap, &*backend.allow, &*backend.deny) {
-            (Some(flatmap), ..) => Filter::Flatmap(flatmap),
-            (_, [], []) => Filter::None,
-            (_, [], deny) => Filter::Deny(Tree::denied(deny)),
-            (_, allow, _) => Filter::Allow(Tree::allowed(allow)),
+            (Some(flatmap), ..) => FieldFilter::Flatmap(flatmap),
+            (_, [], []) => FieldFilter::None,
+            (_, [], deny) => FieldFilter::Deny(FieldTree::from_deny_list(deny)),
+            (_, allow, _) => FieldFilter::Allow(FieldTree::from_allow_list(allow)),
         };
         let target = match backend.target.as_str() {
             "" => Vec::new(),
             target => target.split('.').map(str::to_owned).collect(),
         };
-        Manipulation {
+        ResponseManipulation {
             target,
             filter,
             mapping,
@@ -58,9 +58,9 @@ impl Manipulation {
     }
 
     /// Applies all of them, in KrakenD's order, to an object or `null`.
-    pub fn apply(&self, mut data: Json) -> Json {
+    pub fn apply(&self, mut data: LazyJson) -> LazyJson {
         if data.is_null() && self.target.is_empty() {
-            return self.wrap(data);
+            return self.wrap_in_group(data);
         }
         for part in &self.target {
             // What is not an object under the target leaves nothing.
@@ -69,20 +69,20 @@ impl Manipulation {
                 .and_then(|mut it| it.remove(part.as_str()));
             data = match inner {
                 Some(inner) if inner.is_object() => inner,
-                _ => return self.wrap(Json::empty_object()),
+                _ => return self.wrap_in_group(LazyJson::empty_object()),
             };
         }
         match &self.filter {
-            Filter::None => {}
-            Filter::Flatmap(flatmap) => data = flatmap.apply(data),
-            Filter::Allow(tree) => {
+            FieldFilter::None => {}
+            FieldFilter::Flatmap(flatmap) => data = flatmap.apply(data),
+            FieldFilter::Allow(tree) => {
                 if let Some(members) = data.object_mut()
-                    && !tree.keep_allowed(members)
+                    && !tree.retain_allowed(members)
                 {
                     members.clear();
                 }
             }
-            Filter::Deny(tree) => {
+            FieldFilter::Deny(tree) => {
                 if let Some(members) = data.object_mut() {
                     tree.remove_denied(members);
                 }
@@ -97,21 +97,21 @@ impl Manipulation {
                 members.insert(CompactString::from(to.as_str()), value);
             }
         }
-        self.wrap(data)
+        self.wrap_in_group(data)
     }
 
-    fn wrap(&self, data: Json) -> Json {
+    fn wrap_in_group(&self, data: LazyJson) -> LazyJson {
         match &self.group {
-            Some(group) => Object::from([(CompactString::from(group.as_str()), data)]).into(),
+            Some(group) => JsonObject::from([(CompactString::from(group.as_str()), data)]).into(),
             None => data,
         }
     }
 }
 
-impl Tree {
+impl FieldTree {
     /// Of two fields of which one holds the other, the later one wins, as with KrakenD.
-    fn allowed(fields: &[String]) -> Self {
-        let mut root = Tree::default();
+    fn from_allow_list(fields: &[String]) -> Self {
+        let mut root = FieldTree::default();
         for field in fields {
             let mut tree = &mut root;
             let mut parts = field.split('.').peekable();
@@ -128,8 +128,8 @@ impl Tree {
     }
 
     /// Of two fields of which one holds the other, the shorter one wins.
-    fn denied(fields: &[String]) -> Self {
-        let mut root = Tree::default();
+    fn from_deny_list(fields: &[String]) -> Self {
+        let mut root = FieldTree::default();
         for field in fields {
             let mut tree = &mut root;
             let mut parts = field.split('.').peekable();
@@ -139,7 +139,7 @@ impl Tree {
                     break;
                 }
                 let entry = tree.0.entry(part.to_owned());
-                match entry.or_insert_with(|| Some(Tree::default())) {
+                match entry.or_insert_with(|| Some(FieldTree::default())) {
                     Some(inner) => tree = inner,
                     None => break,
                 }
@@ -149,16 +149,16 @@ impl Tree {
     }
 
     /// Keeps the allowed fields; false when nothing is left.
-    fn keep_allowed(&self, members: &mut Object) -> bool {
+    fn retain_allowed(&self, members: &mut JsonObject) -> bool {
         members.retain(|name, value| match self.0.get(name.as_str()) {
             Some(None) => true,
-            Some(Some(tree)) => value.object_mut().is_some_and(|it| tree.keep_allowed(it)),
+            Some(Some(tree)) => value.object_mut().is_some_and(|it| tree.retain_allowed(it)),
             None => false,
         });
         !members.is_empty()
     }
 
-    fn remove_denied(&self, members: &mut Object) {
+    fn remove_denied(&self, members: &mut JsonObject) {
         members.retain(|name, value| match self.0.get(name.as_str()) {
             Some(None) => false,
             Some(Some(tree)) => {

@@ -2,6 +2,7 @@
 
 mod backend;
 mod body;
+mod builtin_routes;
 mod client;
 mod decode;
 mod discovery;
@@ -17,7 +18,6 @@ pub(crate) mod headers;
 mod hosts;
 mod manipulate;
 mod merge;
-mod own;
 mod payload_limit;
 mod pipeline;
 pub(crate) mod render;
@@ -33,22 +33,23 @@ mod yaml;
 mod tests;
 
 pub(crate) use body::ClientBody;
-pub use body::{Body, BodyError};
+pub use body::{BodyError, GatewayBody};
 pub(crate) use client::{
-    AnswerBody, CallError, HttpClient, Listener, exchange, without_credentials,
+    BackendBody, BackendCallError, BodyObserver, HttpClient, exchange, without_credentials,
 };
-pub use client::{Answering, ExchangeError, Pool, Sent};
+pub use client::{ConnectionPool, HttpExchangeError, RequestBody, ResponseBody};
 pub(crate) use decode::data as decode_body;
 pub(crate) use escape::decode;
 pub(crate) use exchange::{
-    Answer, NextProxy, NextResponder, Params, Proxy, Refusal, Request, Responder, Visit,
+    ClientRequest, NextProxy, NextResponder, PathParams, Proxy, ProxyRequest, ProxyResponse,
+    RejectionError, Responder,
 };
 pub(crate) use failover::AttemptProgress;
 pub use failover::EjectedHost;
 pub use headers::{GATEWAY_VERSION, gateway_version, remove_connection_options};
-pub(crate) use merge::Merged;
-pub(crate) use responder::told;
-pub(crate) use route::Lookup;
+pub(crate) use merge::ResponseMerger;
+pub(crate) use responder::error_message;
+pub(crate) use route::RouteLookup;
 pub use route::RouteTable;
 pub use websocket::open_websockets;
 
@@ -62,10 +63,10 @@ use http::{Response, StatusCode};
 use serde_json::json;
 
 use crate::config::ServiceConfig;
-use crate::json::Json;
-use crate::layers::{RemoteSets, Revocations, RevokeError, Stands};
-use crate::server::Incoming;
-use crate::statistics::{NO_ROUTE, RequestRecorder, Statistics};
+use crate::json::LazyJson;
+use crate::layers::{RemoteKeySets, RevocationStore, RevokeError, TelemetryListeners};
+use crate::server::IncomingBody;
+use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
 use gateway::Gateway;
 
 /// Why a configuration was not taken. The engine goes on with what it had.
@@ -93,43 +94,43 @@ pub enum ApplyError {
 /// The embedded gateway. Clones share everything.
 #[derive(Clone)]
 pub struct Engine {
-    shared: Arc<Shared>,
+    state: Arc<EngineState>,
 }
 
-struct Shared {
-    statistics: Arc<Statistics>,
-    key_sets: RemoteSets,
-    revocations: Revocations,
+struct EngineState {
+    statistics: Arc<GatewayStatistics>,
+    key_sets: RemoteKeySets,
+    revocations: RevocationStore,
     gateway: RwLock<Option<Arc<Gateway>>>,
     draining: Arc<AtomicBool>,
-    stands: Stands,
+    telemetry_listeners: TelemetryListeners,
     /// Another gateway serves, and tells of it.
-    is_beside: bool,
+    is_silent: bool,
 }
 
 impl Engine {
     /// An engine without a configuration: it answers every request with 503 and is not ready.
-    pub fn new(statistics: Arc<Statistics>) -> Self {
-        Self::with(statistics, false)
+    pub fn new(statistics: Arc<GatewayStatistics>) -> Self {
+        Self::build(statistics, false)
     }
 
     /// The same for answers that are compared with those of a gateway that serves: it writes no log and opens no port of telemetry.
-    pub fn beside(statistics: Arc<Statistics>) -> Self {
-        Self::with(statistics, true)
+    pub fn without_telemetry(statistics: Arc<GatewayStatistics>) -> Self {
+        Self::build(statistics, true)
     }
 
-    fn with(statistics: Arc<Statistics>, is_beside: bool) -> Self {
-        let shared = Shared {
+    fn build(statistics: Arc<GatewayStatistics>, is_silent: bool) -> Self {
+        let state = EngineState {
             statistics,
-            key_sets: RemoteSets::default(),
-            revocations: Revocations::default(),
+            key_sets: RemoteKeySets::default(),
+            revocations: RevocationStore::default(),
             gateway: RwLock::new(None),
             draining: Arc::default(),
-            stands: Stands::default(),
-            is_beside,
+            telemetry_listeners: TelemetryListeners::default(),
+            is_silent,
         };
         Engine {
-            shared: Arc::new(shared),
+            state: Arc::new(state),
         }
     }
 
@@ -144,36 +145,36 @@ impl Engine {
     pub fn apply_with(
         &self,
         config: Arc<ServiceConfig>,
-        ready: impl FnOnce(),
+        before_swap: impl FnOnce(),
     ) -> Result<(), ApplyError> {
         let old = self.gateway();
-        let gateway = Arc::new(Gateway::new(config, &self.shared, old.as_deref())?);
-        ready();
+        let gateway = Arc::new(Gateway::new(config, &self.state, old.as_deref())?);
+        before_swap();
         if let Some(old) = old {
-            let statistics = &self.shared.statistics;
+            let statistics = &self.state.statistics;
             statistics.replace_routes(&old.table, &gateway.table);
         }
-        if !self.shared.is_beside {
+        if !self.state.is_silent {
             gateway.host_pools().for_each(|it| it.start_health_checks());
         }
         let (pages, log) = (gateway.meters.pages(), gateway.log.clone());
         *self
-            .shared
+            .state
             .gateway
             .write()
             .unwrap_or_else(PoisonError::into_inner) = Some(gateway);
-        self.shared.stands.show(pages, &log);
+        self.state.telemetry_listeners.serve(pages, &log);
         Ok(())
     }
 
     /// Serves nothing any more, and gives collectors of telemetry a few seconds to take what they do not have yet.
     pub async fn close(&self) {
-        let gateway = self.shared.gateway.write();
+        let gateway = self.state.gateway.write();
         let gateway = gateway.unwrap_or_else(PoisonError::into_inner).take();
-        let told = gateway.as_ref().and_then(|gateway| gateway.meters.told());
+        let flushed = gateway.as_ref().and_then(|gateway| gateway.meters.flush());
         drop(gateway);
-        if let Some(told) = told {
-            told.await;
+        if let Some(flushed) = flushed {
+            flushed.await;
         }
     }
 
@@ -185,12 +186,12 @@ impl Engine {
     /// A draining gateway answers its health path with 503 and ends connections with their next answer, so that traffic
     /// goes elsewhere. Whatever comes all the same is served.
     pub fn set_draining(&self, draining: bool) {
-        self.shared.draining.store(draining, Ordering::Relaxed);
+        self.state.draining.store(draining, Ordering::Relaxed);
     }
 
     /// Whether traffic is being sent elsewhere.
     pub fn is_draining(&self) -> bool {
-        self.shared.draining.load(Ordering::Relaxed)
+        self.state.draining.load(Ordering::Relaxed)
     }
 
     /// Whether this is the health path of the configuration that is being served.
@@ -217,8 +218,8 @@ impl Engine {
     /// Keeps what is revoked in a file of this engine's own, from which the configurations and processes to come know it. Call it
     /// before the first configuration is applied: without it a restart forgets all. The file is made when a configuration has
     /// `auth/revoker`; where it cannot be, the log says so, and all is forgotten with the process.
-    pub fn keep_revocations(&self, file: impl Into<PathBuf>) {
-        self.shared.revocations.keep_in(file.into());
+    pub fn persist_revocations(&self, file: impl Into<PathBuf>) {
+        self.state.revocations.persist_to(file.into());
     }
 
     /// Refuses all tokens with one of these claims from now on, such as `jti-` and its value, for as long as the `auth/revoker` of
@@ -227,7 +228,7 @@ impl Engine {
     /// # Errors
     /// They are not revoked, or not for longer than this process lives.
     pub fn revoke_all(&self, claims: &[&[u8]]) -> Result<(), RevokeError> {
-        self.shared.revocations.add(claims)
+        self.state.revocations.add(claims)
     }
 
     /// As [`Engine::revoke_all`], for everything that a filter revokes. It is one of KrakenD's `bloomfilter` package, marshaled, and
@@ -236,7 +237,7 @@ impl Engine {
     /// # Errors
     /// As [`Engine::revoke_all`], and for a filter of another size.
     pub fn revoke_filter(&self, marshaled: &[u8]) -> Result<f64, RevokeError> {
-        self.shared.revocations.unite(marshaled)
+        self.state.revocations.merge(marshaled)
     }
 
     /// One claim, and whether it is revoked: see [`Engine::revoke_all`].
@@ -246,45 +247,56 @@ impl Engine {
 
     /// Whether tokens with this claim are refused.
     pub fn is_revoked(&self, claim: &[u8]) -> bool {
-        self.shared.revocations.has(claim)
+        self.state.revocations.is_revoked(claim)
     }
 
     /// What this engine counts into.
-    pub fn statistics(&self) -> &Arc<Statistics> {
-        &self.shared.statistics
+    pub fn statistics(&self) -> &Arc<GatewayStatistics> {
+        &self.state.statistics
     }
 
     /// Answers one request. The request is counted when the answer's body has been sent or dropped.
     pub fn handle(
         &self,
-        request: http::Request<Incoming>,
+        request: http::Request<IncomingBody>,
         peer: SocketAddr,
-    ) -> impl Future<Output = Response<Body>> {
+    ) -> impl Future<Output = Response<GatewayBody>> {
         let (parts, body) = request.into_parts();
-        self.answer(Visit::new(parts, body.into(), peer), peer)
+        self.dispatch(ClientRequest::new(parts, body.into(), peer), peer)
     }
 
     /// The same for a request without a body.
-    pub async fn ask(&self, request: http::request::Parts, peer: SocketAddr) -> Response<Body> {
-        let visit = Visit::new(request, ClientBody::Empty, peer);
-        self.answer(visit, peer).await
+    pub async fn handle_without_body(
+        &self,
+        parts: http::request::Parts,
+        peer: SocketAddr,
+    ) -> Response<GatewayBody> {
+        let request = ClientRequest::new(parts, ClientBody::Empty, peer);
+        self.dispatch(request, peer).await
     }
 
-    async fn answer(&self, visit: Box<Visit>, peer: SocketAddr) -> Response<Body> {
+    async fn dispatch(
+        &self,
+        request: Box<ClientRequest>,
+        peer: SocketAddr,
+    ) -> Response<GatewayBody> {
         match self.gateway() {
-            Some(gateway) => gateway.handle(visit, peer).await,
+            Some(gateway) => gateway.handle(request, peer).await,
             None => {
-                let statistics = &self.shared.statistics;
-                let series = statistics.endpoint(NO_ROUTE, visit.parts.method.as_str());
+                let statistics = &self.state.statistics;
+                let series = statistics.endpoint(NO_ROUTE, request.parts.method.as_str());
                 let message = json!({"message": "this gateway has no configuration that it can serve; publish one for its fleet, or see the node's log"});
-                let response = render::json(StatusCode::SERVICE_UNAVAILABLE, &Json::of(&message));
-                counted(response, RequestRecorder::new(series, Instant::now()))
+                let response = render::json(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    &LazyJson::from_serializable(&message),
+                );
+                with_recorder(response, RequestRecorder::new(series, Instant::now()))
             }
         }
     }
 
     fn gateway(&self) -> Option<Arc<Gateway>> {
-        self.shared
+        self.state
             .gateway
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -301,7 +313,10 @@ impl std::fmt::Debug for Engine {
 }
 
 /// Counts the request when the answer has been sent.
-fn counted(response: Response<Body>, mut recorder: RequestRecorder) -> Response<Body> {
+fn with_recorder(
+    response: Response<GatewayBody>,
+    mut recorder: RequestRecorder,
+) -> Response<GatewayBody> {
     recorder.set_status(response.status());
-    response.map(|body| body.recorded(recorder))
+    response.map(|body| body.with_recorder(recorder))
 }

@@ -12,13 +12,13 @@ use futures::future::BoxFuture;
 use http::{Response, StatusCode};
 use hyper::body::{Body as _, Frame};
 
-use super::body::{Body, ClientBody};
-use super::client::CallError;
-use super::exchange::{NextResponder, Responder, Visit};
+use super::body::{ClientBody, GatewayBody};
+use super::client::BackendCallError;
+use super::exchange::{ClientRequest, NextResponder, Responder};
 use super::render;
 use crate::error_chain::find_cause;
 use crate::memory_budget::ExceededLimit;
-use crate::server::{Incoming, RequestBodyError};
+use crate::server::{IncomingBody, RequestBodyError};
 
 struct PayloadLimit {
     limit: ExceededLimit,
@@ -31,7 +31,7 @@ struct PayloadTooLargeError(ExceededLimit);
 
 #[derive(Debug)]
 struct LimitedBody {
-    inner: Incoming,
+    inner: IncomingBody,
     limit: ExceededLimit,
     received_bytes: usize,
 }
@@ -49,41 +49,41 @@ pub fn wrap(max_bytes: u64, next: NextResponder) -> NextResponder {
 }
 
 /// Recognises an error that this limit or the client's upload has caused, so that no backend is blamed for it.
-pub fn attribute(error: CallError) -> CallError {
+pub fn attribute_to_client(error: BackendCallError) -> BackendCallError {
     let cause: &(dyn Error + 'static) = match &error {
-        CallError::Body(cause) => &**cause,
-        CallError::Exchange(cause) => cause,
+        BackendCallError::Body(cause) => &**cause,
+        BackendCallError::Exchange(cause) => cause,
         _ => return error,
     };
     if let Some(PayloadTooLargeError(limit)) = find_cause(cause) {
-        CallError::BodyTooLarge(*limit)
+        BackendCallError::BodyTooLarge(*limit)
     } else if let Some(error) = find_cause::<RequestBodyError>(cause) {
-        CallError::RequestBody(*error)
+        BackendCallError::RequestBody(*error)
     } else {
         error
     }
 }
 
 impl Responder for PayloadLimit {
-    fn respond(&self, mut visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let (size, limit) = (visit.body.size_hint(), self.limit);
+    fn respond(&self, mut request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let (size, limit) = (request.body.size_hint(), self.limit);
         if size.lower() > limit.bytes as u64 {
-            let message = CallError::BodyTooLarge(limit).to_string();
-            return std::future::ready(render::refusal(StatusCode::PAYLOAD_TOO_LARGE, message))
+            let message = BackendCallError::BodyTooLarge(limit).to_string();
+            return std::future::ready(render::rejection(StatusCode::PAYLOAD_TOO_LARGE, message))
                 .boxed();
         }
-        visit.body = match visit.body {
+        request.body = match request.body {
             ClientBody::Stream(inner) if size.exact().is_none() => {
                 let body = LimitedBody {
                     inner,
                     limit,
                     received_bytes: 0,
                 };
-                ClientBody::Stream(Incoming::Wrapped(Box::new(body)))
+                ClientBody::Stream(IncomingBody::Wrapped(Box::new(body)))
             }
             other => other,
         };
-        self.next.respond(visit)
+        self.next.respond(request)
     }
 }
 

@@ -2,85 +2,88 @@
 
 use http::StatusCode;
 
-use super::backend::Backend;
+use super::backend::BackendProxy;
 use super::exchange::{NextProxy, NextResponder};
-use super::fetch::Fetch;
-use super::merge::Merge;
+use super::fetch::BackendFetcher;
+use super::merge::ParallelMerge;
 use super::payload_limit;
 use super::responder::EndpointResponder;
-use crate::config::{self, Endpoint};
-use crate::layers::failing::Failing;
+use crate::config::{self, EndpointConfig};
+use crate::layers::failing::RejectAllLayer;
 use crate::layers::{
-    self, Place, Underway, proxy, proxy_concurrent, proxy_flatmap, proxy_sequential, proxy_shadow,
-    qos_http_cache,
+    self, BackendCallContext, BuildContext, proxy, proxy_concurrent, proxy_flatmap,
+    proxy_sequential, proxy_shadow, qos_http_cache,
 };
 
 /// An endpoint with all its layers; fails with the reason when it cannot be served.
-pub fn endpoint(endpoint: &Endpoint, place: &Place<'_>) -> Result<NextResponder, String> {
+pub fn endpoint(
+    endpoint: &EndpointConfig,
+    context: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
     if endpoint
         .backends
         .iter()
         .all(|it| proxy::shadow(it).is_some())
     {
-        return Ok(Failing::new(
+        return Ok(RejectAllLayer::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "the endpoint has only shadow backends",
         ));
     }
-    let place = Place {
+    let context = BuildContext {
         endpoint: Some(endpoint),
-        ..*place
+        ..*context
     };
     let pipe = layers::wrap(
         layers::PIPE,
         &endpoint.extra,
-        backends(endpoint, &place)?,
-        &place,
+        backends(endpoint, &context)?,
+        &context,
     )?;
-    let pipe = place.meters.around_pipe(endpoint, pipe);
-    let responder = EndpointResponder::layer(endpoint, place.service, place.log, pipe);
-    let responder = layers::wrap(layers::ENDPOINT, &endpoint.extra, responder, &place)?;
-    let max_payload = proxy::Options::of(endpoint).max_payload;
+    let pipe = context.meters.wrap_pipe(endpoint, pipe);
+    let responder = EndpointResponder::layer(endpoint, context.service, context.log, pipe);
+    let responder = layers::wrap(layers::ENDPOINT, &endpoint.extra, responder, &context)?;
+    let max_payload = proxy::ProxyOptions::for_endpoint(endpoint).max_payload;
     let responder = payload_limit::wrap(
-        max_payload.unwrap_or(place.service.router.max_payload),
+        max_payload.unwrap_or(context.service.router.max_payload),
         responder,
     );
-    Ok(place.meters.around_endpoint(endpoint, responder))
+    Ok(context.meters.wrap_endpoint(endpoint, responder))
 }
 
-fn backends(endpoint: &Endpoint, place: &Place<'_>) -> Result<NextProxy, String> {
-    let is_shadow = |it: &&config::Backend| proxy::shadow(it).is_some();
-    let (shadows, answering): (Vec<_>, Vec<_>) = endpoint.backends.iter().partition(is_shadow);
-    let answering = together(&answering, endpoint, place)?;
+fn backends(endpoint: &EndpointConfig, context: &BuildContext<'_>) -> Result<NextProxy, String> {
+    let is_shadow = |it: &&config::BackendConfig| proxy::shadow(it).is_some();
+    let (shadows, primary): (Vec<_>, Vec<_>) = endpoint.backends.iter().partition(is_shadow);
+    let primary = merge_backends(&primary, endpoint, context)?;
     if shadows.is_empty() {
-        return Ok(answering);
+        return Ok(primary);
     }
     let timeouts = shadows.iter().filter_map(|it| proxy::shadow(it));
-    let timeouts = timeouts.map(|own| own.unwrap_or(endpoint.timeout));
+    let timeouts = timeouts.map(|configured| configured.unwrap_or(endpoint.timeout));
     let timeout = timeouts.max().unwrap_or(endpoint.timeout);
-    let shadows = together(&shadows, endpoint, place)?;
-    let log = place.log_of("Shadow");
-    Ok(proxy_shadow::wrap(answering, shadows, timeout, log))
+    let shadows = merge_backends(&shadows, endpoint, context)?;
+    let log = context.layer_log("Shadow");
+    Ok(proxy_shadow::wrap(primary, shadows, timeout, log))
 }
 
 /// Backends whose answers become one.
-fn together(
-    backends: &[&config::Backend],
-    endpoint: &Endpoint,
-    place: &Place<'_>,
+fn merge_backends(
+    backends: &[&config::BackendConfig],
+    endpoint: &EndpointConfig,
+    context: &BuildContext<'_>,
 ) -> Result<NextProxy, String> {
-    let layered = backends.iter().map(|it| backend(it, endpoint, place));
+    let layered = backends.iter().map(|it| backend(it, endpoint, context));
     let mut layered = layered.collect::<Result<Vec<_>, _>>()?;
     if layered.len() == 1 {
         return Ok(layered.remove(0));
     }
-    let options = proxy::Options::of(endpoint);
+    let options = proxy::ProxyOptions::for_endpoint(endpoint);
     let merge = match options.is_sequential {
         true => {
-            let named = backends.iter().copied().zip(layered).collect();
-            proxy_sequential::wrap(named, &options, endpoint.timeout)
+            let steps = backends.iter().copied().zip(layered).collect();
+            proxy_sequential::wrap(steps, &options, endpoint.timeout)
         }
-        false => Merge::wrap(layered, endpoint.timeout),
+        false => ParallelMerge::wrap(layered, endpoint.timeout),
     };
     Ok(match options.flatmap {
         Some(flatmap) => proxy_flatmap::wrap(flatmap, merge),
@@ -89,31 +92,31 @@ fn together(
 }
 
 fn backend(
-    backend: &config::Backend,
-    endpoint: &Endpoint,
-    place: &Place<'_>,
+    backend: &config::BackendConfig,
+    endpoint: &EndpointConfig,
+    context: &BuildContext<'_>,
 ) -> Result<NextProxy, String> {
-    let place = &Place {
+    let context = &BuildContext {
         backend: Some(backend),
-        ..*place
+        ..*context
     };
-    let meters = place.meters;
-    let exchanges = meters.exchanges(endpoint, backend);
-    let client = place.client.with_exchanges(exchanges.as_ref());
-    let fetch = Fetch::layer(
+    let meters = context.meters;
+    let telemetry = meters.client_telemetry(endpoint, backend);
+    let client = context.client.with_telemetry(telemetry.as_ref());
+    let fetch = BackendFetcher::layer(
         endpoint,
         backend,
-        &client.with_cache(qos_http_cache::cache(place)),
+        &client.with_cache(qos_http_cache::backend_cache(context)),
     );
-    let fetch = match exchanges {
-        Some(_) => Underway::around(fetch),
+    let fetch = match telemetry {
+        Some(_) => BackendCallContext::wrap(fetch),
         None => fetch,
     };
-    let layered = layers::wrap(layers::BACKEND, &backend.extra, fetch, place)?;
-    let asked = Backend::wrap(backend, layered, place);
-    let asked = meters.around_backend(endpoint, backend, asked);
+    let layered = layers::wrap(layers::BACKEND, &backend.extra, fetch, context)?;
+    let backend_proxy = BackendProxy::wrap(backend, layered, context);
+    let backend_proxy = meters.wrap_backend(endpoint, backend, backend_proxy);
     Ok(match endpoint.concurrent_calls {
-        0 | 1 => asked,
-        calls => proxy_concurrent::wrap(asked, calls, endpoint.timeout),
+        0 | 1 => backend_proxy,
+        calls => proxy_concurrent::wrap(backend_proxy, calls, endpoint.timeout),
     })
 }

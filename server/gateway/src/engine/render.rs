@@ -4,12 +4,12 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 
-use super::body::Body;
-use super::client::CallError;
+use super::body::GatewayBody;
+use super::client::BackendCallError;
 use super::{xml, yaml};
 use crate::config::OutputEncoding;
 use crate::header_values;
-use crate::json::{Json, Shape};
+use crate::json::{JsonShape, LazyJson};
 use crate::offload::with_json_tree;
 
 /// The writers of XML and YAML recurse, so each level costs stack.
@@ -20,43 +20,51 @@ pub const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 const XML: HeaderValue = HeaderValue::from_static("application/xml");
 const YAML: HeaderValue = HeaderValue::from_static("application/yaml; charset=utf-8");
-const OFFERED: [(&str, OutputEncoding); 4] = [
+const NEGOTIABLE_TYPES: [(&str, OutputEncoding); 4] = [
     ("application/json", OutputEncoding::Json),
     ("text/plain", OutputEncoding::Yaml),
     ("application/xml", OutputEncoding::Xml),
     ("application/x-yaml", OutputEncoding::Yaml),
 ];
-const BARE_TEXT: HeaderValue = HeaderValue::from_static("text/plain");
+const TEXT_WITHOUT_CHARSET: HeaderValue = HeaderValue::from_static("text/plain");
 
 /// As [`data`] for XML and YAML, which are written from a tree.
-pub async fn markup(encoding: OutputEncoding, value: Json) -> Result<Response<Body>, CallError> {
+pub async fn markup(
+    encoding: OutputEncoding,
+    value: LazyJson,
+) -> Result<Response<GatewayBody>, BackendCallError> {
     let rendering = with_json_tree(value.to_bytes(), move |text| {
-        if Shape::of(text).depth > MAX_MARKUP_DEPTH {
-            return Err(CallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
+        if JsonShape::measure(text).depth > MAX_MARKUP_DEPTH {
+            return Err(BackendCallError::ResponseTooDeep(MAX_MARKUP_DEPTH));
         }
         Ok(data(encoding, value, None))
     });
-    rendering.await.map_err(CallError::from_response_budget)?
+    rendering
+        .await
+        .map_err(BackendCallError::from_response_budget)?
 }
 
 /// Merged data in the endpoint's output encoding, with status 200. `raw` is a text that is no UTF-8, as the backend sent it.
-pub fn data(encoding: OutputEncoding, data: Json, raw: Option<Bytes>) -> Response<Body> {
-    let member = |name: &str| data.at([name]);
+pub fn data(encoding: OutputEncoding, data: LazyJson, raw: Option<Bytes>) -> Response<GatewayBody> {
+    let member = |name: &str| data.get_path([name]);
     match encoding {
         OutputEncoding::String => {
             let content = member("content");
-            let raw = raw.filter(|raw| content.as_ref() == Some(&Json::string_of(raw)));
-            let text = content.as_ref().and_then(Json::as_str).unwrap_or_default();
+            let raw = raw.filter(|raw| content.as_ref() == Some(&LazyJson::string_from_bytes(raw)));
+            let text = content
+                .as_ref()
+                .and_then(LazyJson::as_str)
+                .unwrap_or_default();
             let text = raw.unwrap_or_else(|| text.into_owned().into());
-            with_type(StatusCode::OK, TEXT, text)
+            with_content_type(StatusCode::OK, TEXT, text)
         }
         OutputEncoding::JsonCollection => {
             let collection = member("collection");
-            let collection = collection.unwrap_or_else(|| Json::Array(Vec::new()));
+            let collection = collection.unwrap_or_else(|| LazyJson::Array(Vec::new()));
             json(StatusCode::OK, &collection)
         }
-        OutputEncoding::Xml => with_type(StatusCode::OK, XML, xml::write(data)),
-        OutputEncoding::Yaml => with_type(StatusCode::OK, YAML, yaml::write(data)),
+        OutputEncoding::Xml => with_content_type(StatusCode::OK, XML, xml::write(data)),
+        OutputEncoding::Yaml => with_content_type(StatusCode::OK, YAML, yaml::write(data)),
         OutputEncoding::Json | OutputEncoding::NoOp | OutputEncoding::Negotiate => {
             json(StatusCode::OK, &data)
         }
@@ -64,26 +72,32 @@ pub fn data(encoding: OutputEncoding, data: Json, raw: Option<Bytes>) -> Respons
 }
 
 /// What a client takes, by the first of its `Accept` that can be written. KrakenD knows neither weights nor `application/yaml`.
-pub fn negotiated(headers: &HeaderMap) -> OutputEncoding {
+pub fn negotiate_encoding(headers: &HeaderMap) -> OutputEncoding {
     let accepted = header_values::first_text(headers, ACCEPT);
     let accepted = accepted.split(',');
     let accepted = accepted.map(|it| it.split(';').next().unwrap_or_default().trim());
     let accepted = accepted.filter(|it| !it.is_empty());
     let found = accepted.filter_map(|accepted| {
-        let fits = |offered: &str| match accepted.split_once('*') {
-            Some((begin, _)) => offered.starts_with(begin),
+        let is_match = |offered: &str| match accepted.split_once('*') {
+            Some((prefix, _)) => offered.starts_with(prefix),
             None => offered.starts_with(accepted),
         };
-        OFFERED.iter().find(|(offered, _)| fits(offered))
+        NEGOTIABLE_TYPES
+            .iter()
+            .find(|(offered, _)| is_match(offered))
     });
     let mut found = found.map(|(_, encoding)| *encoding);
     found.next().unwrap_or(OutputEncoding::Json)
 }
 
 /// A redirect to a path, with the short page that Go's server writes for it.
-pub fn redirect(status: StatusCode, location: HeaderValue, method: &Method) -> Response<Body> {
+pub fn redirect(
+    status: StatusCode,
+    location: HeaderValue,
+    method: &Method,
+) -> Response<GatewayBody> {
     let mut response = match (method, location.to_str()) {
-        (&Method::HEAD, _) => with_type(status, HTML, ""),
+        (&Method::HEAD, _) => with_content_type(status, HTML, ""),
         (&Method::GET, Ok(target)) => {
             let target = target
                 .replace('&', "&amp;")
@@ -91,7 +105,7 @@ pub fn redirect(status: StatusCode, location: HeaderValue, method: &Method) -> R
                 .replace('\'', "&#39;");
             let target = target.replace('<', "&lt;").replace('>', "&gt;");
             let reason = status.canonical_reason().unwrap_or_default();
-            with_type(
+            with_content_type(
                 status,
                 HTML,
                 format!("<a href=\"{target}\">{reason}</a>.\n\n"),
@@ -104,33 +118,33 @@ pub fn redirect(status: StatusCode, location: HeaderValue, method: &Method) -> R
 }
 
 /// A JSON answer.
-pub fn json(status: StatusCode, value: &Json) -> Response<Body> {
-    with_type(status, JSON, value.to_bytes())
+pub fn json(status: StatusCode, value: &LazyJson) -> Response<GatewayBody> {
+    with_content_type(status, JSON, value.to_bytes())
 }
 
 /// The router's own short texts.
-pub fn text(status: StatusCode, message: &'static str) -> Response<Body> {
-    with_type(status, BARE_TEXT, message)
+pub fn text(status: StatusCode, message: &'static str) -> Response<GatewayBody> {
+    with_content_type(status, TEXT_WITHOUT_CHARSET, message)
 }
 
 /// A refusal of the request as such, which KrakenD's own headers do not adorn.
-pub fn refusal(status: StatusCode, message: impl Into<bytes::Bytes>) -> Response<Body> {
-    with_type(status, TEXT, message)
+pub fn rejection(status: StatusCode, message: impl Into<bytes::Bytes>) -> Response<GatewayBody> {
+    with_content_type(status, TEXT, message)
 }
 
 /// A status and nothing else.
-pub fn empty(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(Body::full(""));
+pub fn empty(status: StatusCode) -> Response<GatewayBody> {
+    let mut response = Response::new(GatewayBody::full(""));
     *response.status_mut() = status;
     response
 }
 
-fn with_type(
+fn with_content_type(
     status: StatusCode,
     content_type: HeaderValue,
     body: impl Into<bytes::Bytes>,
-) -> Response<Body> {
-    let mut response = Response::new(Body::full(body));
+) -> Response<GatewayBody> {
+    let mut response = Response::new(GatewayBody::full(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response

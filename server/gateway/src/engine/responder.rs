@@ -8,140 +8,157 @@ use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 
-use super::body::Body;
-use super::client::CallError;
-use super::exchange::{Answer, NextProxy, NextResponder, Request, Responder, Visit};
-use super::headers::{Passing, VersionHeaders};
-use super::websocket::{self, Handshake};
+use super::body::GatewayBody;
+use super::client::BackendCallError;
+use super::exchange::{
+    ClientRequest, NextProxy, NextResponder, ProxyRequest, ProxyResponse, Responder,
+};
+use super::headers::{HeaderAllowList, VersionHeaders};
+use super::websocket::{self, WebSocketHandshake};
 use super::{escape, headers, render};
-use crate::config::{AllowList, Endpoint, OutputEncoding, ServiceConfig};
-use crate::json::Json;
+use crate::config::{AllowList, EndpointConfig, OutputEncoding, ServiceConfig};
+use crate::json::LazyJson;
 use crate::layers::websocket::WebSocketOptions;
-use crate::layers::{Failures, Log, log_prefix};
+use crate::layers::{AccessLogErrors, GatewayLog, log_prefix};
 
 /// The innermost responder of an endpoint.
 pub struct EndpointResponder {
-    pipe: NextProxy,
+    pipeline: NextProxy,
     timeout: Duration,
-    input_headers: Passing,
+    input_headers: HeaderAllowList,
     input_query_strings: AllowList,
     encoding: OutputEncoding,
     cache_control: Option<HeaderValue>,
     version: VersionHeaders,
-    tells_errors: bool,
+    returns_error_messages: bool,
     websocket: Option<WebSocketOptions>,
     /// Begins what the log has of this endpoint.
-    name: String,
-    log: Arc<Log>,
+    log_prefix: String,
+    log: Arc<GatewayLog>,
 }
 
 impl EndpointResponder {
     pub fn layer(
-        endpoint: &Endpoint,
+        endpoint: &EndpointConfig,
         service: &ServiceConfig,
-        log: &Arc<Log>,
-        pipe: NextProxy,
+        log: &Arc<GatewayLog>,
+        pipeline: NextProxy,
     ) -> NextResponder {
         let max_age = endpoint.cache_ttl.as_secs();
         let cache_control = HeaderValue::from_str(&format!("public, max-age={max_age}"));
         Arc::new(EndpointResponder {
-            pipe,
+            pipeline,
             timeout: endpoint.timeout,
-            input_headers: Passing::endpoint(&endpoint.input_headers),
+            input_headers: HeaderAllowList::for_endpoint(&endpoint.input_headers),
             input_query_strings: endpoint.input_query_strings.clone(),
             encoding: endpoint.output_encoding,
             cache_control: cache_control.ok().filter(|_| !endpoint.cache_ttl.is_zero()),
-            version: VersionHeaders::of(service),
-            tells_errors: service.router.return_error_msg,
-            websocket: WebSocketOptions::of(endpoint),
-            name: log_prefix(endpoint),
+            version: VersionHeaders::from_config(service),
+            returns_error_messages: service.router.return_error_msg,
+            websocket: WebSocketOptions::for_endpoint(endpoint),
+            log_prefix: log_prefix(endpoint),
             log: log.clone(),
         })
     }
 
-    async fn answer(&self, mut visit: Box<Visit>) -> Response<Body> {
+    async fn handle(&self, mut client_request: Box<ClientRequest>) -> Response<GatewayBody> {
         let handshake = match self
             .websocket
             .as_ref()
-            .map(|it| Handshake::read(&mut visit, it))
+            .map(|it| WebSocketHandshake::from_request(&mut client_request, it))
         {
             Some(None) => return websocket::upgrade_required(),
             handshake => handshake.flatten().map(Box::new),
         };
         let encoding = match self.encoding {
-            OutputEncoding::Negotiate => render::negotiated(&visit.parts.headers),
+            OutputEncoding::Negotiate => render::negotiate_encoding(&client_request.parts.headers),
             encoding => encoding,
         };
-        let query = headers::query(visit.parts.uri.query(), &self.input_query_strings);
-        let request = Box::new(Request {
+        let query = headers::query(client_request.parts.uri.query(), &self.input_query_strings);
+        let request = Box::new(ProxyRequest {
             headers: headers::for_backends(
-                &visit.parts.headers,
+                &client_request.parts.headers,
                 &self.input_headers,
-                visit.client,
+                client_request.client_ip,
                 &self.version,
             ),
-            method: visit.parts.method,
-            path: escape::decode(visit.parts.uri.path())
+            method: client_request.parts.method,
+            path: escape::decode(client_request.parts.uri.path())
                 .unwrap_or_default()
                 .into_owned(),
-            params: visit.params,
+            params: client_request.params,
             query,
-            body: visit.body,
+            body: client_request.body,
             url: None,
             deadline: tokio::time::Instant::now() + self.timeout,
             progress: None,
         });
-        let mut answer = match self.pipe.call(request).await {
-            Ok(answer) => answer,
-            Err(error) => return self.fail(&error),
+        let mut proxy_response = match self.pipeline.call(request).await {
+            Ok(proxy_response) => proxy_response,
+            Err(error) => return self.error_response(&error),
         };
-        if answer.status == StatusCode::SWITCHING_PROTOCOLS {
+        if proxy_response.status == StatusCode::SWITCHING_PROTOCOLS {
             return match handshake {
-                Some(handshake) => self.switch_protocols(*handshake, answer),
-                None => self.fail(&CallError::BadHandshake),
+                Some(handshake) => self.switch_protocols(*handshake, proxy_response),
+                None => self.error_response(&BackendCallError::BadHandshake),
             };
         }
-        let has_data = answer.data.has_members();
-        let data = std::mem::replace(&mut answer.data, Json::null());
+        let has_data = proxy_response.data.has_members();
+        let data = std::mem::replace(&mut proxy_response.data, LazyJson::null());
         let response = match encoding {
             OutputEncoding::NoOp => {
-                let body = answer.body.take().unwrap_or_else(|| Body::full(""));
+                let body = proxy_response
+                    .body
+                    .take()
+                    .unwrap_or_else(|| GatewayBody::full(""));
                 let mut response = Response::new(body);
-                *response.status_mut() = answer.status;
+                *response.status_mut() = proxy_response.status;
                 response
             }
             OutputEncoding::Xml | OutputEncoding::Yaml => {
                 match Box::pin(render::markup(encoding, data)).await {
                     Ok(response) => response,
-                    Err(error) => return self.fail(&error),
+                    Err(error) => return self.error_response(&error),
                 }
             }
-            _ => render::data(encoding, data, answer.raw_text.take()),
+            _ => render::data(encoding, data, proxy_response.raw_text.take()),
         };
         let forwards_headers = has_data || encoding == OutputEncoding::NoOp;
         if !forwards_headers {
-            answer.headers.clear();
+            proxy_response.headers.clear();
         }
-        answer.is_complete &= has_data;
-        self.with_headers(response, answer)
+        proxy_response.is_complete &= has_data;
+        self.with_headers(response, proxy_response)
     }
 
-    fn switch_protocols(&self, handshake: Handshake, mut answer: Answer) -> Response<Body> {
-        let on_upgrade = match handshake.accept(&mut answer) {
+    fn switch_protocols(
+        &self,
+        handshake: WebSocketHandshake,
+        mut proxy_response: ProxyResponse,
+    ) -> Response<GatewayBody> {
+        let on_upgrade = match handshake.accept(&mut proxy_response) {
             Ok(on_upgrade) => on_upgrade,
-            Err(error) => return self.fail(&error),
+            Err(error) => return self.error_response(&error),
         };
         let mut response = render::empty(StatusCode::SWITCHING_PROTOCOLS);
         response.extensions_mut().insert(on_upgrade);
-        answer.is_complete = false;
-        self.with_headers(response, answer)
+        proxy_response.is_complete = false;
+        self.with_headers(response, proxy_response)
     }
 
-    fn with_headers(&self, mut response: Response<Body>, answer: Answer) -> Response<Body> {
-        let mut headers = answer.headers;
-        headers::mark(&mut headers, &self.version, answer.is_complete);
-        if let Some(value) = self.cache_control.as_ref().filter(|_| answer.is_complete) {
-            headers::put_first(&mut headers, CACHE_CONTROL, value.clone());
+    fn with_headers(
+        &self,
+        mut response: Response<GatewayBody>,
+        proxy_response: ProxyResponse,
+    ) -> Response<GatewayBody> {
+        let mut headers = proxy_response.headers;
+        headers::add_krakend_headers(&mut headers, &self.version, proxy_response.is_complete);
+        if let Some(value) = self
+            .cache_control
+            .as_ref()
+            .filter(|_| proxy_response.is_complete)
+        {
+            headers::prepend(&mut headers, CACHE_CONTROL, value.clone());
         }
         if response.status() == StatusCode::NOT_MODIFIED {
             // As Go's server: the client knows the type of its own copy.
@@ -151,38 +168,40 @@ impl EndpointResponder {
             headers.insert(name, value.clone());
         }
         *response.headers_mut() = headers;
-        if !answer.errors.is_empty() {
-            self.log(&answer.errors).travel_with(&mut response);
+        if !proxy_response.errors.is_empty() {
+            self.log_errors(&proxy_response.errors)
+                .attach_to(&mut response);
         }
         response
     }
 
     /// Writes what several backends did wrong, and gives it for the access log.
-    fn log(&self, errors: &[CallError]) -> Failures {
-        let errors: Vec<_> = errors.iter().map(told).collect();
-        for (number, why) in errors.iter().enumerate() {
-            let line = format_args!("{} Error #{number}: {why}", self.name);
+    fn log_errors(&self, errors: &[BackendCallError]) -> AccessLogErrors {
+        let errors: Vec<_> = errors.iter().map(error_message).collect();
+        for (number, message) in errors.iter().enumerate() {
+            let line = format_args!("{} Error #{number}: {message}", self.log_prefix);
             self.log.error(line);
         }
-        Failures::of(errors)
+        AccessLogErrors::new(errors)
     }
 
-    fn fail(&self, error: &CallError) -> Response<Body> {
+    fn error_response(&self, error: &BackendCallError) -> Response<GatewayBody> {
         let failures = match error {
-            CallError::Several(errors) => self.log(errors),
+            BackendCallError::Multiple(errors) => self.log_errors(errors),
             error => {
-                let why = told(error);
-                self.log.error(format_args!("{} {why}", self.name));
-                Failures::of([why])
+                let message = error_message(error);
+                self.log
+                    .error(format_args!("{} {message}", self.log_prefix));
+                AccessLogErrors::new([message])
             }
         };
-        let refusal = match error {
-            CallError::Refused(refusal) => Some(refusal),
+        let rejection = match error {
+            BackendCallError::Rejected(rejection) => Some(rejection),
             _ => None,
         };
         let status = match error {
-            CallError::Refused(refusal) => refusal.status,
-            CallError::StepUp => StatusCode::BAD_REQUEST,
+            BackendCallError::Rejected(rejection) => rejection.status,
+            BackendCallError::PathTraversal => StatusCode::BAD_REQUEST,
             _ => error
                 .limit_status()
                 .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
@@ -190,21 +209,25 @@ impl EndpointResponder {
         // These messages name a limit of the gateway, and reveal nothing about its backends.
         let is_public = matches!(
             error,
-            CallError::BodyTooLarge(_)
-                | CallError::RequestBody(_)
-                | CallError::ResponseTooLarge(_)
-                | CallError::ResponseTooDeep(_)
-                | CallError::Overloaded
+            BackendCallError::BodyTooLarge(_)
+                | BackendCallError::RequestBody(_)
+                | BackendCallError::ResponseTooLarge(_)
+                | BackendCallError::ResponseTooDeep(_)
+                | BackendCallError::Overloaded
         );
-        let has_text = self.tells_errors || is_public;
-        let text = if has_text { told(error) } else { String::new() };
-        let mut response = Response::new(Body::full(text));
+        let has_text = self.returns_error_messages || is_public;
+        let text = if has_text {
+            error_message(error)
+        } else {
+            String::new()
+        };
+        let mut response = Response::new(GatewayBody::full(text));
         *response.status_mut() = status;
-        failures.travel_with(&mut response);
+        failures.attach_to(&mut response);
         let headers = response.headers_mut();
-        headers::mark(headers, &self.version, false);
-        if let Some(refusal) = refusal {
-            for (name, value) in &refusal.headers {
+        headers::add_krakend_headers(headers, &self.version, false);
+        if let Some(rejection) = rejection {
+            for (name, value) in &rejection.headers {
                 headers.append(name, value.clone());
             }
         }
@@ -212,7 +235,7 @@ impl EndpointResponder {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if has_text && status != StatusCode::NOT_MODIFIED {
-            let content_type = refusal.and_then(|it| it.content_type.clone());
+            let content_type = rejection.and_then(|it| it.content_type.clone());
             headers.insert(CONTENT_TYPE, content_type.unwrap_or(render::TEXT));
         }
         response
@@ -220,16 +243,20 @@ impl EndpointResponder {
 }
 
 /// An error in the words that KrakenD's clients know.
-pub fn told(error: &CallError) -> String {
+pub fn error_message(error: &BackendCallError) -> String {
     match error {
-        CallError::Timeout => "context deadline exceeded".to_owned(),
-        CallError::Several(errors) => errors.iter().map(told).collect::<Vec<_>>().join("\n"),
+        BackendCallError::Timeout => "context deadline exceeded".to_owned(),
+        BackendCallError::Multiple(errors) => errors
+            .iter()
+            .map(error_message)
+            .collect::<Vec<_>>()
+            .join("\n"),
         other => other.to_string(),
     }
 }
 
 impl Responder for EndpointResponder {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        self.answer(visit).boxed()
+    fn respond(&self, client_request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(client_request).boxed()
     }
 }

@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use matchit::Router;
 
-use super::escape::{EMPTY, clean, decode};
-use super::exchange::Params;
-use super::own::{self, Own};
-use super::wildcards::{WildcardMatch, WildcardMiss, Wildcards, is_wildcard};
+use super::builtin_routes::{self, BuiltinRoute};
+use super::escape::{EMPTY_SEGMENT, clean_path, decode};
+use super::exchange::PathParams;
+use super::wildcards::{WildcardMatch, WildcardMiss, WildcardRoutes, is_wildcard};
 use crate::config::{
     MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count,
 };
 
 /// Endpoints of former configurations that are remembered. The newest stay.
-const MAX_FORMER: usize = 10_000;
+const MAX_REMOVED_ENDPOINTS: usize = 10_000;
 
 /// Maps requests to the endpoints of a configuration. Static segments win over parameters, as in KrakenD's router.
 pub struct RouteTable {
     /// One tree for each method, as KrakenD's router has them, and in its order.
-    methods: Vec<(String, Tree)>,
+    methods: Vec<(String, RouteTree)>,
     /// `None` if no endpoint has a wildcard.
-    wildcards: Option<Wildcards>,
+    wildcards: Option<WildcardRoutes>,
     /// The endpoints in the configuration's order, then what the router answers by itself.
     routes: Vec<RouteEntry>,
-    endpoints: usize,
+    endpoint_count: usize,
     /// By endpoint: see [`RouteTable::stream_timeout`].
     stream_timeouts: Vec<Option<Duration>>,
     /// The index of the first endpoint that could not be added.
@@ -33,7 +33,7 @@ pub struct RouteTable {
     redirects_trailing_slash: bool,
     redirects_fixed_path: bool,
     removes_extra_slash: bool,
-    tells_other_methods: bool,
+    reports_method_not_allowed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,87 +46,95 @@ struct RouteEntry {
 }
 
 #[derive(Default)]
-struct Tree {
+struct RouteTree {
     exact: Router<usize>,
     /// The same in lower case, where a path in another case is to be corrected.
-    any_case: Router<usize>,
+    lowercase: Router<usize>,
 }
 
 /// What the table knows about a request.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Lookup {
+pub(crate) enum RouteLookup {
     /// Index of the route, and its parameters in the path's order, decoded.
-    Found(usize, Params),
+    Found(usize, PathParams),
     Wildcard(WildcardMatch),
     /// A wildcard would take the path, but it has `.` or `..`.
     DotSegment,
     /// Only the path with (or without) the trailing slash is a route.
     TrailingSlash,
     /// This path is one, and nearly what was asked for.
-    Fixed(String),
+    CorrectedPath(String),
     /// The methods that the path has.
-    OtherMethods(Vec<String>),
-    Nothing,
+    MethodNotAllowed(Vec<String>),
+    NotFound,
 }
 
 impl RouteTable {
     /// The routes of a configuration. An endpoint that cannot be routed (a lenient parse lets them pass) is left out.
     pub fn new(config: &ServiceConfig) -> Self {
-        let (first, last) = own::of(config);
-        Self::with(config, &first, &last)
+        let (before_endpoints, after_endpoints) = builtin_routes::from_config(config);
+        Self::with_builtins(config, &before_endpoints, &after_endpoints)
     }
 
     /// As [`RouteTable::new`], with the router's own routes.
-    pub(crate) fn with(config: &ServiceConfig, first: &[Own], last: &[Own]) -> Self {
+    pub(crate) fn with_builtins(
+        config: &ServiceConfig,
+        before_endpoints: &[BuiltinRoute],
+        after_endpoints: &[BuiltinRoute],
+    ) -> Self {
         let endpoints = config.endpoints.iter();
         let endpoints = endpoints.map(|it| RouteEntry {
             method: it.method.clone(),
             pattern: it.endpoint.clone(),
             route: it.route.clone(),
         });
-        let mut table = Self::of(endpoints.collect(), &config.router, first);
+        let mut table = Self::from_entries(endpoints.collect(), &config.router, before_endpoints);
         let write_timeout = config.write_timeout.filter(|it| !it.is_zero());
         let stream_timeouts = config.endpoints.iter().map(|it| {
             let timeout = it.timeout.min(write_timeout.unwrap_or(Duration::MAX));
             (it.output_encoding == OutputEncoding::NoOp).then_some(timeout)
         });
         table.stream_timeouts = stream_timeouts.collect();
-        for own in last {
-            table.add(own);
+        for builtin in after_endpoints {
+            table.add_builtin(builtin);
         }
         table
     }
 
-    fn of(endpoints: Vec<RouteEntry>, router: &RouterOptions, first: &[Own]) -> Self {
+    fn from_entries(
+        endpoints: Vec<RouteEntry>,
+        router: &RouterOptions,
+        before_endpoints: &[BuiltinRoute],
+    ) -> Self {
         let mut table = RouteTable {
             methods: Vec::new(),
             wildcards: endpoints
                 .iter()
                 .any(|it| is_wildcard(&it.route))
-                .then(Wildcards::default),
-            endpoints: endpoints.len(),
+                .then(WildcardRoutes::default),
+            endpoint_count: endpoints.len(),
             routes: endpoints,
             stream_timeouts: Vec::new(),
             first_rejected: None,
             redirects_trailing_slash: router.redirect_trailing_slash,
             redirects_fixed_path: router.redirect_fixed_path,
             removes_extra_slash: router.remove_extra_slash,
-            tells_other_methods: router.method_not_allowed,
+            reports_method_not_allowed: router.method_not_allowed,
         };
-        for own in first {
-            table.add(own);
+        for builtin in before_endpoints {
+            table.add_builtin(builtin);
         }
-        for index in 0..table.endpoints {
+        for index in 0..table.endpoint_count {
             table.insert(index);
         }
         table
     }
 
-    fn add(&mut self, own: &Own) {
+    fn add_builtin(&mut self, builtin: &BuiltinRoute) {
         self.routes.push(RouteEntry {
-            method: own.method.to_owned(),
-            pattern: own.path.clone(),
-            route: own.route.clone(),
+            method: builtin.method.to_owned(),
+            pattern: builtin.path.clone(),
+            route: builtin.route.clone(),
         });
         self.insert(self.routes.len() - 1);
     }
@@ -144,29 +152,29 @@ impl RouteTable {
             self.first_rejected.get_or_insert(index);
             return;
         }
-        let known = self.methods.iter().position(|(name, _)| name == method);
-        let at = known.unwrap_or_else(|| {
-            self.methods.push((method.clone(), Tree::default()));
+        let existing = self.methods.iter().position(|(name, _)| name == method);
+        let method_index = existing.unwrap_or_else(|| {
+            self.methods.push((method.clone(), RouteTree::default()));
             self.methods.len() - 1
         });
         if let Some(wildcards) = &mut self.wildcards {
             if is_wildcard(path) {
-                if !wildcards.insert(method, path, index) && index < self.endpoints {
+                if !wildcards.insert(method, path, index) && index < self.endpoint_count {
                     self.first_rejected.get_or_insert(index);
                 }
                 return;
             }
             wildcards.reserve(method, path);
         }
-        let tree = &mut self.methods[at].1;
+        let tree = &mut self.methods[method_index].1;
         for route in to_routes(path) {
             if self.redirects_fixed_path {
                 // Of two that differ in their case the first one is what others are corrected to.
-                let _ = tree.any_case.insert(route.to_lowercase(), index);
+                let _ = tree.lowercase.insert(route.to_lowercase(), index);
             }
             if let Err(error) = tree.exact.insert(route, index) {
                 tracing::debug!(%path, %error, "endpoint left out of the route table");
-                if index < self.endpoints {
+                if index < self.endpoint_count {
                     self.first_rejected.get_or_insert(index);
                 }
             }
@@ -174,13 +182,21 @@ impl RouteTable {
     }
 
     /// The endpoints that this table and `former` have and `next` has not. Of two that take the same requests this table's counts.
-    pub(crate) fn replaced_by(&self, next: &Self, former: Option<&Self>) -> Option<Self> {
+    pub(crate) fn removed_endpoints(
+        &self,
+        next: &Self,
+        removed_earlier: Option<&Self>,
+    ) -> Option<Self> {
         let mut known: HashSet<_> = next.routes.iter().collect();
-        let former = former.into_iter().flat_map(|it| &it.routes);
-        let gone = self.routes.iter().take(self.endpoints).chain(former);
-        let gone = gone.filter(|endpoint| known.insert(endpoint));
-        let gone: Vec<_> = gone.take(MAX_FORMER).cloned().collect();
-        (!gone.is_empty()).then(|| Self::of(gone, &RouterOptions::default(), &[]))
+        let removed_earlier = removed_earlier.into_iter().flat_map(|it| &it.routes);
+        let removed = self
+            .routes
+            .iter()
+            .take(self.endpoint_count)
+            .chain(removed_earlier);
+        let removed = removed.filter(|endpoint| known.insert(endpoint));
+        let removed: Vec<_> = removed.take(MAX_REMOVED_ENDPOINTS).cloned().collect();
+        (!removed.is_empty()).then(|| Self::from_entries(removed, &RouterOptions::default(), &[]))
     }
 
     /// The configured pattern that answers a request, such as `/users/{id}`. `path` is the path as sent, without the query.
@@ -197,7 +213,7 @@ impl RouteTable {
     fn index_of(&self, method: &str, path: &str) -> Option<usize> {
         let decoded = decode(path)?;
         let routed = if self.removes_extra_slash {
-            clean(&decoded)
+            clean_path(&decoded)
         } else {
             Cow::Borrowed(&*decoded)
         };
@@ -216,90 +232,95 @@ impl RouteTable {
         let decoded = decode(path)?;
         let exact =
             (self.methods.iter()).filter_map(|it| Some(*it.1.exact.at(&decoded).ok()?.value));
-        let wide =
+        let wildcard =
             (self.methods.iter()).filter_map(|it| Some(self.wildcard(&it.0, path).ok()?.index));
-        let index = exact.chain(wide).find(|it| *it < self.endpoints)?;
+        let index = exact.chain(wildcard).find(|it| *it < self.endpoint_count)?;
         self.routes.get(index).map(|entry| entry.pattern.as_str())
     }
 
-    fn wildcard(&self, method: &str, sent: &str) -> Result<WildcardMatch, WildcardMiss> {
+    fn wildcard(&self, method: &str, raw_path: &str) -> Result<WildcardMatch, WildcardMiss> {
         let wildcards = self.wildcards.as_ref().ok_or(WildcardMiss::NoRoute)?;
         if self.removes_extra_slash {
-            wildcards.find(method, &clean(sent))
+            wildcards.find(method, &clean_path(raw_path))
         } else {
-            wildcards.find(method, sent)
+            wildcards.find(method, raw_path)
         }
     }
 
     /// Looks a path up, as the client sent it.
-    pub(crate) fn lookup(&self, method: &str, sent: &str) -> Lookup {
-        let decoded = decode(sent).unwrap_or(Cow::Borrowed(sent));
+    pub(crate) fn lookup(&self, method: &str, raw_path: &str) -> RouteLookup {
+        let decoded = decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
         let path = match self.removes_extra_slash {
-            true => clean(&decoded),
+            true => clean_path(&decoded),
             false => Cow::Borrowed(&*decoded),
         };
         // A parameter may be empty where something follows it (`/users//orders`), which the trees do not take.
-        let filled = path.contains("//").then(|| with_empty(&path));
-        let at = |tree: &Tree| {
-            let found = taken(tree, &path);
-            found.or_else(|| taken(tree, filled.as_deref()?))
+        let filled = path.contains("//").then(|| fill_empty_segments(&path));
+        let match_in = |tree: &RouteTree| {
+            let found = match_route(tree, &path);
+            found.or_else(|| match_route(tree, filled.as_deref()?))
         };
         if let Some(tree) = self.tree(method) {
-            if let Some((index, params)) = at(tree) {
-                return Lookup::Found(index, params);
+            if let Some((index, params)) = match_in(tree) {
+                return RouteLookup::Found(index, params);
             }
             if path != "/" && method != "CONNECT" {
-                let is_prefix = |it: &Wildcards| it.lacks_only_slash(method, &path);
+                let is_prefix = |it: &WildcardRoutes| it.lacks_only_slash(method, &path);
                 if self.redirects_trailing_slash
-                    && (tree.exact.at(&other_end(&path)).is_ok()
+                    && (tree.exact.at(&toggle_trailing_slash(&path)).is_ok()
                         || self.wildcards.as_ref().is_some_and(is_prefix))
                 {
-                    return Lookup::TrailingSlash;
+                    return RouteLookup::TrailingSlash;
                 }
-                if let Some(fixed) = self.fixed(tree, &path) {
-                    return Lookup::Fixed(fixed);
+                if let Some(corrected_path) = self.corrected_path(tree, &path) {
+                    return RouteLookup::CorrectedPath(corrected_path);
                 }
             }
         }
-        match self.wildcard(method, sent) {
-            Ok(found) => return Lookup::Wildcard(found),
-            Err(WildcardMiss::DotSegment) => return Lookup::DotSegment,
+        match self.wildcard(method, raw_path) {
+            Ok(found) => return RouteLookup::Wildcard(found),
+            Err(WildcardMiss::DotSegment) => return RouteLookup::DotSegment,
             Err(WildcardMiss::NoRoute) => {}
         }
-        if self.tells_other_methods {
+        if self.reports_method_not_allowed {
             let others = self.methods.iter().filter(|(name, tree)| {
-                name != method && (at(tree).is_some() || self.wildcard(name, sent).is_ok())
+                name != method
+                    && (match_in(tree).is_some() || self.wildcard(name, raw_path).is_ok())
             });
             let allowed: Vec<String> = others.map(|(name, _)| name.clone()).collect();
             if !allowed.is_empty() {
-                return Lookup::OtherMethods(allowed);
+                return RouteLookup::MethodNotAllowed(allowed);
             }
         }
-        Lookup::Nothing
+        RouteLookup::NotFound
     }
 
     /// The path of a route that differs from this one in its case, in superfluous parts or in the slash at its end.
-    fn fixed(&self, tree: &Tree, path: &str) -> Option<String> {
+    fn corrected_path(&self, tree: &RouteTree, path: &str) -> Option<String> {
         if !self.redirects_fixed_path {
             return None;
         }
-        let path = clean(path);
+        let path = clean_path(path);
         let lower = path.to_lowercase();
-        let found = tree.any_case.at(&lower).map(|found| *found.value);
-        let found = found.or_else(|_| tree.any_case.at(&other_end(&lower)).map(|it| *it.value));
+        let found = tree.lowercase.at(&lower).map(|found| *found.value);
+        let found = found.or_else(|_| {
+            tree.lowercase
+                .at(&toggle_trailing_slash(&lower))
+                .map(|it| *it.value)
+        });
         let entry = self.routes.get(found.ok()?)?;
-        Some(written_as(&entry.route, &path))
+        Some(fill_pattern(&entry.route, &path))
     }
 
     /// Fails with the method and path of the first endpoint that is not in the table.
-    pub(crate) fn is_complete(&self) -> Result<(), String> {
+    pub(crate) fn check_complete(&self) -> Result<(), String> {
         match self.first_rejected.and_then(|index| self.routes.get(index)) {
             Some(entry) => Err(format!("{} {}", entry.method, entry.pattern)),
             None => Ok(()),
         }
     }
 
-    fn tree(&self, method: &str) -> Option<&Tree> {
+    fn tree(&self, method: &str) -> Option<&RouteTree> {
         let found = self.methods.iter().find(|(name, _)| name == method);
         found.map(|(_, tree)| tree)
     }
@@ -324,22 +345,22 @@ fn to_routes(path: &str) -> impl Iterator<Item = String> {
 }
 
 /// The route that takes a path, with its parameters.
-fn taken(tree: &Tree, path: &str) -> Option<(usize, Params)> {
+fn match_route(tree: &RouteTree, path: &str) -> Option<(usize, PathParams)> {
     let found = tree.exact.at(path).ok()?;
     let params = found.params.iter().map(|(name, value)| {
-        let value = if value == EMPTY { "" } else { value };
+        let value = if value == EMPTY_SEGMENT { "" } else { value };
         (name.to_owned(), value.to_owned())
     });
     Some((*found.value, params.collect()))
 }
 
 /// The path with something in its empty parts. Slashes at both ends stay.
-fn with_empty(path: &str) -> String {
-    let last = path.matches('/').count();
-    let parts = path.split('/').enumerate().map(|(at, part)| {
-        let is_inside = at > 0 && at < last;
+fn fill_empty_segments(path: &str) -> String {
+    let last_index = path.matches('/').count();
+    let parts = path.split('/').enumerate().map(|(index, part)| {
+        let is_inside = index > 0 && index < last_index;
         if part.is_empty() && is_inside {
-            EMPTY
+            EMPTY_SEGMENT
         } else {
             part
         }
@@ -348,7 +369,7 @@ fn with_empty(path: &str) -> String {
 }
 
 /// The path with a slash at its end where it has none, and without it where it has one.
-fn other_end(path: &str) -> String {
+fn toggle_trailing_slash(path: &str) -> String {
     match path.strip_suffix('/') {
         Some(shorter) => shorter.to_owned(),
         None => format!("{path}/"),
@@ -356,26 +377,26 @@ fn other_end(path: &str) -> String {
 }
 
 /// A pattern with a path's own values in the place of its parameters.
-fn written_as(pattern: &str, path: &str) -> String {
+fn fill_pattern(pattern: &str, path: &str) -> String {
     let mut rest = path.split('/');
-    let mut written: Vec<Cow<'_, str>> = Vec::new();
+    let mut segments: Vec<Cow<'_, str>> = Vec::new();
     for segment in pattern.split('/') {
-        let own = rest.next().unwrap_or_default();
+        let actual = rest.next().unwrap_or_default();
         if parameter_count(segment) == 0 && segment != "*" {
-            written.push(segment.replace("{{", "{").replace("}}", "}").into());
+            segments.push(segment.replace("{{", "{").replace("}}", "}").into());
             continue;
         }
-        written.push(match segment.split_once('{') {
+        segments.push(match segment.split_once('{') {
             // Before a parameter there may be text.
             Some((before, _)) => {
-                let value = own.chars().skip(before.chars().count());
+                let value = actual.chars().skip(before.chars().count());
                 Cow::Owned(before.chars().chain(value).collect())
             }
-            None => Cow::Borrowed(own),
+            None => Cow::Borrowed(actual),
         });
     }
     if pattern.ends_with("/*") {
-        written.extend(rest.map(Cow::Borrowed));
+        segments.extend(rest.map(Cow::Borrowed));
     }
-    written.join("/")
+    segments.join("/")
 }

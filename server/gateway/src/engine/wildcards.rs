@@ -10,19 +10,19 @@ use matchit::Router;
 use percent_encoding::percent_decode_str;
 
 use super::escape::decode;
-use super::exchange::Params;
+use super::exchange::PathParams;
 use crate::config::{CATCH_ALL, METHODS};
 
 /// The parameter that holds the rest of the path, as the client encoded it.
-pub const REST: &str = "*";
+pub const REST_PARAM: &str = "*";
 /// Stands for a segment that folds to nothing.
-const BLANK: &str = " ";
+const BLANK_SEGMENT: &str = " ";
 /// More layers of percent-encoding than a chain of proxies would remove.
 const MAX_DECODINGS: usize = 4;
 
 /// The wildcards of a route table, and the loose spellings of all its routes.
 #[derive(Default)]
-pub(super) struct Wildcards {
+pub(super) struct WildcardRoutes {
     methods: Vec<(String, MethodRoutes)>,
     catch_all: Option<usize>,
     /// The slashes in the longest prefix.
@@ -42,7 +42,7 @@ struct MethodRoutes {
 pub(crate) struct WildcardMatch {
     pub index: usize,
     /// Decoded, without [`REST`].
-    pub params: Params,
+    pub params: PathParams,
     pub rest: String,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn is_wildcard(route: &str) -> bool {
     route == CATCH_ALL || (route.ends_with("/*") && !matches!(route, "/__debug/*" | "/__echo/*"))
 }
 
-impl Wildcards {
+impl WildcardRoutes {
     /// Returns false if another wildcard takes the same requests.
     pub fn insert(&mut self, method: &str, route: &str, index: usize) -> bool {
         let Some(prefix) = route.strip_suffix('*') else {
@@ -85,13 +85,13 @@ impl Wildcards {
     }
 
     fn routes_mut(&mut self, method: &str) -> &mut MethodRoutes {
-        let known = self.methods.iter().position(|it| it.0 == method);
-        let at = known.unwrap_or_else(|| {
+        let existing = self.methods.iter().position(|it| it.0 == method);
+        let index = existing.unwrap_or_else(|| {
             self.methods
                 .push((method.to_owned(), MethodRoutes::default()));
             self.methods.len() - 1
         });
-        &mut self.methods[at].1
+        &mut self.methods[index].1
     }
 
     fn routes(&self, method: &str) -> Option<&MethodRoutes> {
@@ -112,12 +112,12 @@ impl Wildcards {
         let (found, folded_prefix) = self
             .literal_match(method, path)
             .ok_or(WildcardMiss::NoRoute)?;
-        let rivals = self
+        let competing_methods = self
             .methods
             .iter()
             .filter(|it| may_run_handler(method, &it.0));
         for folded in fold_path(path)? {
-            for (_, routes) in rivals.clone() {
+            for (_, routes) in competing_methods.clone() {
                 let prefixes = prefix_ends(&folded, self.max_depth).into_iter();
                 let winner = prefixes
                     .filter_map(|end| routes.folded_prefixes.at(&folded[..end]).ok())
@@ -205,7 +205,7 @@ fn fold_route(route: &str) -> String {
             fold_segment(&fully_decoded(segment))
         }
     });
-    joined(segments)
+    join_segments(segments)
 }
 
 /// A path as loose backends read it: with encoded slashes as separators, and as parts of their segment. Each ends in a slash.
@@ -222,27 +222,29 @@ fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
             .map(|it| fold_marking_blank(&fully_decoded(it)).replace('/', "_"));
         splits.push(whole.collect());
     }
-    let mut readings = Vec::new();
+    let mut interpretations = Vec::new();
     for segments in splits {
-        if segments.iter().any(|it| it == BLANK) {
-            readings.push(joined(segments.iter().filter(|it| *it != BLANK).cloned()));
+        if segments.iter().any(|it| it == BLANK_SEGMENT) {
+            interpretations.push(join_segments(
+                segments.iter().filter(|it| *it != BLANK_SEGMENT).cloned(),
+            ));
         }
-        readings.push(joined(segments.into_iter()));
+        interpretations.push(join_segments(segments.into_iter()));
     }
-    Ok(readings)
+    Ok(interpretations)
 }
 
 /// A segment of blanks or parameters alone is nothing to some backends, and a parameter's value to others.
 fn fold_marking_blank(segment: &str) -> String {
     let folded = fold_segment(segment);
     if folded.is_empty() && !segment.is_empty() {
-        BLANK.to_owned()
+        BLANK_SEGMENT.to_owned()
     } else {
         folded
     }
 }
 
-fn joined(segments: impl Iterator<Item = String>) -> String {
+fn join_segments(segments: impl Iterator<Item = String>) -> String {
     let filled = segments.filter(|it| !it.is_empty());
     filled.fold("/".to_owned(), |path, segment| path + &segment + "/")
 }

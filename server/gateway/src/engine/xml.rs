@@ -3,50 +3,55 @@
 
 use compact_str::CompactString;
 
-use super::client::CallError;
-use super::error_details::ErrorDetails;
-use super::xml_tree::{self, Element, Part};
-use crate::json::{Json, Object};
+use super::client::BackendCallError;
+use super::error_details::BackendErrorDetails;
+use super::xml_tree::{self, XmlElement, XmlNode};
+use crate::json::{JsonObject, LazyJson};
 
-const TEXT: &str = "#text";
+const TEXT_KEY: &str = "#text";
 /// Of a document that would have no element, or several, at its top.
-const ROOT: &str = "doc";
+const DEFAULT_ROOT: &str = "doc";
 
 /// The first element of a document, under its name.
-pub fn read(document: &[u8]) -> Result<Json, CallError> {
-    let root = xml_tree::read(document)?;
-    Ok(Object::from([(root.name.clone(), value(root))]).into())
+pub fn read(document: &[u8]) -> Result<LazyJson, BackendCallError> {
+    let root = xml_tree::parse(document)?;
+    Ok(JsonObject::from([(root.name.clone(), element_to_json(root))]).into())
 }
 
-fn value(element: Element) -> Json {
+fn element_to_json(element: XmlElement) -> LazyJson {
     let attributes = element.attributes.into_iter();
-    let attributes = attributes.map(|(name, it)| (format!("-{name}").into(), Json::string(&it)));
-    let mut members: Object = attributes.collect();
+    let attributes =
+        attributes.map(|(name, it)| (format!("-{name}").into(), LazyJson::string(&it)));
+    let mut members: JsonObject = attributes.collect();
     // Text that comes before any member is the whole value, or wins over what comes later.
-    let mut first = None;
-    for part in element.parts {
-        match part {
-            Part::Text(text) if members.is_empty() => first = Some(Json::string(&text)),
-            Part::Text(text) => drop(members.insert(TEXT.into(), Json::string(&text))),
-            Part::Element(child) => add(&mut members, child.name.clone(), value(child)),
+    let mut leading_text = None;
+    for node in element.nodes {
+        match node {
+            XmlNode::Text(text) if members.is_empty() => {
+                leading_text = Some(LazyJson::string(&text))
+            }
+            XmlNode::Text(text) => drop(members.insert(TEXT_KEY.into(), LazyJson::string(&text))),
+            XmlNode::Element(child) => {
+                add_member(&mut members, child.name.clone(), element_to_json(child))
+            }
         }
     }
-    match (first, members.is_empty()) {
-        (first, true) => first.unwrap_or_else(|| Json::string("")),
-        (Some(first), false) => {
-            members.insert(TEXT.into(), first);
+    match (leading_text, members.is_empty()) {
+        (leading_text, true) => leading_text.unwrap_or_else(|| LazyJson::string("")),
+        (Some(leading_text), false) => {
+            members.insert(TEXT_KEY.into(), leading_text);
             members.into()
         }
         (None, false) => members.into(),
     }
 }
 
-fn add(members: &mut Object, name: CompactString, value: Json) {
+fn add_member(members: &mut JsonObject, name: CompactString, value: LazyJson) {
     match members.get_mut(&name) {
-        Some(Json::Array(all)) => all.push(value),
-        Some(known) => {
-            let first = std::mem::replace(known, Json::null());
-            *known = Json::Array(vec![first, value]);
+        Some(LazyJson::Array(all)) => all.push(value),
+        Some(existing) => {
+            let first = std::mem::replace(existing, LazyJson::null());
+            *existing = LazyJson::Array(vec![first, value]);
         }
         None => drop(members.insert(name, value)),
     }
@@ -55,48 +60,48 @@ fn add(members: &mut Object, name: CompactString, value: Json) {
 /// The document for a client. Empty where KrakenD writes nothing: an attribute cannot hold an object.
 ///
 /// Recurses: the caller bounds the depth.
-pub fn write(data: Json) -> String {
+pub fn write(data: LazyJson) -> String {
     let mut members = data.into_object().unwrap_or_default();
     for (name, value) in &mut members {
-        if let Some(details) = ErrorDetails::read(name, value) {
-            *value = Json::string(&details.document());
+        if let Some(details) = BackendErrorDetails::from_member(name, value) {
+            *value = LazyJson::string(&details.to_xml());
         }
     }
-    let stands_alone = |value: &Json| {
+    let can_be_root = |value: &LazyJson| {
         let items = value.clone().into_array();
-        items.is_none_or(|items| items.iter().all(Json::is_object))
+        items.is_none_or(|items| items.iter().all(LazyJson::is_object))
     };
     let only = match members.len() {
         1 => members.pop_first(),
         _ => None,
     };
     let (name, value) = match only {
-        Some((name, value)) if stands_alone(&value) => (name, value),
-        Some(only) => (ROOT.into(), Object::from([only]).into()),
-        None => (ROOT.into(), members.into()),
+        Some((name, value)) if can_be_root(&value) => (name, value),
+        Some(only) => (DEFAULT_ROOT.into(), JsonObject::from([only]).into()),
+        None => (DEFAULT_ROOT.into(), members.into()),
     };
     let mut out = String::new();
-    match push(&mut out, &name, value) {
+    match push_element(&mut out, &name, value) {
         Some(()) => out,
         None => String::new(),
     }
 }
 
 /// Writes an element; `None` for what XML cannot say.
-fn push(out: &mut String, name: &str, value: Json) -> Option<()> {
+fn push_element(out: &mut String, name: &str, value: LazyJson) -> Option<()> {
     if value.is_array() {
         let items = value.into_array()?;
         if items.is_empty() {
             push_parts(out, &["<", name, "/>"]);
         }
         for item in items {
-            push(out, name, item)?;
+            push_element(out, name, item)?;
         }
         return Some(());
     }
     push_parts(out, &["<", name]);
     if !value.is_object() {
-        match &*plain(&value)? {
+        match &*escaped_scalar(&value)? {
             "" => out.push_str("/>"),
             text => push_parts(out, &[">", text, "</", name, ">"]),
         }
@@ -111,19 +116,22 @@ fn push(out: &mut String, name: &str, value: Json) -> Option<()> {
         if value.is_null() {
             return None;
         }
-        push_parts(out, &[" ", &name[1..], "=\"", &plain(value)?, "\""]);
+        push_parts(
+            out,
+            &[" ", &name[1..], "=\"", &escaped_scalar(value)?, "\""],
+        );
     }
     if inner.is_empty() {
         out.push_str("/>");
         return Some(());
     }
     out.push('>');
-    if let Some(at) = inner.iter().position(|(name, _)| name == TEXT) {
-        let (_, text) = inner.remove(at);
-        out.push_str(&plain(&text)?);
+    if let Some(index) = inner.iter().position(|(name, _)| name == TEXT_KEY) {
+        let (_, text) = inner.remove(index);
+        out.push_str(&escaped_scalar(&text)?);
     }
     for (name, value) in inner {
-        push(out, &name, value)?;
+        push_element(out, &name, value)?;
     }
     push_parts(out, &["</", name, ">"]);
     Some(())
@@ -134,7 +142,7 @@ fn push_parts(out: &mut String, parts: &[&str]) {
 }
 
 /// A value without parts, escaped.
-fn plain(value: &Json) -> Option<String> {
+fn escaped_scalar(value: &LazyJson) -> Option<String> {
     if value.is_null() {
         return Some(String::new());
     }
@@ -146,7 +154,7 @@ fn plain(value: &Json) -> Option<String> {
         return Some(text.replace('"', "&quot;").replace('\'', "&apos;"));
     }
     let scalar = value
-        .as_float()
+        .format_float()
         .or_else(|| value.as_number().map(str::to_owned));
     scalar.or_else(|| value.as_bool().map(|it| it.to_string()))
 }
@@ -178,8 +186,8 @@ mod tests {
         let latin = b"<?xml version=\"1.0\" encoding=\"iso-8859-1\"?><a>\xe9</a>";
         assert_eq!(read(latin).unwrap().to_bytes(), r#"{"a":"é"}"#);
         let deep = "<a>".repeat(1_000_000);
-        for wrong in ["", "3", "<a>", "<a></b>", "<a>&x;</a>", &deep] {
-            assert!(read(wrong.as_bytes()).is_err());
+        for invalid in ["", "3", "<a>", "<a></b>", "<a>&x;</a>", &deep] {
+            assert!(read(invalid.as_bytes()).is_err());
         }
     }
 
@@ -203,7 +211,11 @@ mod tests {
             (r#"{"a":{"-i":"1"}}"#, r#"<a i="1"/>"#),
             (r#"{"a":{"-i":{}}}"#, ""),
         ] {
-            assert_eq!(write(Json::read(&data.into()).unwrap()), expected, "{data}");
+            assert_eq!(
+                write(LazyJson::parse(&data.into()).unwrap()),
+                expected,
+                "{data}"
+            );
         }
     }
 }

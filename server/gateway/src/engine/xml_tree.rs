@@ -8,78 +8,80 @@ use quick_xml::escape::resolve_predefined_entity;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 
-use super::client::CallError;
+use super::client::BackendCallError;
 
 /// Elements within each other. Each costs stack, and no document of any use comes near.
 const MAX_DEPTH: usize = 500;
 
 /// An element without the prefix of its name, which stands beside it.
 #[derive(Debug)]
-pub struct Element {
+pub struct XmlElement {
     pub prefix: CompactString,
     pub name: CompactString,
     pub attributes: Vec<(CompactString, String)>,
-    pub parts: Vec<Part>,
+    pub nodes: Vec<XmlNode>,
 }
 
 #[derive(Debug)]
-pub enum Part {
+pub enum XmlNode {
     /// Without the blanks around it, and never empty.
     Text(String),
-    Element(Element),
+    Element(XmlElement),
 }
 
 /// The first element of a document; what follows is ignored, as KrakenD does.
-pub fn read(document: &[u8]) -> Result<Element, CallError> {
-    let wrong = |why: String| CallError::Decode(format!("invalid XML: {why}"));
-    let document = decoded(document).map_err(wrong)?;
+pub fn parse(document: &[u8]) -> Result<XmlElement, BackendCallError> {
+    let invalid = |reason: String| BackendCallError::Decode(format!("invalid XML: {reason}"));
+    let document = decode_charset(document).map_err(invalid)?;
     let mut reader = Reader::from_str(&document);
-    let mut open: Vec<Element> = Vec::new();
+    let mut open_elements: Vec<XmlElement> = Vec::new();
     let mut text = String::new();
     loop {
         let event = reader
             .read_event()
-            .map_err(|error| wrong(error.to_string()))?;
+            .map_err(|error| invalid(error.to_string()))?;
         match &event {
-            Event::Text(part) => {
-                text.push_str(&part.xml10_content());
+            Event::Text(content) => {
+                text.push_str(&content.xml10_content());
                 continue;
             }
             Event::GeneralRef(entity) => {
                 let name = entity.xml10_content();
                 let char = entity.resolve_char_ref().ok().flatten().map(String::from);
-                let meant = char.or_else(|| resolve_predefined_entity(&name).map(str::to_owned));
-                text.push_str(&meant.ok_or_else(|| wrong(format!("unknown entity &{name};")))?);
+                let resolved = char.or_else(|| resolve_predefined_entity(&name).map(str::to_owned));
+                text.push_str(
+                    &resolved.ok_or_else(|| invalid(format!("unknown entity &{name};")))?,
+                );
                 continue;
             }
             _ => {}
         }
         // Any other event ends a run of text.
-        if let Some(element) = open.last_mut() {
+        if let Some(element) = open_elements.last_mut() {
             element.add_text(&text);
         }
         text.clear();
         let ended = match &event {
             Event::Start(start) | Event::Empty(start) => {
-                if open.len() == MAX_DEPTH {
-                    return Err(wrong("its elements are nested too deeply".to_owned()));
+                if open_elements.len() == MAX_DEPTH {
+                    return Err(invalid("its elements are nested too deeply".to_owned()));
                 }
-                open.push(Element::begin(start).map_err(wrong)?);
+                open_elements.push(XmlElement::from_start_tag(start).map_err(invalid)?);
                 matches!(event, Event::Empty(_))
             }
             Event::End(_) => true,
-            Event::CData(part) => {
-                if let Some(element) = open.last_mut() {
-                    element.add_text(&part.xml10_content());
+            Event::CData(content) => {
+                if let Some(element) = open_elements.last_mut() {
+                    element.add_text(&content.xml10_content());
                 }
                 false
             }
-            Event::Eof => return Err(wrong("it ends too early".to_owned())),
+            Event::Eof => return Err(invalid("it ends too early".to_owned())),
             _ => false,
         };
-        if let Some(element) = ended.then(|| open.pop()).flatten() {
-            match open.last_mut() {
-                Some(parent) => parent.parts.push(Part::Element(element)),
+        if let Some(element) = ended.then(|| open_elements.pop()).flatten() {
+            match open_elements.last_mut() {
+                Some(parent) => parent.nodes.push(XmlNode::Element(element)),
                 None => return Ok(element),
             }
         }
@@ -87,14 +89,14 @@ pub fn read(document: &[u8]) -> Result<Element, CallError> {
 }
 
 /// The text, by the encoding that its first line names.
-fn decoded(document: &[u8]) -> Result<Cow<'_, str>, String> {
+fn decode_charset(document: &[u8]) -> Result<Cow<'_, str>, String> {
     let head = document.get(..256).unwrap_or(document);
     let head = String::from_utf8_lossy(head);
     let declaration = head
         .split_once("<?xml")
         .and_then(|(_, it)| it.split("?>").next());
-    let named = declaration.and_then(|it| it.split_once("encoding"));
-    let label = named.and_then(|(_, rest)| rest.split(['"', '\'']).nth(1));
+    let encoding_attribute = declaration.and_then(|it| it.split_once("encoding"));
+    let label = encoding_attribute.and_then(|(_, rest)| rest.split(['"', '\'']).nth(1));
     let encoding = match label {
         Some(label) => Encoding::for_label(label.as_bytes())
             .ok_or_else(|| format!("unknown encoding {label:?}"))?,
@@ -108,8 +110,8 @@ fn decoded(document: &[u8]) -> Result<Cow<'_, str>, String> {
     Ok(encoding.decode(document).0)
 }
 
-impl Element {
-    fn begin(start: &BytesStart<'_>) -> Result<Self, String> {
+impl XmlElement {
+    fn from_start_tag(start: &BytesStart<'_>) -> Result<Self, String> {
         let mut attributes = start.attributes();
         let attributes = attributes.with_checks(false).map(|attribute| {
             let attribute = attribute.map_err(|error| error.to_string())?;
@@ -118,18 +120,18 @@ impl Element {
             Ok((attribute.key.local_name().into_inner().into(), value))
         });
         let prefix = start.name().prefix();
-        Ok(Element {
+        Ok(XmlElement {
             prefix: prefix.map_or("", |it| it.into_inner()).into(),
             name: start.local_name().into_inner().into(),
             attributes: attributes.collect::<Result<_, String>>()?,
-            parts: Vec::new(),
+            nodes: Vec::new(),
         })
     }
 
     fn add_text(&mut self, text: &str) {
         let text = text.trim_matches(['\t', '\r', '\n', '\u{8}', ' ']);
         if !text.is_empty() {
-            self.parts.push(Part::Text(text.to_owned()));
+            self.nodes.push(XmlNode::Text(text.to_owned()));
         }
     }
 
@@ -138,18 +140,18 @@ impl Element {
         found.map_or("", |(_, value)| value)
     }
 
-    pub fn children(&self) -> impl Iterator<Item = &Element> {
-        self.parts.iter().filter_map(|part| match part {
-            Part::Element(element) => Some(element),
-            Part::Text(_) => None,
+    pub fn children(&self) -> impl Iterator<Item = &XmlElement> {
+        self.nodes.iter().filter_map(|node| match node {
+            XmlNode::Element(element) => Some(element),
+            XmlNode::Text(_) => None,
         })
     }
 
     /// Its own text, without that of its children.
     pub fn text(&self) -> String {
-        let texts = self.parts.iter().filter_map(|part| match part {
-            Part::Text(text) => Some(text.as_str()),
-            Part::Element(_) => None,
+        let texts = self.nodes.iter().filter_map(|node| match node {
+            XmlNode::Text(text) => Some(text.as_str()),
+            XmlNode::Element(_) => None,
         });
         texts.collect()
     }

@@ -2,50 +2,50 @@
 
 use std::fmt::Write as _;
 
-use super::error_details::ErrorDetails;
-use crate::json::Json;
+use super::error_details::BackendErrorDetails;
+use crate::json::LazyJson;
 
 /// What other readers of YAML would take for something else than text.
-const RESERVED: [&str; 26] = [
+const RESERVED_WORDS: [&str; 26] = [
     "null", "Null", "NULL", "~", "true", "True", "TRUE", "false", "False", "FALSE", "y", "Y",
     "yes", "Yes", "YES", "n", "N", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF",
 ];
 
 /// Recurses: the caller bounds the depth.
-pub fn write(data: Json) -> String {
+pub fn write(data: LazyJson) -> String {
     if data.is_null() {
         return "{}\n".to_owned();
     }
     let mut out = String::new();
-    match push(&mut out, data, 0) {
+    match push_value(&mut out, data, 0) {
         Some(()) => out,
         None => String::new(),
     }
 }
 
 /// Writes a value where the line stands, and ends the line.
-fn push(out: &mut String, value: Json, indent: usize) -> Option<()> {
+fn push_value(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
     let mut is_first = true;
-    let mut begin = |out: &mut String| {
+    let mut start_line = |out: &mut String| {
         if !std::mem::take(&mut is_first) {
             out.extend(std::iter::repeat_n(' ', indent));
         }
     };
     if value.has_members() {
         for (name, value) in value.into_object()? {
-            begin(out);
+            start_line(out);
             push_text(out, &name, indent);
             out.push(':');
-            match ErrorDetails::read(&name, &value) {
+            match BackendErrorDetails::from_member(&name, &value) {
                 Some(details) => push_details(out, &details, indent),
                 None => push_member(out, value, indent)?,
             }
         }
     } else if has_items(&value) {
         for item in value.into_array()? {
-            begin(out);
+            start_line(out);
             out.push_str("- ");
-            push(out, item, indent + 2)?;
+            push_value(out, item, indent + 2)?;
         }
     } else {
         push_scalar(out, &value, indent);
@@ -54,33 +54,33 @@ fn push(out: &mut String, value: Json, indent: usize) -> Option<()> {
     Some(())
 }
 
-fn push_member(out: &mut String, value: Json, indent: usize) -> Option<()> {
-    let inner = match (value.has_members(), has_items(&value)) {
+fn push_member(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
+    let inner_indent = match (value.has_members(), has_items(&value)) {
         (true, _) => indent + 2,
         (_, true) => indent,
         _ => {
             out.push(' ');
-            return push(out, value, indent);
+            return push_value(out, value, indent);
         }
     };
     out.push('\n');
-    out.extend(std::iter::repeat_n(' ', inner));
-    push(out, value, inner)
+    out.extend(std::iter::repeat_n(' ', inner_indent));
+    push_value(out, value, inner_indent)
 }
 
 /// Go's structure lies within another one.
-fn push_details(out: &mut String, details: &ErrorDetails, indent: usize) {
-    let begin = |out: &mut String, indent| {
+fn push_details(out: &mut String, details: &BackendErrorDetails, indent: usize) {
+    let start_line = |out: &mut String, indent| {
         out.push('\n');
         out.extend(std::iter::repeat_n(' ', indent));
     };
-    begin(out, indent + 2);
+    start_line(out, indent + 2);
     out.push_str("httpresponseerror:");
-    for (at, (name, value)) in details.members().enumerate() {
-        begin(out, indent + 4);
+    for (index, (name, value)) in details.members().enumerate() {
+        start_line(out, indent + 4);
         out.push_str(name);
         out.push_str(": ");
-        match at {
+        match index {
             // The status is a number.
             0 => out.push_str(value),
             _ => push_text(out, value, indent + 4),
@@ -89,16 +89,16 @@ fn push_details(out: &mut String, details: &ErrorDetails, indent: usize) {
     out.push('\n');
 }
 
-fn has_items(value: &Json) -> bool {
+fn has_items(value: &LazyJson) -> bool {
     match value {
-        Json::Array(items) => !items.is_empty(),
-        Json::Text(text) => text.first() == Some(&b'[') && text.len() > 2,
-        Json::Object(_) | Json::Float(_) => false,
+        LazyJson::Array(items) => !items.is_empty(),
+        LazyJson::Raw(text) => text.first() == Some(&b'[') && text.len() > 2,
+        LazyJson::JsonObject(_) | LazyJson::Float(_) => false,
     }
 }
 
-fn push_scalar(out: &mut String, value: &Json, indent: usize) {
-    if let Some(number) = value.as_float() {
+fn push_scalar(out: &mut String, value: &LazyJson, indent: usize) {
+    if let Some(number) = value.format_float() {
         out.push_str(&number);
         // It looks like a floating one.
         if !number.contains(['.', 'e']) {
@@ -137,7 +137,7 @@ fn push_text(out: &mut String, text: &str, indent: usize) {
 fn needs_quotes(text: &str) -> bool {
     text.is_empty()
         || text == "-"
-        || RESERVED.contains(&text)
+        || RESERVED_WORDS.contains(&text)
         || text.starts_with([
             '*', '&', '[', '{', '}', ']', ',', '!', '|', '>', '%', '\'', '"', '@', ' ', '`',
         ])
@@ -159,18 +159,18 @@ fn is_number(text: &str) -> bool {
         .strip_prefix('-')
         .unwrap_or(unsigned)
         .replace('_', "");
-    let all =
+    let are_digits =
         |digits: &str, radix| !digits.is_empty() && digits.chars().all(|it| it.is_digit(radix));
     match digits.get(..2) {
-        Some("0x") => all(&digits[2..], 16),
-        Some("0o") => all(&digits[2..], 8),
-        Some("0b") => all(&digits[2..], 2),
+        Some("0x") => are_digits(&digits[2..], 16),
+        Some("0o") => are_digits(&digits[2..], 8),
+        Some("0b") => are_digits(&digits[2..], 2),
         _ if digits.matches('.').count() == 1 => {
             digits.starts_with(|it: char| it.is_ascii_digit() || it == '.')
                 && digits.parse::<f64>().is_ok()
         }
-        Some(start) if start.starts_with('0') => all(&digits, 8),
-        _ => all(&digits, 10),
+        Some(start) if start.starts_with('0') => are_digits(&digits, 8),
+        _ => are_digits(&digits, 10),
     }
 }
 
@@ -180,20 +180,20 @@ fn is_time(text: &str) -> bool {
         .chars()
         .map(|it| if it.is_ascii_digit() { '0' } else { it })
         .collect();
-    let day = shape.strip_prefix("0000-00-00");
-    let is_moment = |rest: &str| {
+    let after_date = shape.strip_prefix("0000-00-00");
+    let is_time_suffix = |rest: &str| {
         rest.is_empty()
             || ["T00:00:00", "t00:00:00", " 00:00:00"]
                 .iter()
                 .any(|it| rest.starts_with(it))
     };
-    day.is_some_and(is_moment) || shape == "00:00" || shape == "00:0"
+    after_date.is_some_and(is_time_suffix) || shape == "00:00" || shape == "00:0"
 }
 
 fn push_quoted(out: &mut String, text: &str) {
     out.push('"');
     for char in text.chars() {
-        let short = match char {
+        let escape = match char {
             '"' | '\\' => char,
             '\u{7}' => 'a',
             '\u{8}' => 'b',
@@ -214,7 +214,7 @@ fn push_quoted(out: &mut String, text: &str) {
                 continue;
             }
         };
-        out.extend(['\\', short]);
+        out.extend(['\\', escape]);
     }
     out.push('"');
 }
@@ -254,22 +254,22 @@ q: it's "q"
 t: "12:30"
 u: "a: \x01\u00a0é"
 "##;
-        assert_eq!(write(Json::read(&data.into()).unwrap()), expected);
-        for empty in [Json::empty_object(), Json::null()] {
+        assert_eq!(write(LazyJson::parse(&data.into()).unwrap()), expected);
+        for empty in [LazyJson::empty_object(), LazyJson::null()] {
             assert_eq!(write(empty), "{}\n");
         }
     }
 
     #[test]
-    fn numbers_of_the_gateways_own_are_numbers() {
-        for (number, written) in [
+    fn floats_that_the_gateway_produces_are_not_quoted() {
+        for (number, expected) in [
             ("7", "7.0\n"),
             ("-0.25", "-0.25\n"),
             ("1000000", "1e+06\n"),
             ("123456789", "1.23456789e+08\n"),
             ("1.5e-7", "1.5e-07\n"),
         ] {
-            assert_eq!(write(Json::Float(number.into())), written);
+            assert_eq!(write(LazyJson::Float(number.into())), expected);
         }
     }
 }

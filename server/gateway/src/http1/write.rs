@@ -7,33 +7,33 @@ use bytes::Bytes;
 use http::header::{self, HeaderMap};
 use http::{Method, StatusCode, Version, response};
 
-use super::Out;
+use super::WriteBuffer;
 
 /// How a body shows where it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sizing {
+pub enum BodyFraming {
     /// By its length, of which so much is missing.
     Length(u64),
-    Chunks,
+    Chunked,
     /// The connection ends with it.
-    ToEnd,
+    UntilClose,
 }
 
-impl Sizing {
+impl BodyFraming {
     /// Adds data, as much as belongs to the body.
-    pub fn push(&mut self, mut data: Bytes, out: &mut Out) {
+    pub fn push(&mut self, mut data: Bytes, out: &mut WriteBuffer) {
         match self {
             _ if data.is_empty() => {}
-            Sizing::ToEnd => out.push(data, b""),
-            Sizing::Length(left) => {
-                let length = usize::try_from(*left).unwrap_or(usize::MAX);
+            BodyFraming::UntilClose => out.push(data, b""),
+            BodyFraming::Length(remaining) => {
+                let length = usize::try_from(*remaining).unwrap_or(usize::MAX);
                 data.truncate(length);
-                *left -= data.len() as u64;
+                *remaining -= data.len() as u64;
                 out.push(data, b"");
             }
-            Sizing::Chunks => {
-                write_hex(data.len(), out.small());
-                out.small().extend_from_slice(b"\r\n");
+            BodyFraming::Chunked => {
+                write_hex(data.len(), out.inline_mut());
+                out.inline_mut().extend_from_slice(b"\r\n");
                 out.push(data, b"\r\n");
             }
         }
@@ -41,11 +41,11 @@ impl Sizing {
 
     /// Ends the body. False when some of it is missing: the other end would take the next message for it.
     #[must_use]
-    pub fn end(&self, out: &mut Out) -> bool {
+    pub fn end(&self, out: &mut WriteBuffer) -> bool {
         match self {
-            Sizing::Chunks => out.small().extend_from_slice(b"0\r\n\r\n"),
-            Sizing::Length(1..) => return false,
-            Sizing::Length(0) | Sizing::ToEnd => {}
+            BodyFraming::Chunked => out.inline_mut().extend_from_slice(b"0\r\n\r\n"),
+            BodyFraming::Length(1..) => return false,
+            BodyFraming::Length(0) | BodyFraming::UntilClose => {}
         }
         true
     }
@@ -61,19 +61,19 @@ fn write_hex(number: usize, out: &mut Vec<u8>) {
 
 /// Writes an answer's head. `size` is that of its body, if it is known. Says how the body goes, or `None` where the client expects
 /// none.
-pub fn write_answer(
+pub fn write_response_head(
     parts: &mut response::Parts,
     size: Option<u64>,
     (method, version): (&Method, Version),
-    is_kept: &mut bool,
+    keep_alive: &mut bool,
     out: &mut Vec<u8>,
-) -> Option<Sizing> {
+) -> Option<BodyFraming> {
     let (status, headers) = (parts.status, &mut parts.headers);
-    let begin: &[u8] = match version {
+    let protocol: &[u8] = match version {
         Version::HTTP_10 => b"HTTP/1.0 ",
         _ => b"HTTP/1.1 ",
     };
-    out.extend_from_slice(begin);
+    out.extend_from_slice(protocol);
     out.extend_from_slice(status.as_str().as_bytes());
     out.push(b' ');
     match status.canonical_reason() {
@@ -85,34 +85,34 @@ pub fn write_answer(
     }
     out.extend_from_slice(b"\r\n");
     headers.remove(header::TRANSFER_ENCODING);
-    let closes = headers.remove(header::CONNECTION);
-    *is_kept &= !closes.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"close"));
-    let has_none = status.is_informational() || status == StatusCode::NO_CONTENT;
-    let length = match has_none {
+    let connection = headers.remove(header::CONNECTION);
+    *keep_alive &= !connection.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"close"));
+    let forbids_body = status.is_informational() || status == StatusCode::NO_CONTENT;
+    let length = match forbids_body {
         true => headers.remove(header::CONTENT_LENGTH).and(None),
         false => headers.get(header::CONTENT_LENGTH),
     };
-    let told = length.and_then(|it| it.to_str().ok()?.parse().ok());
-    let sizing = match (told, size) {
-        _ if has_none || status == StatusCode::NOT_MODIFIED => None,
-        (Some(length), _) => Some(Sizing::Length(length)),
+    let declared_length = length.and_then(|it| it.to_str().ok()?.parse().ok());
+    let framing = match (declared_length, size) {
+        _ if forbids_body || status == StatusCode::NOT_MODIFIED => None,
+        (Some(length), _) => Some(BodyFraming::Length(length)),
         // A HEAD has no length of its own where there is nothing to tell.
         (None, Some(0)) if method == Method::HEAD => None,
         (None, Some(length)) => {
-            write_length(length, out);
-            Some(Sizing::Length(length))
+            write_content_length(length, out);
+            Some(BodyFraming::Length(length))
         }
         (None, None) if method == Method::HEAD => None,
         (None, None) if version == Version::HTTP_10 => {
-            *is_kept = false;
-            Some(Sizing::ToEnd)
+            *keep_alive = false;
+            Some(BodyFraming::UntilClose)
         }
         (None, None) => {
             out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
-            Some(Sizing::Chunks)
+            Some(BodyFraming::Chunked)
         }
     };
-    match (*is_kept, version) {
+    match (*keep_alive, version) {
         (false, _)
             if status == StatusCode::SWITCHING_PROTOCOLS
                 && headers.contains_key(header::UPGRADE) =>
@@ -126,23 +126,23 @@ pub fn write_answer(
     write_headers(headers, out);
     write_date(headers, out);
     out.extend_from_slice(b"\r\n");
-    sizing.filter(|_| method != Method::HEAD)
+    framing.filter(|_| method != Method::HEAD)
 }
 
 /// Writes the header with a body's length.
-pub fn write_length(length: u64, out: &mut Vec<u8>) {
+pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"Content-Length: ");
     let mut digits = [0; 20];
-    let (mut begin, mut rest) = (digits.len(), length);
+    let (mut start, mut rest) = (digits.len(), length);
     loop {
-        begin -= 1;
-        digits[begin] = b'0' + (rest % 10) as u8;
+        start -= 1;
+        digits[start] = b'0' + (rest % 10) as u8;
         rest /= 10;
         if rest == 0 {
             break;
         }
     }
-    out.extend_from_slice(&digits[begin..]);
+    out.extend_from_slice(&digits[start..]);
     out.extend_from_slice(b"\r\n");
 }
 
@@ -153,8 +153,8 @@ pub fn write_headers(headers: &HeaderMap, out: &mut Vec<u8>) {
         out.extend_from_slice(name);
         if let Some((first, rest)) = out[start..].split_first_mut() {
             first.make_ascii_uppercase();
-            for (letter, before) in rest.iter_mut().zip(name) {
-                if *before == b'-' {
+            for (letter, previous) in rest.iter_mut().zip(name) {
+                if *previous == b'-' {
                     letter.make_ascii_uppercase();
                 }
             }
@@ -166,9 +166,9 @@ pub fn write_headers(headers: &HeaderMap, out: &mut Vec<u8>) {
 }
 
 /// Length of `Thu, 01 Jan 1970 00:00:00 GMT`.
-const DATE: usize = 29;
+const DATE_LENGTH: usize = 29;
 
-thread_local!(static NOW: Cell<(u64, [u8; DATE])> = const { Cell::new((0, [0; DATE])) });
+thread_local!(static CACHED_DATE: Cell<(u64, [u8; DATE_LENGTH])> = const { Cell::new((0, [0; DATE_LENGTH])) });
 
 /// Writes the header with the time, unless there is one.
 fn write_date(headers: &HeaderMap, out: &mut Vec<u8>) {
@@ -177,15 +177,15 @@ fn write_date(headers: &HeaderMap, out: &mut Vec<u8>) {
     }
     let now = SystemTime::now();
     let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (mut known, mut text) = NOW.get();
-    if known != second {
-        let written = httpdate::fmt_http_date(now);
-        if let Ok(written) = written.as_bytes().try_into() {
-            (known, text) = (second, written);
-            NOW.set((known, text));
+    let (mut cached_second, mut text) = CACHED_DATE.get();
+    if cached_second != second {
+        let formatted = httpdate::fmt_http_date(now);
+        if let Ok(formatted) = formatted.as_bytes().try_into() {
+            (cached_second, text) = (second, formatted);
+            CACHED_DATE.set((cached_second, text));
         }
     }
-    if known == second {
+    if cached_second == second {
         out.extend_from_slice(b"Date: ");
         out.extend_from_slice(&text);
         out.extend_from_slice(b"\r\n");
@@ -198,47 +198,47 @@ mod tests {
 
     use super::*;
 
-    fn written(mut sizing: Sizing, data: &[&'static str]) -> (String, bool) {
-        let mut out = Out::default();
+    fn encode(mut framing: BodyFraming, data: &[&'static str]) -> (String, bool) {
+        let mut out = WriteBuffer::default();
         for data in data {
-            sizing.push(Bytes::from_static(data.as_bytes()), &mut out);
+            framing.push(Bytes::from_static(data.as_bytes()), &mut out);
         }
-        let is_whole = sizing.end(&mut out);
-        let text = String::from_utf8(std::mem::take(out.small()));
-        (text.expect("text"), is_whole)
+        let is_complete = framing.end(&mut out);
+        let text = String::from_utf8(std::mem::take(out.inline_mut()));
+        (text.expect("text"), is_complete)
     }
 
     #[test]
-    fn a_body_shows_where_it_ends() {
+    fn each_framing_delimits_its_body() {
         let long = "0123456789abcdefg";
-        for (sizing, data, text, is_whole) in [
+        for (framing, data, text, is_complete) in [
             (
-                Sizing::Chunks,
+                BodyFraming::Chunked,
                 vec!["ab", "", long],
                 "2\r\nab\r\n11\r\n0123456789abcdefg\r\n0\r\n\r\n",
                 true,
             ),
-            (Sizing::Length(3), vec!["ab", "cd"], "abc", true),
-            (Sizing::Length(3), vec!["ab"], "ab", false),
-            (Sizing::ToEnd, vec!["ab", "cd"], "abcd", true),
+            (BodyFraming::Length(3), vec!["ab", "cd"], "abc", true),
+            (BodyFraming::Length(3), vec!["ab"], "ab", false),
+            (BodyFraming::UntilClose, vec!["ab", "cd"], "abcd", true),
         ] {
-            assert_eq!(written(sizing, &data), (text.to_owned(), is_whole));
+            assert_eq!(encode(framing, &data), (text.to_owned(), is_complete));
         }
     }
 
     #[test]
-    fn an_answer_says_how_its_body_ends() {
+    fn a_response_head_declares_the_framing_of_its_body() {
         let get = (Method::GET, Version::HTTP_11);
         let head = (Method::HEAD, Version::HTTP_11);
-        let old = (Method::GET, Version::HTTP_10);
-        let closes = "Connection: close\r\n";
-        for (asked, status, told, size, sizing, text) in [
+        let http10 = (Method::GET, Version::HTTP_10);
+        let close_header = "Connection: close\r\n";
+        for (request, status, declared_length, size, framing, text) in [
             (
                 &get,
                 200,
                 None,
                 Some(120),
-                Some(Sizing::Length(120)),
+                Some(BodyFraming::Length(120)),
                 "Content-Length: 120\r\n",
             ),
             (
@@ -246,7 +246,7 @@ mod tests {
                 200,
                 None,
                 Some(0),
-                Some(Sizing::Length(0)),
+                Some(BodyFraming::Length(0)),
                 "Content-Length: 0\r\n",
             ),
             (
@@ -254,7 +254,7 @@ mod tests {
                 200,
                 Some("7"),
                 None,
-                Some(Sizing::Length(7)),
+                Some(BodyFraming::Length(7)),
                 "Content-Length: 7\r\n",
             ),
             (
@@ -262,36 +262,43 @@ mod tests {
                 200,
                 None,
                 None,
-                Some(Sizing::Chunks),
+                Some(BodyFraming::Chunked),
                 "Transfer-Encoding: chunked\r\n",
             ),
-            (&old, 200, None, None, Some(Sizing::ToEnd), closes),
+            (
+                &http10,
+                200,
+                None,
+                None,
+                Some(BodyFraming::UntilClose),
+                close_header,
+            ),
             (&head, 200, Some("7"), None, None, "Content-Length: 7\r\n"),
             (&head, 200, None, None, None, ""),
             (&get, 204, Some("7"), None, None, ""),
             (&get, 304, Some("7"), Some(0), None, "Content-Length: 7\r\n"),
         ] {
-            let mut answer = Response::builder().status(status);
-            if let Some(told) = told {
-                answer = answer.header(header::CONTENT_LENGTH, told);
+            let mut response = Response::builder().status(status);
+            if let Some(declared_length) = declared_length {
+                response = response.header(header::CONTENT_LENGTH, declared_length);
             }
-            let answer = answer
+            let response = response
                 .header(header::DATE, "d")
                 .body(())
                 .expect("an answer");
-            let (mut parts, ()) = answer.into_parts();
-            let (mut is_kept, mut out) = (true, Vec::new());
-            let asked = (&asked.0, asked.1);
-            let found = write_answer(&mut parts, size, asked, &mut is_kept, &mut out);
+            let (mut parts, ()) = response.into_parts();
+            let (mut keep_alive, mut out) = (true, Vec::new());
+            let request = (&request.0, request.1);
+            let actual = write_response_head(&mut parts, size, request, &mut keep_alive, &mut out);
             assert_eq!(
-                (found, is_kept),
-                (sizing, text != closes),
-                "{asked:?} {status}"
+                (actual, keep_alive),
+                (framing, text != close_header),
+                "{request:?} {status}"
             );
             let out = String::from_utf8(out).expect("text");
             let head = out.split_once("\r\n").expect("a first line").1;
             let rest = head.replacen("Date: d\r\n", "", 1);
-            assert_eq!(rest, format!("{text}\r\n"), "{asked:?} {status}");
+            assert_eq!(rest, format!("{text}\r\n"), "{request:?} {status}");
         }
     }
 
@@ -307,6 +314,6 @@ mod tests {
         let text = String::from_utf8(out).expect("text");
         let date = text.strip_prefix("X-Request-Id: a\r\nX-Request-Id: b\r\nEtag: c\r\nDate: ");
         let date = date.and_then(|it| it.strip_suffix(" GMT\r\n"));
-        assert_eq!(date.map(str::len), Some(DATE - 4), "{text}");
+        assert_eq!(date.map(str::len), Some(DATE_LENGTH - 4), "{text}");
     }
 }

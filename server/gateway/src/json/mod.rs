@@ -2,7 +2,7 @@
 //! for it: keys sorted, of equal keys the last, no blanks, `<`, `>` and `&` escaped, numbers digit by digit as they came. Whoever
 //! changes a value opens it level by level; the rest is never looked at again.
 
-mod rewrite;
+mod normalize;
 mod shape;
 mod text;
 
@@ -17,26 +17,26 @@ use compact_str::CompactString;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-pub use rewrite::JsonError;
-pub use shape::Shape;
+pub use normalize::JsonError;
+pub use shape::JsonShape;
 
 /// The members of an object, in the order in which they are written.
-pub type Object = BTreeMap<CompactString, Json>;
+pub type JsonObject = BTreeMap<CompactString, LazyJson>;
 
 /// A value.
 #[derive(Clone, Debug)]
-pub enum Json {
+pub enum LazyJson {
     /// Any value as Go writes it.
-    Text(Bytes),
+    Raw(Bytes),
     /// One that was opened.
-    Object(Object),
+    JsonObject(JsonObject),
     /// One that was opened.
-    Array(Vec<Json>),
+    Array(Vec<LazyJson>),
     /// A number of a script or of the configuration, as JSON has it. KrakenD knows these as numbers, and those of backends as digits.
     Float(Bytes),
 }
 
-const NULL: Json = Json::Text(Bytes::from_static(b"null"));
+const NULL: LazyJson = LazyJson::Raw(Bytes::from_static(b"null"));
 
 /// Decodes a client's body as Go does: invalid UTF-8 and lone surrogates, as in a cut emoji, become U+FFFD.
 ///
@@ -45,18 +45,18 @@ const NULL: Json = Json::Text(Bytes::from_static(b"null"));
 pub fn decode_lossy<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(body).or_else(|error| {
         serde_json::from_slice::<IgnoredAny>(body)?;
-        let repaired = Json::read(&Bytes::copy_from_slice(body)).map_err(|_| error)?;
+        let repaired = LazyJson::parse(&Bytes::copy_from_slice(body)).map_err(|_| error)?;
         serde_json::from_slice(&repaired.to_bytes())
     })
 }
 
-impl Json {
+impl LazyJson {
     /// The first value of a text; what follows is ignored, as Go's decoder does.
     ///
     /// # Errors
     /// The text does not begin with a value.
-    pub fn read(text: &Bytes) -> Result<Self, JsonError> {
-        rewrite::rewrite(text).map(Json::Text)
+    pub fn parse(text: &Bytes) -> Result<Self, JsonError> {
+        normalize::normalize(text).map(LazyJson::Raw)
     }
 
     pub const fn null() -> Self {
@@ -64,28 +64,28 @@ impl Json {
     }
 
     pub fn empty_object() -> Self {
-        Json::Text(Bytes::from_static(b"{}"))
+        LazyJson::Raw(Bytes::from_static(b"{}"))
     }
 
     pub fn string(content: &str) -> Self {
-        Self::string_of(content.as_bytes())
+        Self::string_from_bytes(content.as_bytes())
     }
 
     /// A string of anybody's bytes: what is no UTF-8 is replaced, and written as Go does it.
-    pub fn string_of(content: &[u8]) -> Self {
+    pub fn string_from_bytes(content: &[u8]) -> Self {
         let mut out = Vec::with_capacity(content.len() + 2);
         text::push_quoted(&mut out, content);
-        Json::Text(out.into())
+        LazyJson::Raw(out.into())
     }
 
     /// Whatever serde can write.
-    pub fn of(value: &impl Serialize) -> Self {
+    pub fn from_serializable(value: &impl Serialize) -> Self {
         let text = serde_json::to_vec(value).unwrap_or_default();
-        Self::read(&text.into()).unwrap_or(NULL)
+        Self::parse(&text.into()).unwrap_or(NULL)
     }
 
     fn begins_with(&self, byte: u8) -> bool {
-        matches!(self, Json::Text(text) if text.first() == Some(&byte))
+        matches!(self, LazyJson::Raw(text) if text.first() == Some(&byte))
     }
 
     pub fn is_null(&self) -> bool {
@@ -93,33 +93,33 @@ impl Json {
     }
 
     pub fn is_object(&self) -> bool {
-        matches!(self, Json::Object(_)) || self.begins_with(b'{')
+        matches!(self, LazyJson::JsonObject(_)) || self.begins_with(b'{')
     }
 
     pub fn is_array(&self) -> bool {
-        matches!(self, Json::Array(_)) || self.begins_with(b'[')
+        matches!(self, LazyJson::Array(_)) || self.begins_with(b'[')
     }
 
     /// Whether it is an object with members.
     pub fn has_members(&self) -> bool {
         match self {
-            Json::Text(text) => text.first() == Some(&b'{') && text.len() > 2,
-            Json::Object(members) => !members.is_empty(),
-            Json::Array(_) | Json::Float(_) => false,
+            LazyJson::Raw(text) => text.first() == Some(&b'{') && text.len() > 2,
+            LazyJson::JsonObject(members) => !members.is_empty(),
+            LazyJson::Array(_) | LazyJson::Float(_) => false,
         }
     }
 
     /// The content of a string.
     pub fn as_str(&self) -> Option<Cow<'_, str>> {
         match self {
-            Json::Text(text) if text.first() == Some(&b'"') => Some(text::unquoted(text)),
+            LazyJson::Raw(text) if text.first() == Some(&b'"') => Some(text::unquote(text)),
             _ => None,
         }
     }
 
     /// The digits of a number, as they came.
     pub fn as_number(&self) -> Option<&str> {
-        let (Json::Text(text) | Json::Float(text)) = self else {
+        let (LazyJson::Raw(text) | LazyJson::Float(text)) = self else {
             return None;
         };
         let first = *text.first()?;
@@ -128,11 +128,13 @@ impl Json {
     }
 
     /// A number of the gateway's own as Go prints one: with an exponent from a million on.
-    pub fn as_float(&self) -> Option<String> {
-        let Json::Float(text) = self else { return None };
+    pub fn format_float(&self) -> Option<String> {
+        let LazyJson::Float(text) = self else {
+            return None;
+        };
         let text = std::str::from_utf8(text).ok()?;
-        let written = format!("{:e}", text.parse::<f64>().ok()?);
-        let (digits, exponent) = written.split_once('e')?;
+        let scientific = format!("{:e}", text.parse::<f64>().ok()?);
+        let (digits, exponent) = scientific.split_once('e')?;
         let exponent: i32 = exponent.parse().ok()?;
         let sign = if exponent < 0 { '-' } else { '+' };
         Some(match exponent {
@@ -143,44 +145,44 @@ impl Json {
 
     pub fn as_bool(&self) -> Option<bool> {
         match self {
-            Json::Text(text) if text.as_ref() == b"true" => Some(true),
-            Json::Text(text) if text.as_ref() == b"false" => Some(false),
+            LazyJson::Raw(text) if text.as_ref() == b"true" => Some(true),
+            LazyJson::Raw(text) if text.as_ref() == b"false" => Some(false),
             _ => None,
         }
     }
 
     /// Opens an object; `None` for anything else.
-    pub fn into_object(self) -> Option<Object> {
+    pub fn into_object(self) -> Option<JsonObject> {
         match self {
-            Json::Object(members) => Some(members),
-            Json::Text(text) if text.first() == Some(&b'{') => Some(text::members(&text)),
+            LazyJson::JsonObject(members) => Some(members),
+            LazyJson::Raw(text) if text.first() == Some(&b'{') => Some(text::members(&text)),
             _ => None,
         }
     }
 
     /// Opens an array; `None` for anything else.
-    pub fn into_array(self) -> Option<Vec<Json>> {
+    pub fn into_array(self) -> Option<Vec<LazyJson>> {
         match self {
-            Json::Array(items) => Some(items),
-            Json::Text(text) if text.first() == Some(&b'[') => Some(text::items(&text)),
+            LazyJson::Array(items) => Some(items),
+            LazyJson::Raw(text) if text.first() == Some(&b'[') => Some(text::items(&text)),
             _ => None,
         }
     }
 
     /// Opens an object in its place; `None` for anything else.
-    pub fn object_mut(&mut self) -> Option<&mut Object> {
+    pub fn object_mut(&mut self) -> Option<&mut JsonObject> {
         if self.begins_with(b'{') {
             let members = std::mem::replace(self, NULL).into_object();
-            *self = Json::Object(members.unwrap_or_default());
+            *self = LazyJson::JsonObject(members.unwrap_or_default());
         }
         match self {
-            Json::Object(members) => Some(members),
+            LazyJson::JsonObject(members) => Some(members),
             _ => None,
         }
     }
 
     /// The member at the end of a path of names.
-    pub fn at<'n>(&self, path: impl IntoIterator<Item = &'n str>) -> Option<Json> {
+    pub fn get_path<'n>(&self, path: impl IntoIterator<Item = &'n str>) -> Option<LazyJson> {
         let mut value = self.clone();
         for name in path {
             value = value.into_object()?.remove(name)?;
@@ -197,7 +199,7 @@ impl Json {
     /// The text to send.
     pub fn to_bytes(&self) -> Bytes {
         match self {
-            Json::Text(text) | Json::Float(text) => text.clone(),
+            LazyJson::Raw(text) | LazyJson::Float(text) => text.clone(),
             _ => {
                 let mut out = Vec::with_capacity(512);
                 self.write(&mut out);
@@ -208,11 +210,11 @@ impl Json {
 
     fn write(&self, out: &mut Vec<u8>) {
         match self {
-            Json::Text(text) | Json::Float(text) => out.extend_from_slice(text),
-            Json::Object(members) => {
+            LazyJson::Raw(text) | LazyJson::Float(text) => out.extend_from_slice(text),
+            LazyJson::JsonObject(members) => {
                 out.push(b'{');
-                for (at, (name, value)) in members.iter().enumerate() {
-                    if at > 0 {
+                for (index, (name, value)) in members.iter().enumerate() {
+                    if index > 0 {
                         out.push(b',');
                     }
                     text::push_quoted(out, name.as_bytes());
@@ -221,10 +223,10 @@ impl Json {
                 }
                 out.push(b'}');
             }
-            Json::Array(items) => {
+            LazyJson::Array(items) => {
                 out.push(b'[');
-                for (at, item) in items.iter().enumerate() {
-                    if at > 0 {
+                for (index, item) in items.iter().enumerate() {
+                    if index > 0 {
                         out.push(b',');
                     }
                     item.write(out);
@@ -235,14 +237,14 @@ impl Json {
     }
 }
 
-impl PartialEq for Json {
+impl PartialEq for LazyJson {
     fn eq(&self, other: &Self) -> bool {
         self.to_bytes() == other.to_bytes()
     }
 }
 
-impl From<Object> for Json {
-    fn from(members: Object) -> Self {
-        Json::Object(members)
+impl From<JsonObject> for LazyJson {
+    fn from(members: JsonObject) -> Self {
+        LazyJson::JsonObject(members)
     }
 }

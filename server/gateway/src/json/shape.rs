@@ -8,7 +8,7 @@ const FURTHER_ENTRY_BYTES: usize = 150;
 
 /// The structure of a text. The text need not be valid.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Shape {
+pub struct JsonShape {
     /// The deepest nesting of objects and arrays.
     pub depth: usize,
     length: usize,
@@ -18,8 +18,8 @@ pub struct Shape {
     commas: usize,
 }
 
-impl Shape {
-    pub fn of(text: &[u8]) -> Self {
+impl JsonShape {
+    pub fn measure(text: &[u8]) -> Self {
         let mut shape = Self {
             length: text.len(),
             ..Self::default()
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn punctuation_inside_strings_is_no_structure() {
         let text = br#"{"a":[1,{"b\"[":"{,:\\"}],"c":{}}"#;
-        let expected = Shape {
+        let expected = JsonShape {
             depth: 3,
             length: text.len(),
             objects: 3,
@@ -74,6 +74,6 @@ mod tests {
             members: 3,
             commas: 2,
         };
-        assert_eq!(Shape::of(text), expected);
+        assert_eq!(JsonShape::measure(text), expected);
     }
 }

@@ -1,9 +1,9 @@
 use bytes::Bytes;
 
-use super::{Json, JsonError};
+use super::{JsonError, LazyJson};
 
-fn rewritten(text: impl AsRef<[u8]>) -> String {
-    let json = Json::read(&Bytes::copy_from_slice(text.as_ref()))
+fn normalized(text: impl AsRef<[u8]>) -> String {
+    let json = LazyJson::parse(&Bytes::copy_from_slice(text.as_ref()))
         .unwrap_or_else(|error| panic!("{error}"));
     String::from_utf8(json.to_bytes().to_vec()).unwrap()
 }
@@ -36,11 +36,11 @@ fn what_comes_out_is_what_go_would_write() {
         (r#"{"a b":1,"a":2,"a\"":3}"#, r#"{"a":2,"a b":1,"a\"":3}"#),
         ("true false", "true"),
     ] {
-        assert_eq!(rewritten(text), expected, "{text}");
-        assert_eq!(rewritten(expected), expected, "a second time");
+        assert_eq!(normalized(text), expected, "{text}");
+        assert_eq!(normalized(expected), expected, "a second time");
     }
     assert_eq!(
-        rewritten(b"\"M\xfcller\xe2\x80\""),
+        normalized(b"\"M\xfcller\xe2\x80\""),
         "\"M\u{fffd}ller\u{fffd}\u{fffd}\""
     );
 }
@@ -62,7 +62,7 @@ fn what_is_no_json_is_refused_where_it_goes_wrong() {
         ("nul", JsonError::Unexpected(0)),
     ] {
         assert_eq!(
-            Json::read(&Bytes::copy_from_slice(text.as_bytes())).unwrap_err(),
+            LazyJson::parse(&Bytes::copy_from_slice(text.as_bytes())).unwrap_err(),
             expected,
             "{text}"
         );
@@ -72,9 +72,9 @@ fn what_is_no_json_is_refused_where_it_goes_wrong() {
 #[test]
 fn it_goes_as_deep_as_go_does() {
     let nested = |depth: usize| [vec![b'['; depth], vec![b']'; depth]].concat();
-    assert!(Json::read(&nested(10_000).into()).is_ok());
+    assert!(LazyJson::parse(&nested(10_000).into()).is_ok());
     assert_eq!(
-        Json::read(&nested(10_001).into()).unwrap_err(),
+        LazyJson::parse(&nested(10_001).into()).unwrap_err(),
         JsonError::TooDeep
     );
 }
@@ -82,11 +82,11 @@ fn it_goes_as_deep_as_go_does() {
 #[test]
 fn a_value_opens_level_by_level_and_closes_again() {
     let text = r#"{"a":{"b":["x,}",{"c":1.0}],"d\"":null},"e":"\u003c"}"#;
-    let mut json = Json::read(&Bytes::copy_from_slice(text.as_bytes())).unwrap();
-    let inner = json.at(["a", "b"]).unwrap().into_array().unwrap();
+    let mut json = LazyJson::parse(&Bytes::copy_from_slice(text.as_bytes())).unwrap();
+    let inner = json.get_path(["a", "b"]).unwrap().into_array().unwrap();
     assert_eq!(inner[0].as_str().unwrap(), "x,}");
-    assert_eq!(inner[1].at(["c"]).unwrap().as_number(), Some("1.0"));
-    assert_eq!(json.at(["e"]).unwrap().as_str().unwrap(), "<");
+    assert_eq!(inner[1].get_path(["c"]).unwrap().as_number(), Some("1.0"));
+    assert_eq!(json.get_path(["e"]).unwrap().as_str().unwrap(), "<");
     let members = json.object_mut().unwrap();
     assert!(
         members
@@ -96,7 +96,7 @@ fn a_value_opens_level_by_level_and_closes_again() {
             .unwrap()
             .contains_key("d\"")
     );
-    assert_eq!(rewritten(json.to_bytes()), text);
+    assert_eq!(normalized(json.to_bytes()), text);
 }
 
 /// Trees that serde_json reads as well come out equal, whatever they hold.
@@ -128,9 +128,9 @@ fn it_agrees_with_serde_json_about_any_tree() {
     let mut random = StdRng::seed_from_u64(seed);
     for _ in 0..2_000 {
         let tree = tree(&mut random, 0);
-        let json = Json::read(&tree.to_string().into()).unwrap();
+        let json = LazyJson::parse(&tree.to_string().into()).unwrap();
         assert_eq!(json.to_value(), tree);
-        assert_eq!(Json::read(&json.to_bytes()).unwrap(), json);
+        assert_eq!(LazyJson::parse(&json.to_bytes()).unwrap(), json);
     }
 }
 

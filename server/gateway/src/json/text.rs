@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use compact_str::CompactString;
 
-use super::{Json, Object};
+use super::{JsonObject, LazyJson};
 
 /// Bytes of a string that are not copied as they are.
-const SPECIAL: [bool; 256] = {
+const IS_SPECIAL_BYTE: [bool; 256] = {
     let mut special = [false; 256];
     let mut byte = 0;
     while byte < 256 {
@@ -21,68 +21,73 @@ const SPECIAL: [bool; 256] = {
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 /// The same, as Go writes it where it was read from JSON.
-const LOST: &[u8] = "\u{fffd}".as_bytes();
+const REPLACEMENT_UTF8: &[u8] = "\u{fffd}".as_bytes();
 
 /// How much of a string's content may be copied as it is.
 #[inline(always)]
 pub fn plain_length(text: &[u8]) -> usize {
-    let special = text.iter().position(|byte| SPECIAL[usize::from(*byte)]);
+    let special = text
+        .iter()
+        .position(|byte| IS_SPECIAL_BYTE[usize::from(*byte)]);
     special.unwrap_or(text.len())
 }
 
 /// Writes a string with its quotes; `text` begins after the opening one. How long the content was, or where the text is wrong;
 /// `None` where it ends too early.
-pub fn push_content(out: &mut Vec<u8>, text: &[u8]) -> Result<usize, Option<usize>> {
+pub fn push_normalized_string(out: &mut Vec<u8>, text: &[u8]) -> Result<usize, Option<usize>> {
     out.push(b'"');
-    let mut at = 0;
+    let mut offset = 0;
     loop {
-        let plain = text[at..]
+        let plain = text[offset..]
             .iter()
-            .position(|byte| SPECIAL[usize::from(*byte)]);
-        let end = at + plain.ok_or(None)?;
-        out.extend_from_slice(&text[at..end]);
-        at = end;
-        match text[at] {
+            .position(|byte| IS_SPECIAL_BYTE[usize::from(*byte)]);
+        let end = offset + plain.ok_or(None)?;
+        out.extend_from_slice(&text[offset..end]);
+        offset = end;
+        match text[offset] {
             b'"' => {
                 out.push(b'"');
-                return Ok(at);
+                return Ok(offset);
             }
-            b'\\' => at += push_escaped(out, &text[at..]).ok_or_else(|| wrong(text, at))?,
-            0..0x20 => return Err(Some(at)),
+            b'\\' => {
+                offset += push_escaped(out, &text[offset..])
+                    .ok_or_else(|| escape_error_offset(text, offset))?
+            }
+            0..0x20 => return Err(Some(offset)),
             byte @ 0..0x80 => {
                 push_char(out, char::from(byte));
-                at += 1;
+                offset += 1;
             }
             _ => {
-                let run = text[at..].iter().position(|byte| *byte < 0x80);
-                let end = at + run.ok_or(None)?;
-                push_utf8(out, &text[at..end], LOST);
-                at = end;
+                let run = text[offset..].iter().position(|byte| *byte < 0x80);
+                let end = offset + run.ok_or(None)?;
+                push_utf8(out, &text[offset..end], REPLACEMENT_UTF8);
+                offset = end;
             }
         }
     }
 }
 
 /// An escape that is broken off is no wrong one.
-fn wrong(text: &[u8], at: usize) -> Option<usize> {
-    Some(at).filter(|_| text.len() > at + 6)
+fn escape_error_offset(text: &[u8], offset: usize) -> Option<usize> {
+    Some(offset).filter(|_| text.len() > offset + 6)
 }
 
 /// Writes what an escape means; its length.
 fn push_escaped(out: &mut Vec<u8>, text: &[u8]) -> Option<usize> {
     let plain = match text.get(1)? {
         b'u' => {
-            let (char, length) = unicode(text)?;
+            let (char, length) = decode_unicode_escape(text)?;
             push_char(out, char);
             return Some(length);
         }
-        escape => unescaped(*escape)?,
+        escape => decode_short_escape(*escape)?,
     };
     push_char(out, plain);
     Some(2)
 }
 
-fn unescaped(escape: u8) -> Option<char> {
+fn decode_short_escape(escape: u8) -> Option<char> {
     Some(match escape {
         b'"' | b'\\' | b'/' => char::from(escape),
         b'b' => '\u{8}',
@@ -95,7 +100,7 @@ fn unescaped(escape: u8) -> Option<char> {
 }
 
 /// What `\uXXXX` means, with its second half where it has one: half a pair alone is replaced.
-fn unicode(text: &[u8]) -> Option<(char, usize)> {
+fn decode_unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let unit = |text: &[u8]| {
         let digits = std::str::from_utf8(text.get(2..6)?).ok()?;
         let hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -115,14 +120,14 @@ fn unicode(text: &[u8]) -> Option<(char, usize)> {
 }
 
 /// `lost` stands for each byte that is no UTF-8.
-fn push_utf8(out: &mut Vec<u8>, run: &[u8], lost: &[u8]) {
+fn push_utf8(out: &mut Vec<u8>, run: &[u8], replacement: &[u8]) {
     for chunk in run.utf8_chunks() {
         match chunk.valid().contains(['\u{2028}', '\u{2029}']) {
             true => chunk.valid().chars().for_each(|char| push_char(out, char)),
             false => out.extend_from_slice(chunk.valid().as_bytes()),
         }
         for _ in chunk.invalid() {
-            out.extend_from_slice(lost);
+            out.extend_from_slice(replacement);
         }
     }
 }
@@ -151,25 +156,25 @@ fn push_char(out: &mut Vec<u8>, char: char) {
 /// Writes any content as a string.
 pub fn push_quoted(out: &mut Vec<u8>, content: &[u8]) {
     out.push(b'"');
-    let mut at = 0;
-    while at < content.len() {
-        let plain = content[at..]
+    let mut offset = 0;
+    while offset < content.len() {
+        let plain = content[offset..]
             .iter()
-            .position(|byte| SPECIAL[usize::from(*byte)]);
-        let end = plain.map_or(content.len(), |plain| at + plain);
-        out.extend_from_slice(&content[at..end]);
-        at = end;
-        match content.get(at) {
+            .position(|byte| IS_SPECIAL_BYTE[usize::from(*byte)]);
+        let end = plain.map_or(content.len(), |plain| offset + plain);
+        out.extend_from_slice(&content[offset..end]);
+        offset = end;
+        match content.get(offset) {
             None => break,
             Some(byte) if *byte < 0x80 => {
                 push_char(out, char::from(*byte));
-                at += 1;
+                offset += 1;
             }
             Some(_) => {
-                let run = content[at..].iter().position(|byte| *byte < 0x80);
-                let end = run.map_or(content.len(), |run| at + run);
-                push_utf8(out, &content[at..end], br"\ufffd");
-                at = end;
+                let run = content[offset..].iter().position(|byte| *byte < 0x80);
+                let end = run.map_or(content.len(), |run| offset + run);
+                push_utf8(out, &content[offset..end], br"\ufffd");
+                offset = end;
             }
         }
     }
@@ -177,20 +182,20 @@ pub fn push_quoted(out: &mut Vec<u8>, content: &[u8]) {
 }
 
 /// The content of a string that was written here, quotes included.
-pub fn unquoted(text: &[u8]) -> Cow<'_, str> {
+pub fn unquote(text: &[u8]) -> Cow<'_, str> {
     let content = text.get(1..text.len() - 1).unwrap_or_default();
     if !content.contains(&b'\\') {
         return String::from_utf8_lossy(content);
     }
     let mut plain = String::with_capacity(content.len());
     let mut rest = content;
-    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
-        plain.push_str(&String::from_utf8_lossy(&rest[..at]));
-        rest = &rest[at..];
+    while let Some(offset) = rest.iter().position(|byte| *byte == b'\\') {
+        plain.push_str(&String::from_utf8_lossy(&rest[..offset]));
+        rest = &rest[offset..];
         let escape = rest.get(1).copied().unwrap_or_default();
-        let (char, length) = match unescaped(escape) {
+        let (char, length) = match decode_short_escape(escape) {
             Some(char) => (char, 2),
-            None => unicode(rest).unwrap_or((REPLACEMENT, rest.len())),
+            None => decode_unicode_escape(rest).unwrap_or((REPLACEMENT, rest.len())),
         };
         plain.push(char);
         rest = &rest[length..];
@@ -202,49 +207,49 @@ pub fn unquoted(text: &[u8]) -> Cow<'_, str> {
 /// Where a value ends that was written here.
 fn end_of_value(text: &[u8]) -> usize {
     let mut depth = 0_usize;
-    let mut at = 0;
-    while at < text.len() {
-        match text[at] {
+    let mut offset = 0;
+    while offset < text.len() {
+        match text[offset] {
             b'"' => {
-                at += 1;
-                while text[at] != b'"' {
-                    at += if text[at] == b'\\' { 2 } else { 1 };
+                offset += 1;
+                while text[offset] != b'"' {
+                    offset += if text[offset] == b'\\' { 2 } else { 1 };
                 }
             }
             b'{' | b'[' => depth += 1,
-            b'}' | b']' if depth == 0 => return at,
+            b'}' | b']' if depth == 0 => return offset,
             b'}' | b']' => depth -= 1,
-            b',' | b':' if depth == 0 => return at,
+            b',' | b':' if depth == 0 => return offset,
             _ => {}
         }
-        at += 1;
+        offset += 1;
     }
-    at
+    offset
 }
 
 /// The members of an object that was written here.
-pub fn members(text: &Bytes) -> Object {
-    let mut members = Object::new();
-    let mut at = 1;
-    while at < text.len() - 1 {
-        let name = at..at + end_of_value(&text[at..]);
+pub fn members(text: &Bytes) -> JsonObject {
+    let mut members = JsonObject::new();
+    let mut offset = 1;
+    while offset < text.len() - 1 {
+        let name = offset..offset + end_of_value(&text[offset..]);
         let value = name.end + 1;
         let end = value + end_of_value(&text[value..]);
-        let value = Json::Text(text.slice(value..end));
-        members.insert(CompactString::from(unquoted(&text[name])), value);
-        at = end + 1;
+        let value = LazyJson::Raw(text.slice(value..end));
+        members.insert(CompactString::from(unquote(&text[name])), value);
+        offset = end + 1;
     }
     members
 }
 
 /// The items of an array that was written here.
-pub fn items(text: &Bytes) -> Vec<Json> {
+pub fn items(text: &Bytes) -> Vec<LazyJson> {
     let mut items = Vec::new();
-    let mut at = 1;
-    while at < text.len() - 1 {
-        let end = at + end_of_value(&text[at..]);
-        items.push(Json::Text(text.slice(at..end)));
-        at = end + 1;
+    let mut offset = 1;
+    while offset < text.len() - 1 {
+        let end = offset + end_of_value(&text[offset..]);
+        items.push(LazyJson::Raw(text.slice(offset..end)));
+        offset = end + 1;
     }
     items
 }

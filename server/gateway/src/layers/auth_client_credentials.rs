@@ -15,20 +15,21 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::auth_keys::read;
-use super::auth_renewed::Renewed;
-use super::{NamedLog, Notes, Place};
+use super::auth_keys::decode_options;
+use super::auth_refresh::RefreshableValue;
+use super::{BuildContext, Diagnostics, PrefixedLog};
 use crate::engine::{
-    Answer, CallError, ClientBody, HttpClient, NextProxy, Proxy, Refusal, Request, escape, exchange,
+    BackendCallError, ClientBody, HttpClient, NextProxy, Proxy, ProxyRequest, ProxyResponse,
+    RejectionError, escape, exchange,
 };
 use crate::header_values;
 
 /// A token ends so much earlier for us: it has to get to the backend.
-const MARGIN: Duration = Duration::from_secs(10);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 /// Largest answer with a token.
-const MAX_BYTES: usize = 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
-const NAMES: [&str; 6] = [
+const OPTION_NAMES: [&str; 6] = [
     "is_disabled",
     "client_id",
     "client_secret",
@@ -39,7 +40,7 @@ const NAMES: [&str; 6] = [
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct ClientCredentialsOptions {
     is_disabled: bool,
     client_id: String,
     client_secret: String,
@@ -49,67 +50,79 @@ struct Written {
 }
 
 /// Gives the backend's requests their token.
-struct Bearer {
-    grant: Arc<Grant>,
-    token: Arc<Renewed<Token>>,
-    log: NamedLog,
+struct ClientCredentialsLayer {
+    token_client: Arc<TokenClient>,
+    token: Arc<RefreshableValue<AccessToken>>,
+    log: PrefixedLog,
     next: NextProxy,
 }
 
-struct Token {
+struct AccessToken {
     header: HeaderValue,
     /// `None` for one that never ends.
     lifetime: Option<Duration>,
 }
 
 /// What a server is asked for a token.
-struct Grant {
+struct TokenClient {
     client: HttpClient,
     uri: Uri,
     id: String,
     secret: String,
     parameters: BTreeMap<String, Vec<String>>,
     /// Whether id and secret go into the body; known once the server has taken them.
-    in_body: OnceLock<bool>,
+    credentials_in_body: OnceLock<bool>,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read_options(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
 /// `None` if the grant is disabled. The URI is `None` if no token can be had.
-fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Option<Uri>)> {
-    let written: Written = read(options, &NAMES, "the backend gets no token", notes)?;
-    if written.is_disabled {
+fn parse_options(
+    options: &Value,
+    diagnostics: &mut Diagnostics,
+) -> Option<(ClientCredentialsOptions, Option<Uri>)> {
+    let config: ClientCredentialsOptions = decode_options(
+        options,
+        &OPTION_NAMES,
+        "the backend gets no token",
+        diagnostics,
+    )?;
+    if config.is_disabled {
         return None;
     }
-    let uri = written.token_url.parse::<Uri>().ok();
+    let uri = config.token_url.parse::<Uri>().ok();
     let uri = uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     if uri.is_none() {
         let message = format!(
             "token_url {:?} is not a valid URL, so every backend request would fail; use a value like https://id.example.com/token",
-            written.token_url
+            config.token_url
         );
-        notes.ignored("/token_url", message);
+        diagnostics.ignored("/token_url", message);
     }
-    if written.endpoint_params.contains_key("scope") {
+    if config.endpoint_params.contains_key("scope") {
         let message = "KrakenD gets no token if the scope is set here; use \"scopes\"";
-        notes.ignored("/endpoint_params/scope", message);
-        return Some((written, None));
+        diagnostics.ignored("/endpoint_params/scope", message);
+        return Some((config, None));
     }
-    Some((written, uri))
+    Some((config, uri))
 }
 
-pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let mut notes = Notes::default();
-    let read = read_options(options, &mut notes);
-    notes.refused()?;
-    let Some((written, uri)) = read else {
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, String> {
+    let mut diagnostics = Diagnostics::default();
+    let parsed = parse_options(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
+    let Some((config, uri)) = parsed else {
         return Ok(next);
     };
     let Some(uri) = uri else {
         let reason = "auth/client-credentials cannot request a token with these options";
-        return Ok(super::failing::Failing::new(
+        return Ok(super::failing::RejectAllLayer::new(
             http::StatusCode::INTERNAL_SERVER_ERROR,
             reason,
         ));
@@ -119,94 +132,113 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
             "grant_type".to_owned(),
             vec!["client_credentials".to_owned()],
         ),
-        ("scope".to_owned(), vec![written.scopes.replace(',', " ")]),
+        ("scope".to_owned(), vec![config.scopes.replace(',', " ")]),
     ]);
-    parameters.extend(written.endpoint_params);
-    let grant = Grant {
-        client: place.client.clone(),
+    parameters.extend(config.endpoint_params);
+    let token_client = TokenClient {
+        client: context.client.clone(),
         uri,
-        id: written.client_id,
-        secret: written.client_secret,
+        id: config.client_id,
+        secret: config.client_secret,
         parameters,
-        in_body: OnceLock::new(),
+        credentials_in_body: OnceLock::new(),
     };
     // A new version must not depend on the token server being up.
-    let token = (place.states).take(place.endpoint, || Renewed::<Token>::new(Duration::ZERO));
-    Ok(Arc::new(Bearer {
-        grant: Arc::new(grant),
+    let token = (context.states).reuse_or_create(context.endpoint, || {
+        RefreshableValue::<AccessToken>::new(Duration::ZERO)
+    });
+    Ok(Arc::new(ClientCredentialsLayer {
+        token_client: Arc::new(token_client),
         token: Arc::clone(&token),
-        log: place.log_of("OAuth2"),
+        log: context.layer_log("OAuth2"),
         next,
     }))
 }
 
-impl Bearer {
-    async fn authorize(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
-        let asked = Instant::now();
-        let mut header = self.header(asked);
+impl ClientCredentialsLayer {
+    async fn authorize(
+        &self,
+        mut request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
+        let requested_at = Instant::now();
+        let mut header = self.cached_header(requested_at);
         if header.is_none() {
-            self.token.settled().await;
-            header = self.header(asked);
+            self.token.wait_for_fetch().await;
+            header = self.cached_header(requested_at);
         }
         if header.is_none() {
-            let grant = self.grant.clone();
-            let fetch = async move { grant.token().await };
+            let token_client = self.token_client.clone();
+            let fetch = async move { token_client.token().await };
             // It failed only when the gateway ends.
-            let _ = self.token.fetch(asked, fetch, &self.log).await;
-            header = self.header(asked);
+            let _ = self.token.fetch(requested_at, fetch, &self.log).await;
+            header = self.cached_header(requested_at);
         }
         let Some(header) = header else {
             let status = http::StatusCode::INTERNAL_SERVER_ERROR;
-            let refusal = Refusal::new(status, "there is no token for the backend");
-            return Err(CallError::Refused(Box::new(refusal)));
+            let rejection = RejectionError::new(status, "there is no token for the backend");
+            return Err(BackendCallError::Rejected(Box::new(rejection)));
         };
         request.headers.insert(AUTHORIZATION, header);
         self.next.call(request).await
     }
 
     /// A token that was good when the request came, or is younger than that, however short it lives.
-    fn header(&self, asked: Instant) -> Option<HeaderValue> {
+    fn cached_header(&self, requested_at: Instant) -> Option<HeaderValue> {
         let current = self.token.current();
         let fetched = current.as_ref()?;
-        let age = asked.saturating_duration_since(fetched.at);
-        let lives = |lifetime| age + MARGIN <= lifetime;
-        let is_good = fetched.at >= asked || fetched.value.lifetime.is_none_or(lives);
-        is_good.then(|| fetched.value.header.clone())
+        let age = requested_at.saturating_duration_since(fetched.fetched_at);
+        let is_unexpired = |lifetime| age + EXPIRY_MARGIN <= lifetime;
+        let is_usable =
+            fetched.fetched_at >= requested_at || fetched.value.lifetime.is_none_or(is_unexpired);
+        is_usable.then(|| fetched.value.header.clone())
     }
 }
 
-impl Proxy for Bearer {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for ClientCredentialsLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.authorize(request).boxed()
     }
 }
 
-impl Grant {
-    async fn token(&self) -> Result<Token, String> {
-        let told =
-            |why: String| format!("{}: {why}", crate::engine::without_credentials(&self.uri));
-        if let Some(in_body) = self.in_body.get() {
-            return self.ask(*in_body).await.map_err(told);
+impl TokenClient {
+    async fn token(&self) -> Result<AccessToken, String> {
+        let add_url = |reason: String| {
+            format!(
+                "{}: {reason}",
+                crate::engine::without_credentials(&self.uri)
+            )
+        };
+        if let Some(credentials_in_body) = self.credentials_in_body.get() {
+            return self
+                .request_token(*credentials_in_body)
+                .await
+                .map_err(add_url);
         }
         // Servers differ in where they want the secret, and few say so.
-        let (token, in_body) = match self.ask(false).await {
+        let (token, credentials_in_body) = match self.request_token(false).await {
             Ok(token) => (token, false),
-            Err(_) => (self.ask(true).await.map_err(told)?, true),
+            Err(_) => (self.request_token(true).await.map_err(add_url)?, true),
         };
-        let _ = self.in_body.set(in_body);
+        let _ = self.credentials_in_body.set(credentials_in_body);
         Ok(token)
     }
 
-    async fn ask(&self, in_body: bool) -> Result<Token, String> {
+    async fn request_token(&self, credentials_in_body: bool) -> Result<AccessToken, String> {
         let mut parameters = self.parameters.clone();
         let mut headers = HeaderMap::new();
-        let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
-        headers.insert(CONTENT_TYPE, kind);
-        match in_body {
+        let content_type = HeaderValue::from_static("application/x-www-form-urlencoded");
+        headers.insert(CONTENT_TYPE, content_type);
+        match credentials_in_body {
             true => {
-                let own = [("client_id", &self.id), ("client_secret", &self.secret)];
-                let own = own.into_iter().filter(|(_, value)| !value.is_empty());
-                parameters.extend(own.map(|(name, value)| (name.into(), vec![value.clone()])));
+                let credentials = [("client_id", &self.id), ("client_secret", &self.secret)];
+                let credentials = credentials
+                    .into_iter()
+                    .filter(|(_, value)| !value.is_empty());
+                parameters
+                    .extend(credentials.map(|(name, value)| (name.into(), vec![value.clone()])));
             }
             false => {
                 let pair = format!("{}:{}", escaped(&self.id), escaped(&self.secret));
@@ -224,13 +256,13 @@ impl Grant {
         let response = exchange(&self.client, Method::POST, uri, headers, body).await;
         let response = response.map_err(|error| error.to_string())?;
         let (parts, body) = response.into_parts();
-        let text = Limited::new(body, MAX_BYTES).collect().await;
+        let text = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
         let text = text.map_err(|error| error.to_string())?.to_bytes();
         if !parts.status.is_success() {
             return Err(format!("the answer is {}", parts.status));
         }
-        let kind = header_values::first_text(&parts.headers, CONTENT_TYPE);
-        read_token(&kind, &text)
+        let content_type = header_values::first_text(&parts.headers, CONTENT_TYPE);
+        parse_token_response(&content_type, &text)
     }
 }
 
@@ -241,11 +273,11 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-fn read_token(kind: &str, text: &[u8]) -> Result<Token, String> {
+fn parse_token_response(kind: &str, text: &[u8]) -> Result<AccessToken, String> {
     let kind = kind.split(';').next().unwrap_or_default().trim();
     let members: BTreeMap<String, Value> = match kind {
         "application/x-www-form-urlencoded" | "text/plain" => {
-            escape::pairs(&String::from_utf8_lossy(text))
+            escape::query_pairs(&String::from_utf8_lossy(text))
                 .map(|(name, value)| (name, value.into()))
                 .collect()
         }
@@ -273,7 +305,7 @@ fn read_token(kind: &str, text: &[u8]) -> Result<Token, String> {
     let mut header = HeaderValue::from_str(&format!("{kind} {token}"))
         .map_err(|_| "the token is not a valid header value".to_owned())?;
     header.set_sensitive(true);
-    Ok(Token {
+    Ok(AccessToken {
         header,
         lifetime: members.get("expires_in").and_then(lifetime),
     })
@@ -297,13 +329,13 @@ mod tests {
 
     #[test]
     fn answers_with_tokens_are_read_as_krakend_reads_them() {
-        let read = |kind: &str, text: &str| {
-            let token = read_token(kind, text.as_bytes()).ok()?;
+        let parse = |content_type: &str, text: &str| {
+            let token = parse_token_response(content_type, text.as_bytes()).ok()?;
             let header = token.header.to_str().unwrap().to_owned();
             Some((header, token.lifetime.map(|it| it.as_secs())))
         };
         let json = "application/json; charset=utf-8";
-        for (kind, text, header, lifetime) in [
+        for (content_type, text, header, lifetime) in [
             (
                 json,
                 r#"{"access_token": "a", "expires_in": 60}"#,
@@ -330,7 +362,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                read(kind, text),
+                parse(content_type, text),
                 Some((header.to_owned(), lifetime)),
                 "{text}"
             );
@@ -341,7 +373,7 @@ mod tests {
             r#"{"access_token": "a", "error": "b"}"#,
             r#"{"access_token": "a\nb"}"#,
         ] {
-            assert_eq!(read(json, text), None, "{text}");
+            assert_eq!(parse(json, text), None, "{text}");
         }
     }
 

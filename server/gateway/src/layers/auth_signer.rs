@@ -10,100 +10,111 @@ use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
 use super::auth_keys::{
-    Algorithm, KeyOptions, KeySource, REJECTS_ALL_REQUESTS, SigningKey, encode, read,
+    JwsAlgorithm, KeySource, KeySourceOptions, REJECTS_ALL_REQUESTS, SigningKey, decode_options,
+    encode,
 };
-use super::failing::Failing;
-use super::{Notes, Place, ReadFile};
+use super::failing::RejectAllLayer;
+use super::{BuildContext, Diagnostics, ReadFileFn};
 use crate::engine::{
-    Answer, Body, CallError, NextProxy, NextResponder, Proxy, Refusal, Request, Responder, Visit,
+    BackendCallError, ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest,
+    ProxyResponse, RejectionError, Responder,
 };
-use crate::json::Json;
+use crate::json::LazyJson;
 
-const NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
+const OPTION_NAMES: [&str; 5] = ["alg", "kid", "typ", "full", "keys_to_sign"];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct SignerOptions {
     alg: String,
     kid: String,
     typ: String,
     full: bool,
     keys_to_sign: Vec<String>,
     #[serde(flatten)]
-    keys: KeyOptions,
+    keys: KeySourceOptions,
 }
 
-struct Signer {
-    options: Written,
-    algorithm: Algorithm,
+struct JwtSigner {
+    options: SignerOptions,
+    algorithm: JwsAlgorithm,
     source: KeySource,
     /// Once it is there it stays, as with KrakenD.
     key: OnceCell<SigningKey>,
     next: NextProxy,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read_options(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
-fn read_options(options: &Value, notes: &mut Notes) -> Option<(Written, Algorithm)> {
-    let known = [&NAMES[..], &KeyOptions::NAMES[..]].concat();
-    let written: Written = read(options, &known, REJECTS_ALL_REQUESTS, notes)?;
-    let algorithm = Algorithm::named(&written.alg);
+fn parse_options(
+    options: &Value,
+    diagnostics: &mut Diagnostics,
+) -> Option<(SignerOptions, JwsAlgorithm)> {
+    let known = [&OPTION_NAMES[..], &KeySourceOptions::NAMES[..]].concat();
+    let config: SignerOptions = decode_options(options, &known, REJECTS_ALL_REQUESTS, diagnostics)?;
+    let algorithm = JwsAlgorithm::from_name(&config.alg);
     if algorithm.is_none() {
         let message = format!(
             "KrakenD cannot sign with {:?} and answers every request with 401; \"alg\" is one of {}",
-            written.alg,
-            Algorithm::names()
+            config.alg,
+            JwsAlgorithm::names()
         );
-        notes.ignored("/alg", message);
+        diagnostics.ignored("/alg", message);
     }
-    if written.keys_to_sign.is_empty() {
+    if config.keys_to_sign.is_empty() {
         let message = "nothing is signed; add \"keys_to_sign\" with names of objects in the answer";
-        notes.warn("/keys_to_sign", message);
+        diagnostics.warn("/keys_to_sign", message);
     }
-    written.keys.judge(notes);
-    Some((written, algorithm?))
+    config.keys.validate(diagnostics);
+    Some((config, algorithm?))
 }
 
-pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
-    let Some((written, algorithm)) = read_options(options, &mut Notes::default()) else {
+pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
+    let Some((config, algorithm)) = parse_options(options, &mut Diagnostics::default()) else {
         return;
     };
-    let Some(set) = written.keys.check_files(read, notes) else {
+    let Some(set) = config.keys.check_files(read_file, diagnostics) else {
         return;
     };
-    let kid = &written.kid;
-    match set.signing(kid, algorithm) {
-        None => notes.broken(
+    let kid = &config.kid;
+    match set.signing_key(kid, algorithm) {
+        None => diagnostics.fatal(
             "/kid",
             format!("the file in jwk_local_path has no key {kid:?}"),
         ),
-        Some(Err(why)) => notes.error("/kid", format!("the key {kid:?} cannot sign: {why}")),
+        Some(Err(reason)) => {
+            diagnostics.error("/kid", format!("the key {kid:?} cannot sign: {reason}"))
+        }
         Some(Ok(_)) => {}
     }
 }
 
-pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let mut notes = Notes::default();
-    let read = read_options(options, &mut notes);
-    notes.refused()?;
-    let Some((options, algorithm)) = read else {
-        return Ok(Failing::new(
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, String> {
+    let mut diagnostics = Diagnostics::default();
+    let parsed = parse_options(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
+    let Some((options, algorithm)) = parsed else {
+        return Ok(RejectAllLayer::new(
             StatusCode::UNAUTHORIZED,
             "the signer has no valid algorithm",
         ));
     };
-    let source = options.keys.open(place)?;
+    let source = options.keys.open(context)?;
     let key = match &source {
         KeySource::Local(set) => {
-            let key = set.signing(&options.kid, algorithm);
+            let key = set.signing_key(&options.kid, algorithm);
             let key = key.ok_or_else(|| format!("its file has no key {:?}", options.kid))?;
             OnceCell::new_with(Some(key?))
         }
         KeySource::Remote(..) => OnceCell::new(),
     };
-    Ok(Arc::new(Signer {
+    Ok(Arc::new(JwtSigner {
         options,
         algorithm,
         source,
@@ -113,22 +124,26 @@ pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextP
 }
 
 /// Takes off what KrakenD's router puts on other answers: its signer writes by itself.
-struct Bare(NextResponder);
+struct SignerResponseLayer(NextResponder);
 
 /// [`wrap`] has the options.
-pub fn unchecked(_: &Value, _: &mut Notes) {}
+pub fn skip_check(_: &Value, _: &mut Diagnostics) {}
 
-pub fn wrap_answer(_: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
-    Ok(Arc::new(Bare(next)))
+pub fn wrap_responder(
+    _: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    Ok(Arc::new(SignerResponseLayer(next)))
 }
 
-impl Responder for Bare {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let answer = async {
-            let mut response = self.0.respond(visit).await;
+impl Responder for SignerResponseLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let future = async {
+            let mut response = self.0.respond(request).await;
             if !response.status().is_success() {
                 let status = response.status();
-                response = Response::new(Body::full(""));
+                response = Response::new(GatewayBody::full(""));
                 *response.status_mut() = status;
             }
             for name in ["x-krakend", "x-krakend-completed", "cache-control"] {
@@ -136,44 +151,49 @@ impl Responder for Bare {
             }
             response
         };
-        answer.boxed()
+        future.boxed()
     }
 }
 
-impl Signer {
-    async fn call_and_sign(&self, request: Box<Request>) -> Result<Answer, CallError> {
-        let refuse = |status, why: String| CallError::Refused(Box::new(Refusal::new(status, why)));
-        let key = self.source.signing(&self.options.kid, self.algorithm);
+impl JwtSigner {
+    async fn call_and_sign(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
+        let reject = |status, reason: String| {
+            BackendCallError::Rejected(Box::new(RejectionError::new(status, reason)))
+        };
+        let key = self.source.signing_key(&self.options.kid, self.algorithm);
         // Before anything is asked of a backend, whose answer nobody could have.
         let key = self.key.get_or_try_init(|| key).await;
-        let key = key.map_err(|why| refuse(StatusCode::UNAUTHORIZED, why))?;
-        let answer = self.next.call(request).await;
+        let key = key.map_err(|reason| reject(StatusCode::UNAUTHORIZED, reason))?;
+        let response = self.next.call(request).await;
         // KrakenD blames the client for whatever goes wrong behind a signer.
-        let failed = |why: String| refuse(StatusCode::BAD_REQUEST, why);
-        let mut answer = answer.map_err(|error| failed(error.to_string()))?;
-        if let Some(members) = answer.data.object_mut() {
+        let bad_request = |reason: String| reject(StatusCode::BAD_REQUEST, reason);
+        let mut response = response.map_err(|error| bad_request(error.to_string()))?;
+        if let Some(members) = response.data.object_mut() {
             for name in &self.options.keys_to_sign {
                 if let Some(member) = members.get_mut(name.as_str()).filter(|it| it.is_object()) {
-                    let token = self.token(key, member).map_err(failed)?;
-                    *member = Json::string(&token);
+                    let token = self.sign_token(key, member).map_err(bad_request)?;
+                    *member = LazyJson::string(&token);
                 }
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    fn token(&self, key: &SigningKey, claims: &Json) -> Result<String, String> {
+    fn sign_token(&self, key: &SigningKey, claims: &LazyJson) -> Result<String, String> {
         let typ = match self.options.typ.as_str() {
             "" => "JWT",
             typ => typ,
         };
         let header = json!({"alg": self.algorithm.name(), "kid": self.options.kid, "typ": typ});
-        let header = encode(Json::of(&header).to_bytes());
+        let header = encode(LazyJson::from_serializable(&header).to_bytes());
         let payload = encode(claims.to_bytes());
-        let signed = format!("{header}.{payload}");
-        let signature = encode(key.sign(signed.as_bytes())?);
+        let signing_input = format!("{header}.{payload}");
+        let signature = encode(key.sign(signing_input.as_bytes())?);
         Ok(match self.options.full {
-            false => format!("{signed}.{signature}"),
+            false => format!("{signing_input}.{signature}"),
             true => format!(
                 r#"{{"payload":"{payload}","protected":"{header}","signature":"{signature}"}}"#
             ),
@@ -181,8 +201,11 @@ impl Signer {
     }
 }
 
-impl Proxy for Signer {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for JwtSigner {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.call_and_sign(request).boxed()
     }
 }

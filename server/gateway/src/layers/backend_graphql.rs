@@ -14,17 +14,19 @@ use krakend_redact::push_token;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::options::lowercased;
-use super::proxy_static::as_go_reads;
-use super::{Notes, OptionNames, Place, ReadFile, go_names, url_query};
-use crate::engine::{Answer, CallError, ClientBody, NextProxy, Proxy, Refusal, Request};
-use crate::json::Json;
+use super::option_reader::lowercased;
+use super::proxy_static::with_go_floats;
+use super::{BuildContext, Diagnostics, OptionNames, ReadFileFn, go_names, url_query};
+use crate::engine::{
+    BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
+};
+use crate::json::LazyJson;
 use crate::memory_budget;
 use crate::offload::with_json_tree;
 
 pub const NAMESPACE: &str = "backend/graphql";
 
-const NAMES: OptionNames<'_> = OptionNames {
+const OPTION_NAMES: OptionNames<'_> = OptionNames {
     known: &[
         "method",
         "operationname",
@@ -36,11 +38,11 @@ const NAMES: OptionNames<'_> = OptionNames {
     restricting: &[],
 };
 
-type Variables = Map<String, Value>;
+type GraphQlVariables = Map<String, Value>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Operation {
+struct GraphQlOperation {
     #[serde(rename = "type")]
     kind: String,
     method: String,
@@ -48,29 +50,29 @@ struct Operation {
     query_path: String,
     #[serde(rename = "operationname")]
     name: String,
-    variables: Variables,
+    variables: GraphQlVariables,
 }
 
 struct GraphQlAdapter {
-    operation: Arc<Operation>,
+    operation: Arc<GraphQlOperation>,
     next: NextProxy,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    Operation::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    GraphQlOperation::parse(options, diagnostics);
 }
 
-pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
-    let operation = Operation::read(options, &mut Notes::default());
+pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
+    let operation = GraphQlOperation::parse(options, &mut Diagnostics::default());
     if let Some(operation) = operation.filter(|operation| !operation.query_path.is_empty()) {
-        notes.read_file("/query_path", &operation.query_path, read);
+        diagnostics.read_file("/query_path", &operation.query_path, read_file);
     }
 }
 
-pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
-    let mut notes = Notes::default();
-    let operation = Operation::read(options, &mut notes);
-    notes.refused()?;
+pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
+    let mut diagnostics = Diagnostics::default();
+    let operation = GraphQlOperation::parse(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
     let Some(mut operation) = operation else {
         return Ok(next);
     };
@@ -87,18 +89,18 @@ pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy
     }))
 }
 
-impl Operation {
+impl GraphQlOperation {
     /// `None` where KrakenD ignores the namespace.
-    fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
         const IGNORED: &str = "so KrakenD forwards the client's request unchanged, and clients can send any operation";
         if !options.is_object() {
-            notes.unprotected("", format!("the options are not an object, {IGNORED}"));
+            diagnostics.unprotected("", format!("the options are not an object, {IGNORED}"));
             return None;
         }
         let options = lowercased(options);
-        notes.unknown_options(&options, &NAMES);
-        let operation = Operation::deserialize(&options).map_err(|error| {
-            notes.unprotected(
+        diagnostics.unknown_options(&options, &OPTION_NAMES);
+        let operation = GraphQlOperation::deserialize(&options).map_err(|error| {
+            diagnostics.unprotected(
                 "",
                 format!("these options cannot be read, {IGNORED}: {error}"),
             );
@@ -110,23 +112,23 @@ impl Operation {
                 let message = format!(
                     "KrakenD crashes at startup because the variable {name:?} is {value}; remove it, or give it a value"
                 );
-                notes.error("/variables", message);
+                diagnostics.error("/variables", message);
             }
         }
         if !matches!(operation.kind.as_str(), "query" | "mutation") {
-            notes.unprotected(
+            diagnostics.unprotected(
                 "/type",
                 format!("the type is neither \"query\" nor \"mutation\", {IGNORED}; set \"type\" to one of them"),
             );
             return None;
         }
         if operation.kind == "mutation" {
-            operation.check_mutation_variables(notes);
+            operation.check_mutation_variables(diagnostics);
         }
         Some(operation)
     }
 
-    fn check_mutation_variables(&self, notes: &mut Notes) {
+    fn check_mutation_variables(&self, diagnostics: &mut Diagnostics) {
         for (name, value) in &self.variables {
             let is_name = |name: &str| !name.is_empty() && !name.contains(['"', ':', ' ']);
             if parameter_name(value).is_some_and(is_name) {
@@ -135,13 +137,13 @@ impl Operation {
                 let message = format!(
                     "KrakenD fills in parameters only for a query, so this mutation sends {value} literally; have clients send {name:?} in the request body"
                 );
-                notes.doubt(pointer, message);
+                diagnostics.suspicious(pointer, message);
             }
         }
     }
 
     /// The configured variables, with each `"{name}"` replaced by that parameter. A missing parameter is empty.
-    fn variables_from_params(&self, request: &Request) -> Variables {
+    fn variables_from_params(&self, request: &ProxyRequest) -> GraphQlVariables {
         let mut variables = self.variables.clone();
         for value in variables.values_mut() {
             if let Some(name) = parameter_name(value) {
@@ -156,27 +158,27 @@ impl Operation {
         variables
     }
 
-    fn variables_from_body(&self, body: &[u8]) -> Result<Variables, CallError> {
-        let sent: Variables = crate::json::decode_lossy(body).map_err(|error| {
+    fn variables_from_body(&self, body: &[u8]) -> Result<GraphQlVariables, BackendCallError> {
+        let from_client: GraphQlVariables = crate::json::decode_lossy(body).map_err(|error| {
             let message = format!("the body must be a JSON object of variables: {error}");
-            CallError::Refused(Box::new(Refusal::new(
+            BackendCallError::Rejected(Box::new(RejectionError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 message,
             )))
         })?;
         let mut variables = self.variables.clone();
-        variables.extend(sent);
+        variables.extend(from_client);
         Ok(variables)
     }
 
     /// The members of the GraphQL request, in KrakenD's order.
-    fn members(&self, variables: Variables) -> Vec<(&'static str, Json)> {
-        let mut members = vec![("query", Json::string(&self.query))];
+    fn members(&self, variables: GraphQlVariables) -> Vec<(&'static str, LazyJson)> {
+        let mut members = vec![("query", LazyJson::string(&self.query))];
         if !self.name.is_empty() {
-            members.push(("operationName", Json::string(&self.name)));
+            members.push(("operationName", LazyJson::string(&self.name)));
         }
         if !variables.is_empty() {
-            members.push(("variables", as_go_reads(&Value::Object(variables))));
+            members.push(("variables", with_go_floats(&Value::Object(variables))));
         }
         members
     }
@@ -187,11 +189,11 @@ fn parameter_name(variable: &Value) -> Option<&str> {
     variable.as_str()?.strip_prefix('{')?.strip_suffix('}')
 }
 
-fn json_text(value: &Json) -> String {
+fn json_text(value: &LazyJson) -> String {
     String::from_utf8_lossy(&value.to_bytes()).into_owned()
 }
 
-fn encode_body(members: &[(&str, Json)]) -> Bytes {
+fn encode_body(members: &[(&str, LazyJson)]) -> Bytes {
     let members: Vec<_> = members
         .iter()
         .map(|(name, value)| format!("\"{name}\":{}", json_text(value)))
@@ -200,21 +202,27 @@ fn encode_body(members: &[(&str, Json)]) -> Bytes {
 }
 
 /// Puts the members into the URL, in place of any parameters with their names that the client sent.
-fn set_query(request: &mut Request, members: &[(&str, Json)]) -> Result<(), CallError> {
-    let url = request.url.take().ok_or(CallError::NoAddress)?;
-    let mut query = url_query::of(&url);
+fn set_query(
+    request: &mut ProxyRequest,
+    members: &[(&str, LazyJson)],
+) -> Result<(), BackendCallError> {
+    let url = request.url.take().ok_or(BackendCallError::NoAddress)?;
+    let mut query = url_query::from_uri(&url);
     for (name, value) in members {
         let text = value
             .as_str()
             .map_or_else(|| json_text(value), String::from);
         url_query::set(&mut query, (*name).to_owned(), text);
     }
-    request.url = url_query::with(&url, &url_query::encoded(&query));
+    request.url = url_query::replace_in(&url, &url_query::encode(&query));
     Ok(())
 }
 
 impl GraphQlAdapter {
-    async fn send(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+    async fn send(
+        &self,
+        mut request: Box<ProxyRequest>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         let operation = &self.operation;
         let members = if operation.kind == "mutation" {
             let body = request.body.read(request.deadline).await?;
@@ -223,7 +231,9 @@ impl GraphQlAdapter {
                 let variables = operation.variables_from_body(body);
                 variables.map(|it| operation.members(it))
             });
-            parsing.await.map_err(CallError::from_request_budget)??
+            parsing
+                .await
+                .map_err(BackendCallError::from_request_budget)??
         } else {
             operation.members(operation.variables_from_params(&request))
         };
@@ -246,7 +256,10 @@ impl GraphQlAdapter {
 }
 
 impl Proxy for GraphQlAdapter {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.send(request).boxed()
     }
 }

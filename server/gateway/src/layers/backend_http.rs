@@ -4,17 +4,17 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
 use serde_json::Value;
 
-use super::{Notes, Options};
-use crate::config::Backend;
-use crate::engine::{Answer, CallError, Refusal, error_details};
+use super::{Diagnostics, OptionReader};
+use crate::config::BackendConfig;
+use crate::engine::{BackendCallError, ProxyResponse, RejectionError, error_details};
 
 const NAMESPACE: &str = "backend/http";
-const DETAILS: &str = "return_error_details";
-const CODE: &str = "return_error_code";
+const RETURN_ERROR_DETAILS: &str = "return_error_details";
+const RETURN_ERROR_CODE: &str = "return_error_code";
 
 /// What is told of a backend's error.
 #[derive(Debug, PartialEq, Eq)]
-pub enum OnError {
+pub enum BackendErrorPolicy {
     /// Nothing but that there was one.
     Hide,
     /// The client gets the backend's status, and its text where the router returns errors.
@@ -23,54 +23,59 @@ pub enum OnError {
     Details(String),
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    let mut options = Options::new(options, notes);
-    let details = options.text(DETAILS);
-    if options.flag(CODE) && !details.is_empty() {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    let mut options = OptionReader::new(options, diagnostics);
+    let details = options.string(RETURN_ERROR_DETAILS);
+    if options.flag(RETURN_ERROR_CODE) && !details.is_empty() {
         let message =
             "return_error_code has no effect together with return_error_details; remove one";
-        options.warn(CODE, message);
+        options.warn(RETURN_ERROR_CODE, message);
     }
-    options.end();
+    options.finish();
 }
 
-impl OnError {
-    pub fn of(backend: &Backend) -> Self {
+impl BackendErrorPolicy {
+    pub fn for_backend(backend: &BackendConfig) -> Self {
         let Some(options) = backend.extra.get(NAMESPACE) else {
-            return OnError::Hide;
+            return BackendErrorPolicy::Hide;
         };
-        match (options.get(DETAILS), options.get(CODE)) {
-            (Some(Value::String(name)), _) if !name.is_empty() => OnError::Details(name.clone()),
-            (None, Some(Value::Bool(true))) => OnError::Code,
-            _ => OnError::Hide,
+        match (
+            options.get(RETURN_ERROR_DETAILS),
+            options.get(RETURN_ERROR_CODE),
+        ) {
+            (Some(Value::String(name)), _) if !name.is_empty() => {
+                BackendErrorPolicy::Details(name.clone())
+            }
+            (None, Some(Value::Bool(true))) => BackendErrorPolicy::Code,
+            _ => BackendErrorPolicy::Hide,
         }
     }
 
     /// What the endpoint gets. `asked` says which request it was.
-    pub fn answer(
+    pub fn error_response(
         &self,
         (status, headers): (StatusCode, &HeaderMap),
         body: &Bytes,
-        asked: impl FnOnce() -> String,
-    ) -> Result<Answer, CallError> {
+        describe_request: impl FnOnce() -> String,
+    ) -> Result<ProxyResponse, BackendCallError> {
         let content_type = headers.get(header::CONTENT_TYPE);
         let text = || String::from_utf8_lossy(body);
         match self {
-            OnError::Hide => Err(CallError::Status {
+            BackendErrorPolicy::Hide => Err(BackendCallError::Status {
                 status,
-                asked: asked(),
+                target: describe_request(),
             }),
-            OnError::Code => {
-                let mut refusal = Refusal::new(status, text().into_owned());
-                refusal.content_type = content_type.cloned();
-                Err(CallError::Refused(Box::new(refusal)))
+            BackendErrorPolicy::Code => {
+                let mut rejection = RejectionError::new(status, text().into_owned());
+                rejection.content_type = content_type.cloned();
+                Err(BackendCallError::Rejected(Box::new(rejection)))
             }
-            OnError::Details(name) => {
+            BackendErrorPolicy::Details(name) => {
                 let encoding = content_type.map_or(&b""[..], |it| it.as_bytes());
-                let details = error_details::member(name, status, body, encoding);
-                let mut answer = Answer::of(details);
-                answer.is_complete = false;
-                Ok(answer)
+                let details = error_details::to_json(name, status, body, encoding);
+                let mut response = ProxyResponse::from_data(details);
+                response.is_complete = false;
+                Ok(response)
             }
         }
     }

@@ -2,37 +2,39 @@
 
 use serde_json::Value;
 
-use super::{Notes, Options, enterprise_only};
-use crate::config::Backend;
+use super::{Diagnostics, OptionReader, enterprise_only};
+use crate::config::BackendConfig;
 
-const AGAIN: &str = "send_body_on_redirect";
+const SEND_BODY_ON_REDIRECT: &str = "send_body_on_redirect";
 const NO_REDIRECT: &str = "no_redirect";
-const ENTERPRISE: [&str; 2] = ["client_tls", "proxy_address"];
+const ENTERPRISE_OPTIONS: [&str; 2] = ["client_tls", "proxy_address"];
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    for name in ENTERPRISE {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    for name in ENTERPRISE_OPTIONS {
         if options.get(name).is_some() {
-            notes.doubt(format!("/{name}"), enterprise_only(name));
+            diagnostics.suspicious(format!("/{name}"), enterprise_only(name));
         }
     }
-    notes.needs_embedded(options, NO_REDIRECT);
-    let mut options = Options::new(options, notes);
-    ENTERPRISE.iter().for_each(|name| options.leave(name));
-    options.flag(AGAIN);
+    diagnostics.needs_embedded(options, NO_REDIRECT);
+    let mut options = OptionReader::new(options, diagnostics);
+    ENTERPRISE_OPTIONS
+        .iter()
+        .for_each(|name| options.mark_known(name));
+    options.flag(SEND_BODY_ON_REDIRECT);
     options.flag(NO_REDIRECT);
-    options.end();
+    options.finish();
 }
 
 /// Whether a redirect that keeps the method gets the client's body as well.
-pub fn sends_again(backend: &Backend) -> bool {
-    is_set(backend, AGAIN)
+pub fn sends_body_on_redirect(backend: &BackendConfig) -> bool {
+    is_set(backend, SEND_BODY_ON_REDIRECT)
 }
 
-pub fn follows_redirects(backend: &Backend) -> bool {
+pub fn follows_redirects(backend: &BackendConfig) -> bool {
     !is_set(backend, NO_REDIRECT)
 }
 
-fn is_set(backend: &Backend, flag: &str) -> bool {
+fn is_set(backend: &BackendConfig, flag: &str) -> bool {
     let options = backend.extra.get("backend/http/client");
     options.is_some_and(|options| options[flag] == true)
 }

@@ -6,29 +6,32 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{Response, StatusCode};
 
-use crate::engine::{Answer, Body, CallError, Proxy, Refusal, Request, Responder, Visit, render};
+use crate::engine::{
+    BackendCallError, ClientRequest, GatewayBody, Proxy, ProxyRequest, ProxyResponse,
+    RejectionError, Responder, render,
+};
 
 /// Rejects every request with one status.
-pub struct Failing {
+pub struct RejectAllLayer {
     status: StatusCode,
     reason: &'static str,
 }
 
-impl Failing {
+impl RejectAllLayer {
     pub fn new(status: StatusCode, reason: &'static str) -> Arc<Self> {
-        Arc::new(Failing { status, reason })
+        Arc::new(RejectAllLayer { status, reason })
     }
 }
 
-impl Proxy for Failing {
-    fn call(&self, _: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        let refusal = Refusal::new(self.status, self.reason);
-        ready(Err(CallError::Refused(Box::new(refusal)))).boxed()
+impl Proxy for RejectAllLayer {
+    fn call(&self, _: Box<ProxyRequest>) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        let rejection = RejectionError::new(self.status, self.reason);
+        ready(Err(BackendCallError::Rejected(Box::new(rejection)))).boxed()
     }
 }
 
-impl Responder for Failing {
-    fn respond(&self, _: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
+impl Responder for RejectAllLayer {
+    fn respond(&self, _: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         ready(render::empty(self.status)).boxed()
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use http::uri::PathAndQuery;
 use serde_json::{Map, Value};
 
-use super::{Notes, Options};
-use crate::config::{Backend, ServiceConfig};
+use super::{Diagnostics, OptionReader};
+use crate::config::{BackendConfig, ServiceConfig};
 
 pub const NAMESPACE: &str = "krakend-node/failover";
 
@@ -33,17 +33,17 @@ pub struct FailoverOptions {
     pub health_timeout: Duration,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     if !options.is_object() {
-        notes.error("", "the options must be an object; {} takes the defaults");
+        diagnostics.error("", "the options must be an object; {} takes the defaults");
         return;
     }
-    FailoverOptions::read(options, notes);
+    FailoverOptions::parse(options, diagnostics);
 }
 
 impl FailoverOptions {
     /// `None` if neither level asks for failover.
-    pub fn of(service: &ServiceConfig, backend: &Backend) -> Option<Self> {
+    pub fn for_backend(service: &ServiceConfig, backend: &BackendConfig) -> Option<Self> {
         let levels = [service.extra.get(NAMESPACE), backend.extra.get(NAMESPACE)];
         let mut levels = levels
             .into_iter()
@@ -52,11 +52,11 @@ impl FailoverOptions {
             .peekable();
         levels.peek()?;
         let merged: Map<_, _> = levels.flat_map(Clone::clone).collect();
-        Some(Self::read(&merged.into(), &mut Notes::default()))
+        Some(Self::parse(&merged.into(), &mut Diagnostics::default()))
     }
 
-    fn read(options: &Value, notes: &mut Notes) -> Self {
-        let mut options = Options::new(options, notes);
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Self {
+        let mut options = OptionReader::new(options, diagnostics);
         let statuses = options.read_strictly(
             "failure_statuses",
             "an array of statuses from 400 to 599",
@@ -80,7 +80,7 @@ impl FailoverOptions {
         let interval = options
             .duration("health_interval")
             .unwrap_or(Duration::from_secs(5));
-        let read = Self {
+        let parsed = Self {
             max_failures: options.count("max_failures", MAX_FAILURES).unwrap_or(3),
             ejection_time: options
                 .duration("ejection_time")
@@ -97,7 +97,7 @@ impl FailoverOptions {
                 .duration("health_timeout")
                 .unwrap_or(Duration::from_secs(2)),
         };
-        options.end();
-        read
+        options.finish();
+        parsed
     }
 }

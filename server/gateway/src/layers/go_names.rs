@@ -7,13 +7,13 @@ pub fn header(name: &str) -> String {
     if HeaderName::from_bytes(name.as_bytes()).is_err() {
         return name.to_owned();
     }
-    let mut begins = true;
+    let mut is_word_start = true;
     let letters = name.chars().map(|letter| {
-        let letter = match begins {
+        let letter = match is_word_start {
             true => letter.to_ascii_uppercase(),
             false => letter.to_ascii_lowercase(),
         };
-        begins = letter == '-';
+        is_word_start = letter == '-';
         letter
     });
     letters.collect()

@@ -5,21 +5,21 @@
 
 mod auth_client_credentials;
 mod auth_keys;
-mod auth_renewed;
+mod auth_refresh;
 mod auth_revoker;
 mod auth_signer;
 mod auth_validator;
 mod backend_graphql;
 pub mod backend_http;
 pub mod backend_http_client;
+mod diagnostics;
 pub mod failing;
 pub mod failover;
 mod go_names;
 mod modifier_lua;
 pub(crate) mod modifier_martian;
 mod modifier_response_headers;
-mod notes;
-mod options;
+mod option_reader;
 pub mod proxy;
 pub mod proxy_concurrent;
 pub mod proxy_flatmap;
@@ -37,13 +37,13 @@ mod security_bot_detector;
 mod security_cors;
 mod security_http;
 mod telemetry_access_log;
+mod telemetry_listeners;
 mod telemetry_log_pattern;
 mod telemetry_logging;
 mod telemetry_measure;
 mod telemetry_metrics;
 mod telemetry_metrics_series;
 mod telemetry_opentelemetry;
-mod telemetry_pages;
 mod telemetry_process;
 mod telemetry_syslog;
 mod url_query;
@@ -51,45 +51,47 @@ pub(crate) mod validation_cel;
 mod validation_json_schema;
 pub mod websocket;
 
-pub use auth_keys::RemoteSets;
-pub use auth_revoker::{Revocations, RevokeError};
-pub(crate) use notes::{Note, Weight};
-pub use notes::{Notes, OptionNames, ReadFile, enterprise_only, ignored_by_community_edition};
-use options::Options;
-pub use retained::RetainedStates;
-pub use telemetry_access_log::{Failures, Unlogged};
-pub use telemetry_logging::{LOG_TARGET, Log, NamedLog};
-pub use telemetry_measure::{Meters, route};
-pub use telemetry_opentelemetry::{Exchanges, Underway};
-pub use telemetry_pages::Stands;
+pub use auth_keys::RemoteKeySets;
+pub use auth_revoker::{RevocationStore, RevokeError};
+pub(crate) use diagnostics::{Diagnostic, DiagnosticSeverity};
+pub use diagnostics::{
+    Diagnostics, OptionNames, ReadFileFn, enterprise_only, ignored_by_community_edition,
+};
+use option_reader::OptionReader;
+pub use retained::RetainedLayerStates;
+pub use telemetry_access_log::{AccessLogErrors, SkipAccessLog};
+pub use telemetry_listeners::TelemetryListeners;
+pub use telemetry_logging::{GatewayLog, LOG_TARGET, PrefixedLog};
+pub use telemetry_measure::{ServiceTelemetry, gin_route};
+pub use telemetry_opentelemetry::{BackendCallContext, HttpClientTelemetry};
 
 use std::sync::Arc;
 
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
-use crate::config::{Backend, Endpoint, ServiceConfig};
+use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::engine::{HttpClient, NextProxy, NextResponder};
-use crate::statistics::Statistics;
+use crate::statistics::GatewayStatistics;
 
 /// Where a layer is being built, and what it may use.
 #[derive(Clone, Copy)]
-pub struct Place<'p> {
+pub struct BuildContext<'p> {
     pub service: &'p ServiceConfig,
-    pub endpoint: Option<&'p Endpoint>,
-    pub backend: Option<&'p Backend>,
+    pub endpoint: Option<&'p EndpointConfig>,
+    pub backend: Option<&'p BackendConfig>,
     pub client: &'p HttpClient,
-    pub statistics: &'p Arc<Statistics>,
-    pub key_sets: &'p RemoteSets,
-    pub revocations: &'p Revocations,
+    pub statistics: &'p Arc<GatewayStatistics>,
+    pub key_sets: &'p RemoteKeySets,
+    pub revocations: &'p RevocationStore,
     /// KrakenD's own log.
-    pub log: &'p Arc<Log>,
-    pub meters: &'p Meters,
-    pub states: &'p RetainedStates,
+    pub log: &'p Arc<GatewayLog>,
+    pub meters: &'p ServiceTelemetry,
+    pub states: &'p RetainedLayerStates,
     pub caches: &'p qos_http_cache::SharedCaches,
 }
 
-impl Place<'_> {
+impl BuildContext<'_> {
     /// The method and path of the endpoint, if the layer belongs to one.
     fn route(&self) -> Option<(&str, &str)> {
         self.endpoint
@@ -97,25 +99,25 @@ impl Place<'_> {
     }
 
     /// KrakenD's log for a layer that is being built here, by the name that KrakenD gives it.
-    pub fn log_of(&self, layer: &str) -> NamedLog {
+    pub fn layer_log(&self, layer: &str) -> PrefixedLog {
         let prefix = match (self.endpoint, self.backend) {
             (Some(endpoint), Some(backend)) if endpoint.syntax == SyntaxVersion::V4 => format!(
                 "[BACKEND: {} {} -> {} {}]",
                 endpoint.method,
-                route(&endpoint.endpoint),
+                gin_route(&endpoint.endpoint),
                 backend.method,
-                telemetry_measure::template(&backend.url_pattern)
+                telemetry_measure::go_template(&backend.url_pattern)
             ),
             (Some(endpoint), _) => log_prefix(endpoint),
             (None, _) => "[SERVICE: Gin]".to_owned(),
         };
-        NamedLog::new(self.log, format!("{prefix}[{layer}]"))
+        PrefixedLog::new(self.log, format!("{prefix}[{layer}]"))
     }
 }
 
 /// The beginning of an endpoint's log lines. KrakenD 3.0 includes the method.
-pub fn log_prefix(endpoint: &Endpoint) -> String {
-    let path = route(&endpoint.endpoint);
+pub fn log_prefix(endpoint: &EndpointConfig) -> String {
+    let path = gin_route(&endpoint.endpoint);
     match endpoint.syntax {
         SyntaxVersion::V3 => format!("[ENDPOINT: {path}]"),
         SyntaxVersion::V4 => format!("[ENDPOINT: {} {path}]", endpoint.method),
@@ -123,52 +125,52 @@ pub fn log_prefix(endpoint: &Endpoint) -> String {
 }
 
 /// One feature at one level. `W` puts its layer around the next one, or says why it cannot.
-pub struct Feature<W: 'static> {
+pub struct LayerFeature<W: 'static> {
     /// The short name of its namespace.
     pub namespace: &'static str,
     /// Notes whatever is wrong with the options.
-    pub check: Check,
+    pub check: CheckFn,
     pub wrap: W,
 }
 
-type Check = fn(&Value, &mut Notes);
-type Wrap<N> = fn(&Value, N, &Place<'_>) -> Result<N, String>;
+type CheckFn = fn(&Value, &mut Diagnostics);
+type WrapFn<N> = fn(&Value, N, &BuildContext<'_>) -> Result<N, String>;
 
 /// In front of the router, innermost first.
-pub static ENTRY: &[Feature<Wrap<NextResponder>>] = &[
+pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     // The access log, which every service has.
-    Feature {
+    LayerFeature {
         namespace: "router",
         check: telemetry_access_log::check,
         wrap: telemetry_access_log::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: telemetry_opentelemetry::NAMESPACE,
         check: telemetry_opentelemetry::check,
         wrap: telemetry_opentelemetry::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "security/cors",
         check: security_cors::check,
         wrap: security_cors::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: modifier_response_headers::NAMESPACE,
         check: modifier_response_headers::check,
         wrap: modifier_response_headers::wrap,
     },
     // What follows has its place elsewhere, and its options here.
-    Feature {
+    LayerFeature {
         namespace: failover::NAMESPACE,
         check: failover::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "telemetry/logging",
         check: telemetry_logging::check,
         wrap: telemetry_logging::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "telemetry/metrics",
         check: telemetry_metrics::check,
         wrap: telemetry_metrics::wrap,
@@ -176,34 +178,34 @@ pub static ENTRY: &[Feature<Wrap<NextResponder>>] = &[
 ];
 
 /// Behind the router, around all that the service answers but redirects and its health; innermost first.
-pub static SERVICE: &[Feature<Wrap<NextResponder>>] = &[
+pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
     // Innermost, so that bots use up nobody's tokens and its refusals get the security headers.
-    Feature {
+    LayerFeature {
         namespace: "qos/ratelimit/service",
         check: qos_ratelimit_service::check,
         wrap: qos_ratelimit_service::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "security/bot-detector",
         check: security_bot_detector::check,
         wrap: security_bot_detector::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "modifier/lua-endpoint",
-        check: modifier_lua::check_entry,
+        check: modifier_lua::check_endpoint,
         wrap: modifier_lua::wrap_responder,
     },
-    Feature {
+    LayerFeature {
         namespace: "security/http",
         check: security_http::check,
         wrap: security_http::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "auth/revoker",
         check: auth_revoker::check,
         wrap: auth_revoker::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "auth/validator",
         check: auth_validator::check_service,
         wrap: auth_validator::wrap_service,
@@ -211,38 +213,38 @@ pub static SERVICE: &[Feature<Wrap<NextResponder>>] = &[
 ];
 
 /// Around an endpoint, innermost first.
-pub static ENDPOINT: &[Feature<Wrap<NextResponder>>] = &[
-    Feature {
+pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
+    LayerFeature {
         namespace: websocket::NAMESPACE,
         check: websocket::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: telemetry_opentelemetry::NAMESPACE,
-        check: telemetry_opentelemetry::check_own,
-        wrap: unlayered,
+        check: telemetry_opentelemetry::check_overrides,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "auth/signer",
-        check: auth_signer::unchecked,
-        wrap: auth_signer::wrap_answer,
+        check: auth_signer::skip_check,
+        wrap: auth_signer::wrap_responder,
     },
-    Feature {
+    LayerFeature {
         namespace: "qos/ratelimit/router",
         check: qos_ratelimit_router::check,
         wrap: qos_ratelimit_router::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "modifier/lua-endpoint",
-        check: modifier_lua::check_entry,
+        check: modifier_lua::check_endpoint,
         wrap: modifier_lua::wrap_responder,
     },
-    Feature {
+    LayerFeature {
         namespace: "auth/validator",
         check: auth_validator::check,
         wrap: auth_validator::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "security/bot-detector",
         check: security_bot_detector::check,
         wrap: security_bot_detector::wrap,
@@ -250,28 +252,28 @@ pub static ENDPOINT: &[Feature<Wrap<NextResponder>>] = &[
 ];
 
 /// Around the backends of an endpoint together, innermost first.
-pub static PIPE: &[Feature<Wrap<NextProxy>>] = &[
-    Feature {
+pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
+    LayerFeature {
         namespace: proxy::NAMESPACE,
         check: proxy::check,
         wrap: proxy_static::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "validation/json-schema",
         check: validation_json_schema::check,
         wrap: validation_json_schema::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "validation/cel",
         check: validation_cel::check,
         wrap: validation_cel::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "modifier/lua-proxy",
         check: modifier_lua::check,
         wrap: modifier_lua::wrap_proxy,
     },
-    Feature {
+    LayerFeature {
         namespace: "auth/signer",
         check: auth_signer::check,
         wrap: auth_signer::wrap,
@@ -279,68 +281,68 @@ pub static PIPE: &[Feature<Wrap<NextProxy>>] = &[
 ];
 
 /// Around one backend, innermost first.
-pub static BACKEND: &[Feature<Wrap<NextProxy>>] = &[
-    Feature {
+pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
+    LayerFeature {
         namespace: "auth/client-credentials",
         check: auth_client_credentials::check,
         wrap: auth_client_credentials::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: failover::NAMESPACE,
         check: failover::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "backend/http",
         check: backend_http::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "backend/http/client",
         check: backend_http_client::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: proxy::NAMESPACE,
         check: proxy::check_backend,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "modifier/martian",
         check: modifier_martian::check,
         wrap: modifier_martian::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "validation/cel",
         check: validation_cel::check,
         wrap: validation_cel::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "modifier/lua-backend",
         check: modifier_lua::check,
         wrap: modifier_lua::wrap_proxy,
     },
-    Feature {
+    LayerFeature {
         namespace: telemetry_opentelemetry::NAMESPACE,
-        check: telemetry_opentelemetry::check_own,
-        wrap: unlayered,
+        check: telemetry_opentelemetry::check_overrides,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: qos_http_cache::NAMESPACE,
         check: qos_http_cache::check,
-        wrap: unlayered,
+        wrap: no_layer,
     },
-    Feature {
+    LayerFeature {
         namespace: "qos/ratelimit/proxy",
         check: qos_ratelimit_proxy::check,
         wrap: qos_ratelimit_proxy::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: "qos/circuit-breaker",
         check: qos_circuit_breaker::check,
         wrap: qos_circuit_breaker::wrap,
     },
-    Feature {
+    LayerFeature {
         namespace: backend_graphql::NAMESPACE,
         check: backend_graphql::check,
         wrap: backend_graphql::wrap,
@@ -348,41 +350,44 @@ pub static BACKEND: &[Feature<Wrap<NextProxy>>] = &[
 ];
 
 /// Whether a level asks for any of these.
-pub fn are_asked_for<W>(features: &[Feature<W>], extra: &crate::config::Extra) -> bool {
+pub fn is_any_configured<W>(
+    features: &[LayerFeature<W>],
+    extra: &crate::config::ExtraConfig,
+) -> bool {
     features.iter().any(|it| extra.get(it.namespace).is_some())
 }
 
 /// For features that have their place elsewhere.
-fn unlayered<N>(_: &Value, next: N, _: &Place<'_>) -> Result<N, String> {
+fn no_layer<N>(_: &Value, next: N, _: &BuildContext<'_>) -> Result<N, String> {
     Ok(next)
 }
 
 /// Puts the layers that a level asks for around what it has.
 pub fn wrap<N>(
-    features: &[Feature<Wrap<N>>],
-    extra: &crate::config::Extra,
+    features: &[LayerFeature<WrapFn<N>>],
+    extra: &crate::config::ExtraConfig,
     mut inner: N,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<N, String> {
     for feature in features {
         if let Some(options) = extra.get(feature.namespace) {
-            inner = (feature.wrap)(options, inner, place)
-                .map_err(|why| format!("{}: {why}", feature.namespace))?;
+            inner = (feature.wrap)(options, inner, context)
+                .map_err(|reason| format!("{}: {reason}", feature.namespace))?;
         }
     }
     Ok(inner)
 }
 
 /// The readers of a namespace's options at a level, with its name; `None` where the engine does not have it.
-pub fn feature(level: Level, namespace: &str) -> Option<(&'static str, Vec<Check>)> {
-    fn of<W>(features: &'static [Feature<W>]) -> Vec<(&'static str, Check)> {
+pub fn find_checks(level: ConfigLevel, namespace: &str) -> Option<(&'static str, Vec<CheckFn>)> {
+    fn checks_of<W>(features: &'static [LayerFeature<W>]) -> Vec<(&'static str, CheckFn)> {
         let all = features.iter();
         all.map(|it| (it.namespace, it.check)).collect()
     }
     let features = match level {
-        Level::Service => [of(ENTRY), of(SERVICE)].concat(),
-        Level::Endpoint => [of(ENDPOINT), of(PIPE)].concat(),
-        Level::Backend => of(BACKEND),
+        ConfigLevel::Service => [checks_of(ENTRY), checks_of(SERVICE)].concat(),
+        ConfigLevel::Endpoint => [checks_of(ENDPOINT), checks_of(PIPE)].concat(),
+        ConfigLevel::Backend => checks_of(BACKEND),
     };
     let found: Vec<_> = features
         .into_iter()
@@ -393,13 +398,18 @@ pub fn feature(level: Level, namespace: &str) -> Option<(&'static str, Vec<Check
 }
 
 /// Notes the missing and broken files that the options of a namespace name.
-pub fn check_files(namespace: &str, options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+pub fn check_files(
+    namespace: &str,
+    options: &Value,
+    read_file: ReadFileFn<'_>,
+    diagnostics: &mut Diagnostics,
+) {
     match namespace {
-        "auth/signer" => auth_signer::check_files(options, read, notes),
-        "auth/validator" => auth_validator::check_files(options, read, notes),
-        backend_graphql::NAMESPACE => backend_graphql::check_files(options, read, notes),
+        "auth/signer" => auth_signer::check_files(options, read_file, diagnostics),
+        "auth/validator" => auth_validator::check_files(options, read_file, diagnostics),
+        backend_graphql::NAMESPACE => backend_graphql::check_files(options, read_file, diagnostics),
         "modifier/lua-backend" | "modifier/lua-endpoint" | "modifier/lua-proxy" => {
-            modifier_lua::check_files(options, read, notes)
+            modifier_lua::check_files(options, read_file, diagnostics)
         }
         _ => {}
     }
@@ -407,19 +417,19 @@ pub fn check_files(namespace: &str, options: &Value, read: ReadFile<'_>, notes: 
 
 /// Where an `extra_config` stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum ConfigLevel {
     Service,
     Endpoint,
     Backend,
 }
 
-impl Level {
+impl ConfigLevel {
     /// How messages name the level.
     pub fn name(self) -> &'static str {
         match self {
-            Level::Service => "the service",
-            Level::Endpoint => "an endpoint",
-            Level::Backend => "a backend",
+            ConfigLevel::Service => "the service",
+            ConfigLevel::Endpoint => "an endpoint",
+            ConfigLevel::Backend => "a backend",
         }
     }
 }

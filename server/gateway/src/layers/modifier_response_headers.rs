@@ -8,13 +8,13 @@ use http::Response;
 use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 
-use super::{Notes, Options, Place};
-use crate::engine::{Body, NextResponder, Responder, Visit};
+use super::{BuildContext, Diagnostics, OptionReader};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder};
 
 pub const NAMESPACE: &str = "modifier/response-headers";
 
 /// Changing one of these would break the connection, or make the body unreadable.
-const FRAMING: [HeaderName; 5] = [
+const FRAMING_HEADERS: [HeaderName; 5] = [
     header::CONNECTION,
     header::CONTENT_ENCODING,
     header::CONTENT_LENGTH,
@@ -32,38 +32,42 @@ struct HeaderChanges {
     rename: Vec<(HeaderName, HeaderName)>,
 }
 
-struct ResponseHeaders {
+struct ResponseHeadersLayer {
     changes: HeaderChanges,
     next: NextResponder,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    HeaderChanges::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    HeaderChanges::parse(options, diagnostics);
 }
 
-pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
-    let changes = HeaderChanges::read(options, &mut notes);
-    notes.refused()?;
-    Ok(Arc::new(ResponseHeaders { changes, next }))
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    let mut diagnostics = Diagnostics::default();
+    let changes = HeaderChanges::parse(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
+    Ok(Arc::new(ResponseHeadersLayer { changes, next }))
 }
 
 impl HeaderChanges {
-    fn read(written: &Value, notes: &mut Notes) -> Self {
-        let mut options = Options::new(written, notes);
+    fn parse(raw: &Value, diagnostics: &mut Diagnostics) -> Self {
+        let mut options = OptionReader::new(raw, diagnostics);
         let mut changes = Self::default();
-        for text in options.texts("delete") {
+        for text in options.strings("delete") {
             changes
                 .delete
-                .extend(read_name(&mut options, "delete", &text));
+                .extend(parse_name(&mut options, "delete", &text));
         }
-        for (old, new) in options.renames("rename") {
-            let [old, new] = [old, new].map(|it| read_name(&mut options, "rename", &it));
+        for (old, new) in options.string_pairs("rename") {
+            let [old, new] = [old, new].map(|it| parse_name(&mut options, "rename", &it));
             changes.rename.extend(old.zip(new));
         }
-        changes.replace = read_values(&mut options, "replace", &written["replace"]);
-        changes.add = read_values(&mut options, "add", &written["add"]);
-        options.end();
+        changes.replace = parse_values(&mut options, "replace", &raw["replace"]);
+        changes.add = parse_values(&mut options, "add", &raw["add"]);
+        options.finish();
         changes
     }
 
@@ -93,9 +97,9 @@ impl HeaderChanges {
     }
 }
 
-fn read_name(options: &mut Options<'_>, key: &str, text: &str) -> Option<HeaderName> {
+fn parse_name(options: &mut OptionReader<'_>, key: &str, text: &str) -> Option<HeaderName> {
     let problem = match HeaderName::from_bytes(text.trim().as_bytes()) {
-        Ok(name) if !FRAMING.contains(&name) => return Some(name),
+        Ok(name) if !FRAMING_HEADERS.contains(&name) => return Some(name),
         Ok(_) => "describes how a response is transferred, and cannot be changed",
         Err(_) => "is not a valid header name",
     };
@@ -104,16 +108,16 @@ fn read_name(options: &mut Options<'_>, key: &str, text: &str) -> Option<HeaderN
 }
 
 /// An object of names with a list of values each. A single string counts as a list of one.
-fn read_values(options: &mut Options<'_>, key: &'static str, written: &Value) -> HeaderValues {
-    options.leave(key);
-    if !written.is_object() && !written.is_null() {
+fn parse_values(options: &mut OptionReader<'_>, key: &'static str, raw: &Value) -> HeaderValues {
+    options.mark_known(key);
+    if !raw.is_object() && !raw.is_null() {
         options.error(
             key,
             format!(r#"{key:?} must be an object such as {{"X-Name": ["value"]}}"#),
         );
     }
     let mut headers = Vec::new();
-    for (name, listed) in written.as_object().into_iter().flatten() {
+    for (name, listed) in raw.as_object().into_iter().flatten() {
         if name.starts_with(['@', '$', '_', '#']) {
             continue;
         }
@@ -124,7 +128,7 @@ fn read_values(options: &mut Options<'_>, key: &'static str, written: &Value) ->
             .iter()
             .map(|it| HeaderValue::from_bytes(it.as_str()?.as_bytes()).ok());
         match values.collect() {
-            Some(values) => headers.extend(read_name(options, key, name).map(|it| (it, values))),
+            Some(values) => headers.extend(parse_name(options, key, name).map(|it| (it, values))),
             None => options.error(
                 key,
                 format!("the values of {name:?} must be strings without line breaks"),
@@ -134,9 +138,9 @@ fn read_values(options: &mut Options<'_>, key: &'static str, written: &Value) ->
     headers
 }
 
-impl Responder for ResponseHeaders {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let changed = self.next.respond(visit).map(|mut response| {
+impl Responder for ResponseHeadersLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let changed = self.next.respond(request).map(|mut response| {
             self.changes.apply(response.headers_mut());
             response
         });
@@ -160,9 +164,9 @@ mod tests {
             json!({"replace": {"X-A": [1]}}),
             json!({"replace": ["X-A"]}),
         ] {
-            let mut notes = Notes::default();
-            check(&options, &mut notes);
-            assert!(notes.refused().is_err(), "{options}");
+            let mut diagnostics = Diagnostics::default();
+            check(&options, &mut diagnostics);
+            assert!(diagnostics.ensure_no_errors().is_err(), "{options}");
         }
     }
 }

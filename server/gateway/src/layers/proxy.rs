@@ -3,11 +3,11 @@
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
 
-use super::Notes;
-use super::options::Options as Reader;
-use super::proxy_flatmap::{self, Flatmap};
+use super::Diagnostics;
+use super::option_reader::OptionReader as Reader;
+use super::proxy_flatmap::{self, FlatmapFilter};
 use super::proxy_static;
-use crate::config::{Endpoint, parse_duration};
+use crate::config::{EndpointConfig, parse_duration};
 
 pub const NAMESPACE: &str = "proxy";
 
@@ -21,7 +21,7 @@ const SHADOW_TIMEOUT: &str = "shadow_timeout";
 
 /// What an endpoint asks for.
 #[derive(Debug, Default)]
-pub struct Options {
+pub struct ProxyOptions {
     /// One backend after the other, in the configuration's order.
     pub is_sequential: bool,
     /// Whether every backend gets its own copy of the request body, whatever its method.
@@ -29,34 +29,34 @@ pub struct Options {
     /// Parts of earlier answers that every later backend gets, such as `resp0_token`.
     pub propagated: Vec<String>,
     /// Works on the merged answer.
-    pub flatmap: Option<Flatmap>,
+    pub flatmap: Option<FlatmapFilter>,
     /// The largest request body in bytes, in place of the router's; 0 for no limit.
     pub max_payload: Option<u64>,
 }
 
-impl Options {
-    pub fn of(endpoint: &Endpoint) -> Self {
+impl ProxyOptions {
+    pub fn for_endpoint(endpoint: &EndpointConfig) -> Self {
         let Some(options) = endpoint.extra.get(NAMESPACE) else {
-            return Options::default();
+            return ProxyOptions::default();
         };
         let propagated = options.get(PROPAGATED).and_then(Value::as_array);
         let propagated = propagated.into_iter().flatten().filter_map(Value::as_str);
         let is_v4 = endpoint.syntax == SyntaxVersion::V4;
-        Options {
+        ProxyOptions {
             is_sequential: match options.get(STRATEGY).filter(|_| is_v4) {
                 Some(strategy) => strategy == SEQUENTIAL,
                 None => options[SEQUENTIAL] == true,
             },
             is_sandboxed: is_v4 && options[SANDBOXED] == true,
             propagated: propagated.map(str::to_owned).collect(),
-            flatmap: Flatmap::of(options),
+            flatmap: FlatmapFilter::from_options(options),
             max_payload: options[MAX_PAYLOAD].as_f64().map(|it| it as u64),
         }
     }
 }
 
 /// Whether a backend gets copies of the requests, and nobody its answers; with its own timeout.
-pub fn shadow(backend: &crate::config::Backend) -> Option<Option<std::time::Duration>> {
+pub fn shadow(backend: &crate::config::BackendConfig) -> Option<Option<std::time::Duration>> {
     let options = backend.extra.get(NAMESPACE)?;
     let timeout = options.get(SHADOW_TIMEOUT).and_then(Value::as_str);
     let timeout = timeout.and_then(|it| parse_duration(it).ok());
@@ -64,33 +64,33 @@ pub fn shadow(backend: &crate::config::Backend) -> Option<Option<std::time::Dura
 }
 
 /// At an endpoint.
-pub fn check(options: &Value, notes: &mut Notes) {
-    check_version_4_options(options, notes);
-    proxy_static::check(options, notes);
-    proxy_flatmap::check(options, notes);
-    notes.needs_embedded(options, MAX_PAYLOAD);
-    let mut options = Reader::new(options, notes);
-    options.number(MAX_PAYLOAD);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    check_version_4_options(options, diagnostics);
+    proxy_static::check(options, diagnostics);
+    proxy_flatmap::check(options, diagnostics);
+    diagnostics.needs_embedded(options, MAX_PAYLOAD);
+    let mut options = Reader::new(options, diagnostics);
+    options.integer(MAX_PAYLOAD);
     options.flag(SEQUENTIAL);
-    options.leave(STRATEGY);
+    options.mark_known(STRATEGY);
     options.flag(SANDBOXED);
-    options.texts(PROPAGATED);
-    if !matches!(options.text("combiner"), "" | "default") {
+    options.strings(PROPAGATED);
+    if !matches!(options.string("combiner"), "" | "default") {
         let message = "the combiner is unknown, so KrakenD uses \"default\"; remove it";
         options.warn("combiner", message);
     }
-    options.leave(proxy_static::NAME);
-    options.leave(proxy_flatmap::NAME);
-    options.end();
+    options.mark_known(proxy_static::NAME);
+    options.mark_known(proxy_flatmap::NAME);
+    options.finish();
 }
 
-fn check_version_4_options(options: &Value, notes: &mut Notes) {
-    if notes.syntax == SyntaxVersion::V3 {
+fn check_version_4_options(options: &Value, diagnostics: &mut Diagnostics) {
+    if diagnostics.syntax == SyntaxVersion::V3 {
         for name in [STRATEGY, SANDBOXED]
             .into_iter()
             .filter(|name| options.get(name).is_some())
         {
-            notes.doubt(
+            diagnostics.suspicious(
                 format!("/{name}"),
                 format!("{name:?} is ignored in version 3; it needs \"version\": 4"),
             );
@@ -108,19 +108,19 @@ fn check_version_4_options(options: &Value, notes: &mut Notes) {
         }
         Some(_) => return,
     };
-    notes.doubt(format!("/{STRATEGY}"), message);
+    diagnostics.suspicious(format!("/{STRATEGY}"), message);
 }
 
 /// At a backend.
-pub fn check_backend(options: &Value, notes: &mut Notes) {
-    proxy_flatmap::check(options, notes);
-    let mut options = Reader::new(options, notes);
+pub fn check_backend(options: &Value, diagnostics: &mut Diagnostics) {
+    proxy_flatmap::check(options, diagnostics);
+    let mut options = Reader::new(options, diagnostics);
     options.flag(SHADOW);
-    let timeout = options.text(SHADOW_TIMEOUT);
+    let timeout = options.string(SHADOW_TIMEOUT);
     if !timeout.is_empty() && parse_duration(timeout).is_err() {
         let message = "shadow_timeout must be a duration such as \"2s\"; otherwise KrakenD uses the endpoint's timeout";
         options.warn(SHADOW_TIMEOUT, message);
     }
-    options.leave(proxy_flatmap::NAME);
-    options.end();
+    options.mark_known(proxy_flatmap::NAME);
+    options.finish();
 }

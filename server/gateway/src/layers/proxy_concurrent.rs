@@ -8,9 +8,9 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::Instant;
 
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Request};
+use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
 
-struct Concurrent {
+struct ConcurrentCallsLayer {
     next: NextProxy,
     calls: usize,
     timeout: Duration,
@@ -18,25 +18,25 @@ struct Concurrent {
 
 /// `next` chooses a host for each call.
 pub fn wrap(next: NextProxy, calls: usize, endpoint_timeout: Duration) -> NextProxy {
-    Arc::new(Concurrent {
+    Arc::new(ConcurrentCallsLayer {
         next,
         calls,
         timeout: endpoint_timeout.mul_f64(0.75),
     })
 }
 
-impl Concurrent {
-    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+impl ConcurrentCallsLayer {
+    async fn run(&self, mut request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         request.deadline = request.deadline.min(Instant::now() + self.timeout);
         request.body.read(request.deadline).await?;
         let calls = (0..self.calls).map(|_| self.next.call(request.copy()));
         let mut calls: FuturesUnordered<_> = calls.collect();
-        let mut best = Err(CallError::Timeout);
+        let mut best = Err(BackendCallError::Timeout);
         while let Some(result) = calls.next().await {
             match result {
                 // The others are given up.
-                Ok(answer) if answer.is_complete => return Ok(answer),
-                Ok(answer) => best = Ok(answer),
+                Ok(response) if response.is_complete => return Ok(response),
+                Ok(response) => best = Ok(response),
                 Err(error) if best.is_err() => best = Err(error),
                 Err(_) => {}
             }
@@ -45,8 +45,11 @@ impl Concurrent {
     }
 }
 
-impl Proxy for Concurrent {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for ConcurrentCallsLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.run(request).boxed()
     }
 }

@@ -7,37 +7,37 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::Notes;
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Request};
-use crate::json::{Json, Object};
+use super::Diagnostics;
+use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::json::{JsonObject, LazyJson};
 use crate::offload::with_json_tree;
 
 pub const NAME: &str = "flatmap_filter";
 
 /// The operations of one filter.
 #[derive(Clone, Debug, Default)]
-pub struct Flatmap(Vec<Operation>);
+pub struct FlatmapFilter(Vec<FlatmapOperation>);
 
-type Path = Vec<CompactString>;
+type FieldPath = Vec<CompactString>;
 
 #[derive(Clone, Debug)]
-enum Operation {
-    Move(Path, Path),
-    Append(Path, Path),
-    Delete(Vec<Path>),
+enum FlatmapOperation {
+    Move(FieldPath, FieldPath),
+    Append(FieldPath, FieldPath),
+    Delete(Vec<FieldPath>),
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     let Some(filter) = options.get(NAME) else {
         return;
     };
     let Some(operations) = filter.as_array() else {
         let message =
             "flatmap_filter must be a list of operations; otherwise KrakenD filters nothing";
-        return notes.ignored(format!("/{NAME}"), message);
+        return diagnostics.ignored(format!("/{NAME}"), message);
     };
-    for (at, operation) in operations.iter().enumerate() {
-        check_operation(operation, format!("/{NAME}/{at}"), notes);
+    for (index, operation) in operations.iter().enumerate() {
+        check_operation(operation, format!("/{NAME}/{index}"), diagnostics);
     }
 }
 
@@ -46,40 +46,40 @@ pub fn is_deletion(operation: &Value) -> bool {
     operation["type"] == "del" && operation["args"][0].is_string()
 }
 
-fn check_operation(operation: &Value, pointer: String, notes: &mut Notes) {
+fn check_operation(operation: &Value, pointer: String, diagnostics: &mut Diagnostics) {
     let args = operation["args"].as_array();
-    let texts = args.is_some_and(|it| it.iter().all(Value::is_string));
+    let are_strings = args.is_some_and(|it| it.iter().all(Value::is_string));
     let count = args.map_or(0, Vec::len);
     let two_paths = "\"args\" must be two paths: source and destination";
     let unknown = "KrakenD skips this operation: its \"type\" must be move, append or del";
     match operation["type"].as_str().unwrap_or_default() {
         // KrakenD panics on every response.
-        "move" | "append" if count < 2 || !texts => notes.error(pointer, two_paths),
-        "move" | "append" if count > 2 => notes.ignored(pointer, two_paths),
-        "del" if args.is_none() => notes.unprotected(
+        "move" | "append" if count < 2 || !are_strings => diagnostics.error(pointer, two_paths),
+        "move" | "append" if count > 2 => diagnostics.ignored(pointer, two_paths),
+        "del" if args.is_none() => diagnostics.unprotected(
             pointer,
             "no field is deleted: \"args\" must be a list of paths",
         ),
-        "del" if !texts => notes.error(pointer, "\"args\" must be a list of paths"),
+        "del" if !are_strings => diagnostics.error(pointer, "\"args\" must be a list of paths"),
         "move" | "append" | "del" => {}
         other if other.to_lowercase().starts_with("del") => {
-            notes.unprotected(pointer, format!("no field is deleted, because {unknown}"))
+            diagnostics.unprotected(pointer, format!("no field is deleted, because {unknown}"))
         }
-        _ => notes.ignored(pointer, unknown),
+        _ => diagnostics.ignored(pointer, unknown),
     }
 }
 
-impl Flatmap {
+impl FlatmapFilter {
     /// `None` where the options have no filter.
-    pub fn of(options: &Value) -> Option<Self> {
+    pub fn from_options(options: &Value) -> Option<Self> {
         let operations = options.get(NAME)?.as_array()?;
-        let read = operations.iter().filter_map(|operation| {
+        let parsed = operations.iter().filter_map(|operation| {
             let args = operation.get("args")?.as_array()?.iter();
-            let mut paths = args.filter_map(|it| Some(path(it.as_str()?)));
+            let mut paths = args.filter_map(|it| Some(parse_path(it.as_str()?)));
             Some(match operation.get("type")?.as_str()? {
-                "move" => Operation::Move(paths.next()?, paths.next()?),
-                "append" => Operation::Append(paths.next()?, paths.next()?),
-                "del" => Operation::Delete(paths.collect()),
+                "move" => FlatmapOperation::Move(paths.next()?, paths.next()?),
+                "append" => FlatmapOperation::Append(paths.next()?, paths.next()?),
+                "del" => FlatmapOperation::Delete(paths.collect()),
                 _ => return None,
             })
         });
@@ -87,68 +87,73 @@ impl Flatmap {
         let has_operation = operations
             .iter()
             .any(|operation| operation["type"].is_string());
-        has_operation.then(|| Flatmap(read.collect()))
+        has_operation.then(|| FlatmapFilter(parsed.collect()))
     }
 
     /// An object or `null` in, an object or `null` out.
-    pub fn apply(&self, data: Json) -> Json {
-        let mut root = Node::from(data);
+    pub fn apply(&self, data: LazyJson) -> LazyJson {
+        let mut root = LazyJsonNode::from(data);
         for operation in &self.0 {
             match operation {
-                Operation::Move(from, to) => root.relocate(from, to),
-                Operation::Append(from, to) => root.append(from, to),
-                Operation::Delete(paths) => paths.iter().for_each(|path| root.delete(path)),
+                FlatmapOperation::Move(from, to) => root.relocate(from, to),
+                FlatmapOperation::Append(from, to) => root.append(from, to),
+                FlatmapOperation::Delete(paths) => paths.iter().for_each(|path| root.delete(path)),
             }
         }
-        root.close()
+        root.into_json()
     }
 }
 
-struct Filter {
-    flatmap: Arc<Flatmap>,
+struct FlatmapLayer {
+    flatmap: Arc<FlatmapFilter>,
     next: NextProxy,
 }
 
 /// Around several backends: their merged answer is worked on, unless a part of it is missing.
-pub fn wrap(flatmap: Flatmap, next: NextProxy) -> NextProxy {
+pub fn wrap(flatmap: FlatmapFilter, next: NextProxy) -> NextProxy {
     let flatmap = Arc::new(flatmap);
-    Arc::new(Filter { flatmap, next })
+    Arc::new(FlatmapLayer { flatmap, next })
 }
 
-impl Filter {
-    async fn filter(&self, request: Box<Request>) -> Result<Answer, CallError> {
-        let mut answer = self.next.call(request).await?;
-        if answer.errors.is_empty() {
-            let (flatmap, data) = (self.flatmap.clone(), answer.data);
+impl FlatmapLayer {
+    async fn filter(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
+        let mut response = self.next.call(request).await?;
+        if response.errors.is_empty() {
+            let (flatmap, data) = (self.flatmap.clone(), response.data);
             let filtering = with_json_tree(data.to_bytes(), move |_| flatmap.apply(data));
-            answer.data = filtering.await.map_err(CallError::from_response_budget)?;
+            response.data = filtering
+                .await
+                .map_err(BackendCallError::from_response_budget)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl Proxy for Filter {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for FlatmapLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.filter(request).boxed()
     }
 }
 
-fn path(text: &str) -> Path {
+fn parse_path(text: &str) -> FieldPath {
     text.split('.').map(CompactString::from).collect()
 }
 
 /// A value, opened only where an operation looks into it.
 #[derive(Clone, Debug)]
-struct Node {
+struct LazyJsonNode {
     /// What it is as long as it has no children. One that lost them all is `null`.
-    value: Json,
-    children: Vec<(CompactString, Node)>,
+    value: LazyJson,
+    children: Vec<(CompactString, LazyJsonNode)>,
     is_list: bool,
 }
 
-impl From<Json> for Node {
-    fn from(value: Json) -> Self {
-        Node {
+impl From<LazyJson> for LazyJsonNode {
+    fn from(value: LazyJson) -> Self {
+        LazyJsonNode {
             is_list: value.is_array(),
             value,
             children: Vec::new(),
@@ -156,16 +161,16 @@ impl From<Json> for Node {
     }
 }
 
-impl Node {
-    fn open(&mut self) -> &mut Vec<(CompactString, Node)> {
+impl LazyJsonNode {
+    fn expand(&mut self) -> &mut Vec<(CompactString, LazyJsonNode)> {
         if self.children.is_empty() && (self.value.is_object() || self.value.is_array()) {
-            let value = std::mem::replace(&mut self.value, Json::null());
+            let value = std::mem::replace(&mut self.value, LazyJson::null());
             self.children = match self.is_list {
                 true => {
                     let items = value.clone().into_array().unwrap_or_default();
                     let items = items.into_iter().enumerate();
                     items
-                        .map(|(at, it)| (at.to_compact_string(), it.into()))
+                        .map(|(index, it)| (index.to_compact_string(), it.into()))
                         .collect()
                 }
                 false => {
@@ -183,70 +188,70 @@ impl Node {
         &mut self.children
     }
 
-    fn close(self) -> Json {
+    fn into_json(self) -> LazyJson {
         let children = self.children.into_iter();
         match (children.len(), self.is_list) {
             (0, _) => self.value,
-            (_, true) => Json::Array(children.map(|(_, it)| it.close()).collect()),
+            (_, true) => LazyJson::Array(children.map(|(_, it)| it.into_json()).collect()),
             (_, false) => {
-                let members = children.map(|(name, it)| (name, it.close()));
-                Json::Object(members.collect::<Object>())
+                let members = children.map(|(name, it)| (name, it.into_json()));
+                LazyJson::JsonObject(members.collect::<JsonObject>())
             }
         }
     }
 
-    fn child(&mut self, name: &str) -> Option<&mut Node> {
-        let found = self.open().iter_mut().find(|(it, _)| it == name);
+    fn child(&mut self, name: &str) -> Option<&mut LazyJsonNode> {
+        let found = self.expand().iter_mut().find(|(it, _)| it == name);
         found.map(|(_, child)| child)
     }
 
-    fn take(&mut self, name: &str) -> Option<Node> {
-        let children = self.open();
-        let at = children.iter().position(|(it, _)| it == name)?;
-        Some(children.remove(at).1)
+    fn take(&mut self, name: &str) -> Option<LazyJsonNode> {
+        let children = self.expand();
+        let index = children.iter().position(|(it, _)| it == name)?;
+        Some(children.remove(index).1)
     }
 
     /// Adds a child in place of one with its name. Lists have no names: it becomes their last.
-    fn put(&mut self, name: &CompactString, child: Node) {
+    fn insert(&mut self, name: &CompactString, child: LazyJsonNode) {
         if !self.is_list {
-            self.open().retain(|(it, _)| it != name);
+            self.expand().retain(|(it, _)| it != name);
         }
-        self.open().push((name.clone(), child));
+        self.expand().push((name.clone(), child));
     }
 
     /// Adds something at a path from here; what is missing on the way is made.
-    fn put_at(&mut self, path: &[CompactString], child: Node) {
+    fn insert_at(&mut self, path: &[CompactString], child: LazyJsonNode) {
         match path {
             [] => *self = child,
-            [name] => self.put(name, child),
+            [name] => self.insert(name, child),
             [name, rest @ ..] => {
                 if self.child(name).is_none() {
-                    self.put(name, Json::null().into());
+                    self.insert(name, LazyJson::null().into());
                 }
                 if let Some(next) = self.child(name) {
-                    next.put_at(rest, child);
+                    next.insert_at(rest, child);
                 }
             }
         }
     }
 
     /// Everything that a path leads to, with the names on the way.
-    fn visit(
+    fn for_each_match(
         &mut self,
         path: &[CompactString],
-        way: &mut Path,
-        act: &mut dyn FnMut(&mut Node, &Path),
+        matched_path: &mut FieldPath,
+        action: &mut dyn FnMut(&mut LazyJsonNode, &FieldPath),
     ) {
         let Some((step, rest)) = path.split_first() else {
-            return act(self, way);
+            return action(self, matched_path);
         };
-        let every = step == "*";
-        for (name, child) in self.open() {
-            if every || name == step {
-                way.push(name.clone());
-                child.visit(rest, way, act);
-                way.pop();
-                if !every {
+        let is_wildcard = step == "*";
+        for (name, child) in self.expand() {
+            if is_wildcard || name == step {
+                matched_path.push(name.clone());
+                child.for_each_match(rest, matched_path, action);
+                matched_path.pop();
+                if !is_wildcard {
                     break;
                 }
             }
@@ -261,8 +266,8 @@ impl Node {
         else {
             return;
         };
-        let mut risen = Vec::new();
-        self.visit(parents, &mut Vec::new(), &mut |parent, way| {
+        let mut moved_up = Vec::new();
+        self.for_each_match(parents, &mut Vec::new(), &mut |parent, matched_path| {
             let is_renamed = parents.len() == new_parents.len();
             if is_renamed && parent.is_list {
                 return;
@@ -271,52 +276,55 @@ impl Node {
                 return;
             };
             match to.get(parents.len()..) {
-                Some(below) if !below.is_empty() => parent.put_at(below, child),
-                _ => risen.push((way.clone(), child)),
+                Some(below) if !below.is_empty() => parent.insert_at(below, child),
+                _ => moved_up.push((matched_path.clone(), child)),
             }
         });
-        for (way, child) in risen {
+        for (matched_path, child) in moved_up {
             let mut parent = &mut *self;
-            for (at, step) in new_parents.iter().enumerate() {
-                let step = way.get(at).filter(|_| step == "*").unwrap_or(step);
-                let found = parent.open().iter().position(|(name, _)| name == step);
+            for (index, step) in new_parents.iter().enumerate() {
+                let step = matched_path
+                    .get(index)
+                    .filter(|_| step == "*")
+                    .unwrap_or(step);
+                let found = parent.expand().iter().position(|(name, _)| name == step);
                 let Some(found) = found else { break };
                 parent = &mut parent.children[found].1;
             }
-            parent.put(new_name, child);
+            parent.insert(new_name, child);
         }
     }
 
     fn append(&mut self, from: &[CompactString], to: &[CompactString]) {
-        let added = self.get(from).and_then(Json::into_array);
-        let list = self.get(to).and_then(Json::into_array);
+        let added = self.get(from).and_then(LazyJson::into_array);
+        let list = self.get(to).and_then(LazyJson::into_array);
         if let (Some(added), Some(mut list)) = (added, list) {
             list.extend(added);
-            self.put_at(to, Json::Array(list).into());
+            self.insert_at(to, LazyJson::Array(list).into());
             self.delete(from);
         }
     }
 
     /// The value at a path; with `*` in it the list of all.
-    fn get(&mut self, path: &[CompactString]) -> Option<Json> {
+    fn get(&mut self, path: &[CompactString]) -> Option<LazyJson> {
         let Some((step, rest)) = path.split_first() else {
-            return Some(self.clone().close());
+            return Some(self.clone().into_json());
         };
         if step != "*" {
             return self.child(step)?.get(rest);
         }
-        let children = self.open().iter_mut();
-        let all = children.map(|(_, it)| it.get(rest).unwrap_or(Json::null()));
-        Some(Json::Array(all.collect())).filter(|_| !self.children.is_empty())
+        let children = self.expand().iter_mut();
+        let all = children.map(|(_, it)| it.get(rest).unwrap_or(LazyJson::null()));
+        Some(LazyJson::Array(all.collect())).filter(|_| !self.children.is_empty())
     }
 
     fn delete(&mut self, path: &[CompactString]) {
         let Some((name, parents)) = path.split_last() else {
             return;
         };
-        self.visit(parents, &mut Vec::new(), &mut |parent, _| {
+        self.for_each_match(parents, &mut Vec::new(), &mut |parent, _| {
             match name == "*" {
-                true => parent.open().clear(),
+                true => parent.expand().clear(),
                 false => drop(parent.take(name)),
             };
         });
@@ -367,18 +375,20 @@ mod tests {
             ),
         ] {
             let options = json!({"flatmap_filter": [{"type": kind, "args": args}]});
-            let mut notes = Notes::default();
-            check(&options, &mut notes);
-            assert!(notes.found.is_empty());
-            let mut wanted = data.clone();
+            let mut diagnostics = Diagnostics::default();
+            check(&options, &mut diagnostics);
+            assert!(diagnostics.entries.is_empty());
+            let mut expected_data = data.clone();
             for (name, value) in expected.as_object().unwrap() {
-                wanted[name] = value.clone();
+                expected_data[name] = value.clone();
             }
             if args[0] == "o" && kind == "move" {
-                wanted.as_object_mut().unwrap().remove("o");
+                expected_data.as_object_mut().unwrap().remove("o");
             }
-            let changed = Flatmap::of(&options).unwrap().apply(Json::of(&data));
-            assert_eq!(changed.to_value(), wanted, "{kind} {args:?}");
+            let changed = FlatmapFilter::from_options(&options)
+                .unwrap()
+                .apply(LazyJson::from_serializable(&data));
+            assert_eq!(changed.to_value(), expected_data, "{kind} {args:?}");
         }
     }
 }

@@ -7,74 +7,82 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::proxy::{Options, shadow};
+use super::proxy::{ProxyOptions, shadow};
 use crate::body_buffer::read_body;
-use crate::config::{Backend, Endpoint, UrlPattern};
-use crate::engine::{Answer, CallError, ClientBody, Merged, NextProxy, Proxy, Request};
-use crate::json::{Json, Object};
+use crate::config::{BackendConfig, EndpointConfig, UrlPattern};
+use crate::engine::{
+    BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, ResponseMerger,
+};
+use crate::json::{JsonObject, LazyJson};
 
-struct Sequence {
-    steps: Vec<Step>,
+struct SequentialProxy {
+    steps: Vec<SequentialStep>,
     timeout: Duration,
     /// Whether every backend gets the client's body: with reading methods alone only the first does.
     repeats_body: bool,
 }
 
-struct Step {
+struct SequentialStep {
     next: NextProxy,
     /// Parameters for this one, from earlier answers.
-    fills: Vec<Fill>,
+    params: Vec<ResponseParam>,
     /// Whether a later one needs something of this one's answer.
-    is_told: bool,
+    is_referenced: bool,
     /// Whether that is its whole text.
-    is_told_whole: bool,
+    is_body_referenced: bool,
 }
 
 /// A parameter such as `resp0_user.id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Fill {
-    param: String,
-    from: usize,
+struct ResponseParam {
+    name: String,
+    backend_index: usize,
     /// Empty for the whole answer of a backend that is passed through.
     path: Vec<String>,
 }
 
 /// What is kept of an answer.
-struct Part {
-    data: Json,
+struct EarlierResponse {
+    data: LazyJson,
     text: Option<String>,
 }
 
 pub fn wrap(
-    backends: Vec<(&Backend, NextProxy)>,
-    options: &Options,
+    backends: Vec<(&BackendConfig, NextProxy)>,
+    options: &ProxyOptions,
     endpoint_timeout: Duration,
 ) -> NextProxy {
-    let reads = |backend: &Backend| matches!(backend.method.as_str(), "GET" | "HEAD");
-    let repeats_body = options.is_sandboxed || !backends.iter().all(|(backend, _)| reads(backend));
+    let is_read_only = |backend: &BackendConfig| matches!(backend.method.as_str(), "GET" | "HEAD");
+    let repeats_body =
+        options.is_sandboxed || !backends.iter().all(|(backend, _)| is_read_only(backend));
     let steps = backends
         .into_iter()
         .enumerate()
-        .map(|(at, (backend, next))| {
+        .map(|(index, (backend, next))| {
             let pattern = UrlPattern::compile(&backend.url_pattern);
             let propagated = options.propagated.iter().map(String::as_str);
-            let named = pattern.parameters().chain(propagated);
-            let fills = named.filter_map(Fill::read).filter(|fill| fill.from < at);
-            Step {
+            let names = pattern.parameters().chain(propagated);
+            let params = names
+                .filter_map(ResponseParam::parse)
+                .filter(|param| param.backend_index < index);
+            SequentialStep {
                 next,
-                fills: fills.collect(),
-                is_told: false,
-                is_told_whole: false,
+                params: params.collect(),
+                is_referenced: false,
+                is_body_referenced: false,
             }
         });
-    let mut steps: Vec<Step> = steps.collect();
-    for at in 0..steps.len() {
-        let fills = steps.iter().flat_map(|step| &step.fills);
-        let told: Vec<_> = fills.filter(|fill| fill.from == at).collect();
-        let is_told_whole = told.iter().any(|fill| fill.path.is_empty());
-        (steps[at].is_told, steps[at].is_told_whole) = (!told.is_empty(), is_told_whole);
+    let mut steps: Vec<SequentialStep> = steps.collect();
+    for index in 0..steps.len() {
+        let params = steps.iter().flat_map(|step| &step.params);
+        let references: Vec<_> = params
+            .filter(|param| param.backend_index == index)
+            .collect();
+        let is_body_referenced = references.iter().any(|param| param.path.is_empty());
+        (steps[index].is_referenced, steps[index].is_body_referenced) =
+            (!references.is_empty(), is_body_referenced);
     }
-    Arc::new(Sequence {
+    Arc::new(SequentialProxy {
         steps,
         timeout: endpoint_timeout.mul_f64(0.85),
         repeats_body,
@@ -82,24 +90,25 @@ pub fn wrap(
 }
 
 /// Whether an endpoint, as far as it was read, fills a parameter for the backend that follows.
-pub fn fills(endpoint: &Endpoint, name: &str) -> bool {
-    let answering = endpoint.backends.iter().filter(|it| shadow(it).is_none());
-    let earlier = Fill::read(name).is_some_and(|fill| fill.from < answering.count());
-    earlier && Options::of(endpoint).is_sequential
+pub fn provides_param(endpoint: &EndpointConfig, name: &str) -> bool {
+    let regular_backends = endpoint.backends.iter().filter(|it| shadow(it).is_none());
+    let earlier = ResponseParam::parse(name)
+        .is_some_and(|param| param.backend_index < regular_backends.count());
+    earlier && ProxyOptions::for_endpoint(endpoint).is_sequential
 }
 
-impl Fill {
+impl ResponseParam {
     /// From a name such as `resp0_user.id`, or `resp0` for everything.
-    fn read(name: &str) -> Option<Self> {
+    fn parse(name: &str) -> Option<Self> {
         let rest = name.strip_prefix("resp").or(name.strip_prefix("Resp"))?;
         let digits = rest
             .find(|c: char| !c.is_ascii_digit())
             .unwrap_or(rest.len());
-        let (from, path) = rest.split_at(digits);
+        let (backend_index, path) = rest.split_at(digits);
         let path = path.strip_prefix('_').unwrap_or(path);
-        Some(Fill {
-            param: format!("resp{rest}"),
-            from: from.parse().ok()?,
+        Some(ResponseParam {
+            name: format!("resp{rest}"),
+            backend_index: backend_index.parse().ok()?,
             path: match path {
                 "" => Vec::new(),
                 path => path.split('.').map(str::to_owned).collect(),
@@ -108,31 +117,31 @@ impl Fill {
     }
 
     /// `None` where the answers do not have it: the parameter then stays as it was written, and no shorter address is asked.
-    fn value(&self, parts: &[Part], merged: &Merged) -> Option<String> {
-        let part = parts.get(self.from)?;
+    fn value(&self, responses: &[EarlierResponse], merged: &ResponseMerger) -> Option<String> {
+        let response = responses.get(self.backend_index)?;
         if self.path.is_empty() {
-            return part.text.clone();
+            return response.text.clone();
         }
         // What was merged into the first answer counts as its own, as with KrakenD.
-        let own = part.data.clone().into_object()?;
-        let members = merged.members().filter(|_| self.from == 0);
-        let found = lookup(members.unwrap_or(&own), &self.path);
-        found.map(|value| text(&value))
+        let own_members = response.data.clone().into_object()?;
+        let members = merged.members().filter(|_| self.backend_index == 0);
+        let found = lookup(members.unwrap_or(&own_members), &self.path);
+        found.map(|value| format_param(&value))
     }
 }
 
 /// The value at a path. Where the way ends early, KrakenD looks for the last name at that place.
-fn lookup(members: &Object, path: &[String]) -> Option<Json> {
+fn lookup(members: &JsonObject, path: &[String]) -> Option<LazyJson> {
     let (last, parents) = path.split_last()?;
-    let mut opened: Option<Object> = None;
+    let mut current: Option<JsonObject> = None;
     for name in parents {
-        let inner = opened.as_ref().unwrap_or(members).get(name.as_str());
+        let inner = current.as_ref().unwrap_or(members).get(name.as_str());
         match inner.and_then(|inner| inner.clone().into_object()) {
-            Some(inner) => opened = Some(inner),
+            Some(inner) => current = Some(inner),
             None => break,
         }
     }
-    opened
+    current
         .as_ref()
         .unwrap_or(members)
         .get(last.as_str())
@@ -140,26 +149,30 @@ fn lookup(members: &Object, path: &[String]) -> Option<Json> {
 }
 
 /// A value as KrakenD writes it into an address.
-fn text(value: &Json) -> String {
+fn format_param(value: &LazyJson) -> String {
     match value.clone().into_array() {
-        Some(items) => items.iter().map(go_text).collect::<Vec<_>>().join(","),
-        None => go_text(value),
+        Some(items) => items
+            .iter()
+            .map(format_like_go)
+            .collect::<Vec<_>>()
+            .join(","),
+        None => format_like_go(value),
     }
 }
 
 /// A value as Go prints one.
-fn go_text(value: &Json) -> String {
+fn format_like_go(value: &LazyJson) -> String {
     if let Some(text) = value.as_str() {
         return text.into_owned();
     }
     if let Some(items) = value.clone().into_array() {
-        let items: Vec<_> = items.iter().map(go_text).collect();
+        let items: Vec<_> = items.iter().map(format_like_go).collect();
         return format!("[{}]", items.join(" "));
     }
     if let Some(members) = value.clone().into_object() {
         let members = members.iter();
         let members: Vec<_> = members
-            .map(|(name, it)| format!("{name}:{}", go_text(it)))
+            .map(|(name, it)| format!("{name}:{}", format_like_go(it)))
             .collect();
         return format!("map[{}]", members.join(" "));
     }
@@ -169,68 +182,71 @@ fn go_text(value: &Json) -> String {
     }
 }
 
-impl Sequence {
-    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+impl SequentialProxy {
+    async fn run(&self, mut request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let deadline = request.deadline.min(Instant::now() + self.timeout);
         request.deadline = deadline;
         if self.repeats_body {
             request.body.read(deadline).await?;
         }
-        let mut merged = Merged::default();
-        let mut parts = Vec::with_capacity(self.steps.len());
+        let mut merged = ResponseMerger::default();
+        let mut responses = Vec::with_capacity(self.steps.len());
         for step in &self.steps {
-            for fill in &step.fills {
-                if request.param(&fill.param).is_none_or(str::is_empty)
-                    && let Some(value) = fill.value(&parts, &merged)
+            for param in &step.params {
+                if request.param(&param.name).is_none_or(str::is_empty)
+                    && let Some(value) = param.value(&responses, &merged)
                 {
-                    set(&mut request, &fill.param, value);
+                    set_param(&mut request, &param.name, value);
                 }
             }
             let mut copy = request.copy();
             if !self.repeats_body {
                 copy.body = std::mem::replace(&mut request.body, ClientBody::Empty);
             }
-            let mut answer = match step.next.call(copy).await {
-                Ok(answer) => answer,
+            let mut response = match step.next.call(copy).await {
+                Ok(response) => response,
                 // Nothing was merged yet, and the reason is the client's answer.
-                Err(error) if parts.is_empty() => return Err(error),
+                Err(error) if responses.is_empty() => return Err(error),
                 Err(error) => {
                     merged.add(Err(error));
                     break;
                 }
             };
-            let text = match step.is_told_whole {
-                true => whole(&mut answer).await,
+            let text = match step.is_body_referenced {
+                true => take_body_text(&mut response).await,
                 false => None,
             };
-            let is_complete = answer.is_complete;
-            let data = match step.is_told {
-                true => answer.data.clone(),
-                false => Json::null(),
+            let is_complete = response.is_complete;
+            let data = match step.is_referenced {
+                true => response.data.clone(),
+                false => LazyJson::null(),
             };
-            merged.add(Ok(answer));
+            merged.add(Ok(response));
             if !is_complete {
                 break;
             }
-            parts.push(Part { data, text });
+            responses.push(EarlierResponse { data, text });
         }
-        merged.done(self.steps.len())
+        merged.finish(self.steps.len())
     }
 }
 
-fn set(request: &mut Request, name: &str, value: String) {
+fn set_param(request: &mut ProxyRequest, name: &str, value: String) {
     request.params.retain(|(param, _)| param != name);
     request.params.push((name.to_owned(), value));
 }
 
 /// The text of an answer that is passed through.
-async fn whole(answer: &mut Answer) -> Option<String> {
-    let read = read_body(answer.body.take()?).await.ok()?;
-    Some(String::from_utf8_lossy(&read).into_owned())
+async fn take_body_text(response: &mut ProxyResponse) -> Option<String> {
+    let bytes = read_body(response.body.take()?).await.ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-impl Proxy for Sequence {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for SequentialProxy {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.run(request).boxed()
     }
 }
@@ -240,21 +256,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_name_an_earlier_answer_and_a_place_in_it() {
-        let fill = |name: &str| Fill::read(name).map(|it| (it.from, it.path.join("/"), it.param));
-        let wanted =
-            |from, path: &str, param: &str| Some((from, path.to_owned(), param.to_owned()));
-        assert_eq!(fill("resp0_user.id"), wanted(0, "user/id", "resp0_user.id"));
-        assert_eq!(fill("Resp12"), wanted(12, "", "resp12"));
-        assert_eq!(fill("id"), None);
-        assert_eq!(fill("response"), None);
+    fn parameters_name_an_earlier_response_and_a_path_in_it() {
+        let parse = |name: &str| {
+            ResponseParam::parse(name).map(|it| (it.backend_index, it.path.join("/"), it.name))
+        };
+        let expected = |backend_index, path: &str, param: &str| {
+            Some((backend_index, path.to_owned(), param.to_owned()))
+        };
+        assert_eq!(
+            parse("resp0_user.id"),
+            expected(0, "user/id", "resp0_user.id")
+        );
+        assert_eq!(parse("Resp12"), expected(12, "", "resp12"));
+        assert_eq!(parse("id"), None);
+        assert_eq!(parse("response"), None);
     }
 
     #[test]
     fn values_are_written_as_krakend_writes_them() {
         let data =
             br#"{"a": {"b": [1, "x", {"c": null}]}, "b": 1.0, "e": [], "m": {"k": [true, 2]}}"#;
-        let members = Json::read(&bytes::Bytes::from_static(data))
+        let members = LazyJson::parse(&bytes::Bytes::from_static(data))
             .unwrap()
             .into_object()
             .unwrap();
@@ -267,7 +289,7 @@ mod tests {
             ("a.z", None),
         ] {
             let path: Vec<_> = path.split('.').map(str::to_owned).collect();
-            let value = lookup(&members, &path).map(|it| text(&it));
+            let value = lookup(&members, &path).map(|it| format_param(&it));
             assert_eq!(value.as_deref(), expected, "{path:?}");
         }
     }

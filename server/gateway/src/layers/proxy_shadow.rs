@@ -10,35 +10,35 @@ use opentelemetry::trace::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::NamedLog;
-use crate::engine::{Answer, CallError, ClientBody, NextProxy, Proxy, Request};
-use crate::memory_budget::Reservation;
+use super::PrefixedLog;
+use crate::engine::{BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::memory_budget::MemoryReservation;
 
 /// Copies of one endpoint that may be on their way. A shadow that hangs costs memory, never the clients.
-const MAX_COPIES: usize = 10_000;
+const MAX_IN_FLIGHT_COPIES: usize = 10_000;
 
-struct Shadow {
+struct ShadowLayer {
     next: NextProxy,
     shadow: NextProxy,
     timeout: Duration,
-    free: Arc<Semaphore>,
-    log: NamedLog,
+    permits: Arc<Semaphore>,
+    log: PrefixedLog,
 }
 
-pub fn wrap(next: NextProxy, shadow: NextProxy, timeout: Duration, log: NamedLog) -> NextProxy {
-    Arc::new(Shadow {
+pub fn wrap(next: NextProxy, shadow: NextProxy, timeout: Duration, log: PrefixedLog) -> NextProxy {
+    Arc::new(ShadowLayer {
         next,
         shadow,
         timeout,
-        free: Arc::new(Semaphore::new(MAX_COPIES)),
+        permits: Arc::new(Semaphore::new(MAX_IN_FLIGHT_COPIES)),
         log,
     })
 }
 
-impl Shadow {
-    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+impl ShadowLayer {
+    async fn run(&self, mut request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         if has_memory_for(&request.body)
-            && let Ok(place) = self.free.clone().try_acquire_owned()
+            && let Ok(permit) = self.permits.clone().try_acquire_owned()
         {
             request.body.read(request.deadline).await?;
             let mut copy = request.copy();
@@ -48,7 +48,7 @@ impl Shadow {
                 if let Err(error) = shadow.call(copy).await {
                     log.debug(error);
                 }
-                drop(place);
+                drop(permit);
             };
             // In the same trace.
             tokio::spawn(call.with_current_context());
@@ -60,12 +60,15 @@ impl Shadow {
 /// A copy outlives its client's request, and must not make the gateway reject that one or any other.
 fn has_memory_for(body: &ClientBody) -> bool {
     let bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let budget = Reservation::default();
+    let budget = MemoryReservation::default();
     budget.check_body_size(bytes).is_ok() && budget.has_spare_room(bytes)
 }
 
-impl Proxy for Shadow {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for ShadowLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.run(request).boxed()
     }
 }

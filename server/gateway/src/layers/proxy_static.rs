@@ -6,23 +6,23 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::{Notes, Place};
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Request};
-use crate::json::{Json, Object};
+use super::{BuildContext, Diagnostics};
+use crate::engine::{BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse};
+use crate::json::{JsonObject, LazyJson};
 
 pub const NAME: &str = "static";
 
-const STRATEGIES: [(&str, When); 5] = [
-    ("always", When::Always),
-    ("success", When::Success),
-    ("errored", When::Errored),
-    ("complete", When::Complete),
-    ("incomplete", When::Incomplete),
+const STRATEGIES: [(&str, StaticDataStrategy); 5] = [
+    ("always", StaticDataStrategy::Always),
+    ("success", StaticDataStrategy::Success),
+    ("errored", StaticDataStrategy::Errored),
+    ("complete", StaticDataStrategy::Complete),
+    ("incomplete", StaticDataStrategy::Incomplete),
 ];
 
 /// Which answers get them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum When {
+enum StaticDataStrategy {
     Always,
     Success,
     Errored,
@@ -30,19 +30,19 @@ enum When {
     Incomplete,
 }
 
-struct Static {
-    when: When,
-    data: Object,
+struct StaticDataLayer {
+    strategy: StaticDataStrategy,
+    data: JsonObject,
     next: NextProxy,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     let Some(options) = options.get(NAME) else {
         return;
     };
     if !options.get("data").is_some_and(Value::is_object) {
         let message = "static needs \"data\", an object; otherwise KrakenD adds nothing";
-        notes.ignored("/static", message);
+        diagnostics.ignored("/static", message);
     }
     let names = STRATEGIES.map(|(name, _)| name);
     let strategy = options.get("strategy");
@@ -51,11 +51,11 @@ pub fn check(options: &Value, notes: &mut Notes) {
             "the strategy is unknown, so KrakenD uses \"always\"; use one of {}",
             names.join(", ")
         );
-        notes.ignored("/static/strategy", message);
+        diagnostics.ignored("/static/strategy", message);
     }
 }
 
-pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
+pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
     let options = options.get(NAME);
     let Some(data) = options.and_then(|it| it.get("data")?.as_object()) else {
         return Ok(next);
@@ -65,82 +65,92 @@ pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy
         .iter()
         .find(|(name, _)| strategy.is_some_and(|it| it == name));
     let members = data.iter();
-    Ok(Arc::new(Static {
-        when: known.map_or(When::Always, |(_, when)| *when),
+    Ok(Arc::new(StaticDataLayer {
+        strategy: known.map_or(StaticDataStrategy::Always, |(_, strategy)| *strategy),
         data: members
-            .map(|(name, value)| (name.as_str().into(), as_go_reads(value)))
+            .map(|(name, value)| (name.as_str().into(), with_go_floats(value)))
             .collect(),
         next,
     }))
 }
 
-impl When {
-    fn fits(self, result: &Result<Answer, CallError>) -> bool {
+impl StaticDataStrategy {
+    fn applies_to(self, result: &Result<ProxyResponse, BackendCallError>) -> bool {
         let (errored, complete) = match result {
-            Ok(answer) => (!answer.errors.is_empty(), answer.is_complete),
+            Ok(response) => (!response.errors.is_empty(), response.is_complete),
             Err(_) => (true, false),
         };
         match self {
-            When::Always => true,
-            When::Success => !errored,
-            When::Errored => errored,
-            When::Complete => !errored && complete,
-            When::Incomplete => !complete,
+            StaticDataStrategy::Always => true,
+            StaticDataStrategy::Success => !errored,
+            StaticDataStrategy::Errored => errored,
+            StaticDataStrategy::Complete => !errored && complete,
+            StaticDataStrategy::Incomplete => !complete,
         }
     }
 }
 
-impl Static {
-    fn add(&self, result: Result<Answer, CallError>) -> Result<Answer, CallError> {
+impl StaticDataLayer {
+    fn add(
+        &self,
+        result: Result<ProxyResponse, BackendCallError>,
+    ) -> Result<ProxyResponse, BackendCallError> {
         // A client must learn that its body was rejected.
-        let status = result.as_ref().err().and_then(CallError::limit_status);
-        if !self.when.fits(&result) || status.is_some_and(|it| it.is_client_error()) {
+        let status = result
+            .as_ref()
+            .err()
+            .and_then(BackendCallError::limit_status);
+        if !self.strategy.applies_to(&result) || status.is_some_and(|it| it.is_client_error()) {
             return result;
         }
-        let mut answer = result.unwrap_or_else(|error| {
-            let mut answer = Answer::of(Json::empty_object());
-            answer.is_complete = false;
-            answer.errors.push(error);
-            answer
+        let mut response = result.unwrap_or_else(|error| {
+            let mut response = ProxyResponse::from_data(LazyJson::empty_object());
+            response.is_complete = false;
+            response.errors.push(error);
+            response
         });
-        if !answer.data.is_object() {
-            answer.data = Json::empty_object();
+        if !response.data.is_object() {
+            response.data = LazyJson::empty_object();
         }
-        if let Some(members) = answer.data.object_mut() {
+        if let Some(members) = response.data.object_mut() {
             members.extend(self.data.clone());
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl Proxy for Static {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        let called = self.next.call(request);
-        called.map(|result| self.add(result)).boxed()
+impl Proxy for StaticDataLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        let future = self.next.call(request);
+        future.map(|result| self.add(result)).boxed()
     }
 }
 
 /// A value of the configuration: all numbers in it are floating to KrakenD, and `1.0` comes out as `1`.
-pub fn as_go_reads(value: &Value) -> Json {
+pub fn with_go_floats(value: &Value) -> LazyJson {
     match value {
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
-            let size = number.abs();
-            let text = match size == 0.0 || (1e-6..1e21).contains(&size) {
+            let magnitude = number.abs();
+            let text = match magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
                 true => number.to_string(),
                 false => format!("{number:e}")
                     .replace('e', "e+")
                     .replace("e+-", "e-"),
             };
-            Json::Float(text.into())
+            LazyJson::Float(text.into())
         }
-        Value::Array(items) => Json::Array(items.iter().map(as_go_reads).collect()),
+        Value::Array(items) => LazyJson::Array(items.iter().map(with_go_floats).collect()),
         Value::Object(members) => {
             let members = members.iter();
-            let members = members.map(|(name, value)| (name.as_str().into(), as_go_reads(value)));
-            Json::Object(members.collect())
+            let members =
+                members.map(|(name, value)| (name.as_str().into(), with_go_floats(value)));
+            LazyJson::JsonObject(members.collect())
         }
-        other => Json::of(other),
+        other => LazyJson::from_serializable(other),
     }
 }
 
@@ -151,8 +161,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_go_writes_floating_ones() {
-        for (value, written) in [
+    fn numbers_are_formatted_like_go_floats() {
+        for (value, expected) in [
             (json!(1.0), "1"),
             (json!(-0.25), "-0.25"),
             (
@@ -163,39 +173,39 @@ mod tests {
             (json!(1.5e-7), "1.5e-7"),
             (json!([{"a": 0}]), "[{\"a\":0}]"),
         ] {
-            assert_eq!(as_go_reads(&value).to_bytes(), written);
+            assert_eq!(with_go_floats(&value).to_bytes(), expected);
         }
     }
 
     #[test]
-    fn each_strategy_has_its_answers() {
+    fn each_strategy_applies_to_the_right_responses() {
         let partial = || {
-            let mut answer = Answer::of(Json::empty_object());
-            answer.is_complete = false;
-            answer
+            let mut response = ProxyResponse::from_data(LazyJson::empty_object());
+            response.is_complete = false;
+            response
         };
         let errored = || {
-            let mut answer = partial();
-            answer.errors.push(CallError::Timeout);
-            answer
+            let mut response = partial();
+            response.errors.push(BackendCallError::Timeout);
+            response
         };
         let results = [
-            Ok(Answer::of(Json::empty_object())),
+            Ok(ProxyResponse::from_data(LazyJson::empty_object())),
             Ok(partial()),
             Ok(errored()),
-            Err(CallError::Timeout),
+            Err(BackendCallError::Timeout),
         ];
-        for (when, expected) in [
-            (When::Always, [true, true, true, true]),
-            (When::Success, [true, true, false, false]),
-            (When::Errored, [false, false, true, true]),
-            (When::Complete, [true, false, false, false]),
-            (When::Incomplete, [false, true, true, true]),
+        for (strategy, expected) in [
+            (StaticDataStrategy::Always, [true, true, true, true]),
+            (StaticDataStrategy::Success, [true, true, false, false]),
+            (StaticDataStrategy::Errored, [false, false, true, true]),
+            (StaticDataStrategy::Complete, [true, false, false, false]),
+            (StaticDataStrategy::Incomplete, [false, true, true, true]),
         ] {
             assert_eq!(
-                results.each_ref().map(|it| when.fits(it)),
+                results.each_ref().map(|it| strategy.applies_to(it)),
                 expected,
-                "{when:?}"
+                "{strategy:?}"
             );
         }
     }

@@ -11,13 +11,16 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::Value;
 
-use super::{Log, Notes, OptionNames, Place};
-use crate::engine::{Answer, AttemptProgress, CallError, NextProxy, Proxy, Refusal, Request};
+use super::{BuildContext, Diagnostics, GatewayLog, OptionNames};
+use crate::engine::{
+    AttemptProgress, BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse,
+    RejectionError,
+};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Options {
+struct CircuitBreakerOptions {
     /// How often failures are forgotten while it is closed; `None` for never.
     interval: Option<Duration>,
     timeout: Duration,
@@ -27,7 +30,7 @@ struct Options {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum CircuitState {
     Closed,
     Open,
     HalfOpen,
@@ -35,7 +38,7 @@ enum State {
 
 /// What one request did to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum CallOutcome {
     Success,
     Failure,
     /// The client went away or stalled, the gateway's own limits rejected the request, or another host gets it: that says nothing about the backend.
@@ -44,47 +47,52 @@ enum End {
 
 /// Decides, and knows no clock.
 #[derive(Debug)]
-struct Breaker {
-    state: State,
+struct CircuitBreaker {
+    state: CircuitState,
     /// Results of requests that began before the last change count no more.
     generation: u64,
     since: Instant,
     failures: u64,
     /// The one request of the half-open state is on its way.
-    is_trying: bool,
+    is_probing: bool,
 }
 
-struct Layer {
-    options: Options,
-    breaker: Arc<Mutex<Breaker>>,
-    log: Arc<Log>,
+struct CircuitBreakerLayer {
+    options: CircuitBreakerOptions,
+    breaker: Arc<Mutex<CircuitBreaker>>,
+    log: Arc<GatewayLog>,
     next: NextProxy,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
-pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let mut notes = Notes::default();
-    let options = read(options, &mut notes);
-    notes.refused()?;
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, String> {
+    let mut diagnostics = Diagnostics::default();
+    let options = parse_options(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
     let Some(options) = options else {
         return Ok(next);
     };
     // Any change of the endpoint may be the fix, which must not find the breaker open.
-    let settings = (place.endpoint, &place.service.transport);
-    let breaker = (place.states).take(settings, || Mutex::new(Breaker::new(Instant::now())));
-    Ok(Arc::new(Layer {
+    let settings = (context.endpoint, &context.service.transport);
+    let breaker = (context.states)
+        .reuse_or_create(settings, || Mutex::new(CircuitBreaker::new(Instant::now())));
+    Ok(Arc::new(CircuitBreakerLayer {
         options,
         breaker,
-        log: place.log.clone(),
+        log: context.log.clone(),
         next,
     }))
 }
 
 /// `None` where KrakenD has no breaker either.
-fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
+fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<CircuitBreakerOptions> {
     let names = OptionNames {
         known: &[
             "interval",
@@ -95,7 +103,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
         ],
         restricting: &["max_errors"],
     };
-    notes.unknown_options(options, &names);
+    diagnostics.unknown_options(options, &names);
     let mut number = |name: &str| {
         let value = options.get(name).filter(|value| !value.is_null());
         let number = value.map_or(Some(0.0), Value::as_f64);
@@ -103,7 +111,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
             let message = format!(
                 "{name} must be a number of at least 0, without a unit; KrakenD ignores anything else"
             );
-            notes.ignored(format!("/{name}"), message);
+            diagnostics.ignored(format!("/{name}"), message);
         }
         number.unwrap_or_default() as u64
     };
@@ -114,102 +122,125 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
         .is_some_and(|errors| errors <= -1.0)
     {
         // KrakenD makes an unsigned number of it, which no backend reaches.
-        notes.mark_last_as_unprotected();
+        diagnostics.mark_last_as_unprotected();
         return None;
     }
     let flag = |name| options.get(name).and_then(Value::as_bool) == Some(true);
     let name = options.get("name").and_then(Value::as_str);
-    let tells = flag("log_status_change");
-    if interval == 0 && timeout == 0 && max_errors == 0 && name.is_none_or(str::is_empty) && !tells
+    let logs_changes = flag("log_status_change");
+    if interval == 0
+        && timeout == 0
+        && max_errors == 0
+        && name.is_none_or(str::is_empty)
+        && !logs_changes
     {
-        notes.ignored("", "there are no usable options, so KrakenD has no circuit breaker here; set max_errors, interval and timeout");
+        diagnostics.ignored("", "there are no usable options, so KrakenD has no circuit breaker here; set max_errors, interval and timeout");
         if options
             .as_object()
             .is_none_or(|members| !members.is_empty())
         {
-            notes.mark_last_as_unprotected();
+            diagnostics.mark_last_as_unprotected();
         }
         return None;
     }
-    Some(Options {
+    Some(CircuitBreakerOptions {
         interval: (interval > 0).then(|| Duration::from_secs(interval)),
         timeout: match timeout {
             0 => DEFAULT_TIMEOUT,
             seconds => Duration::from_secs(seconds),
         },
         max_errors,
-        name: tells.then(|| name.unwrap_or_default().to_owned()),
+        name: logs_changes.then(|| name.unwrap_or_default().to_owned()),
     })
 }
 
-impl Breaker {
+impl CircuitBreaker {
     fn new(now: Instant) -> Self {
-        Breaker {
-            state: State::Closed,
+        CircuitBreaker {
+            state: CircuitState::Closed,
             generation: 0,
             since: now,
             failures: 0,
-            is_trying: false,
+            is_probing: false,
         }
     }
 
     /// Lets a request pass, with the generation that its end belongs to, or says why not.
-    fn begin(&mut self, options: &Options, now: Instant) -> Result<u64, &'static str> {
-        self.pass_time(options, now);
+    fn begin(
+        &mut self,
+        options: &CircuitBreakerOptions,
+        now: Instant,
+    ) -> Result<u64, &'static str> {
+        self.advance_time(options, now);
         match self.state {
-            State::Closed => {}
-            State::Open => return Err("circuit breaker is open"),
-            State::HalfOpen if self.is_trying => return Err("too many requests"),
-            State::HalfOpen => self.is_trying = true,
+            CircuitState::Closed => {}
+            CircuitState::Open => return Err("circuit breaker is open"),
+            CircuitState::HalfOpen if self.is_probing => return Err("too many requests"),
+            CircuitState::HalfOpen => self.is_probing = true,
         }
         Ok(self.generation)
     }
 
-    fn end(&mut self, generation: u64, end: End, options: &Options, now: Instant) {
-        self.pass_time(options, now);
+    fn end(
+        &mut self,
+        generation: u64,
+        end: CallOutcome,
+        options: &CircuitBreakerOptions,
+        now: Instant,
+    ) {
+        self.advance_time(options, now);
         if generation != self.generation {
             return;
         }
         match (self.state, end) {
-            (_, End::Abandoned) => self.is_trying = false,
-            (State::HalfOpen, End::Success) => self.change(State::Closed, now),
-            (State::HalfOpen, End::Failure) => self.change(State::Open, now),
-            (_, End::Success) => self.failures = 0,
-            (_, End::Failure) => {
+            (_, CallOutcome::Abandoned) => self.is_probing = false,
+            (CircuitState::HalfOpen, CallOutcome::Success) => {
+                self.transition(CircuitState::Closed, now)
+            }
+            (CircuitState::HalfOpen, CallOutcome::Failure) => {
+                self.transition(CircuitState::Open, now)
+            }
+            (_, CallOutcome::Success) => self.failures = 0,
+            (_, CallOutcome::Failure) => {
                 self.failures += 1;
                 if self.failures > options.max_errors {
-                    self.change(State::Open, now);
+                    self.transition(CircuitState::Open, now);
                 }
             }
         }
     }
 
-    fn pass_time(&mut self, options: &Options, now: Instant) {
-        let passed = now.saturating_duration_since(self.since);
+    fn advance_time(&mut self, options: &CircuitBreakerOptions, now: Instant) {
+        let elapsed = now.saturating_duration_since(self.since);
         match self.state {
-            State::Closed if options.interval.is_some_and(|it| passed > it) => {
-                self.change(State::Closed, now);
+            CircuitState::Closed if options.interval.is_some_and(|it| elapsed > it) => {
+                self.transition(CircuitState::Closed, now);
             }
-            State::Open if passed > options.timeout => self.change(State::HalfOpen, now),
+            CircuitState::Open if elapsed > options.timeout => {
+                self.transition(CircuitState::HalfOpen, now)
+            }
             _ => {}
         }
     }
 
-    fn change(&mut self, state: State, now: Instant) {
-        *self = Breaker {
+    fn transition(&mut self, state: CircuitState, now: Instant) {
+        *self = CircuitBreaker {
             state,
             generation: self.generation + 1,
-            ..Breaker::new(now)
+            ..CircuitBreaker::new(now)
         };
     }
 }
 
-impl Layer {
+impl CircuitBreakerLayer {
     /// Asks the breaker something, and tells how that changed it.
-    fn ask<T>(&self, ask: impl FnOnce(&mut Breaker, &Options, Instant) -> T) -> T {
+    fn update<T>(
+        &self,
+        update: impl FnOnce(&mut CircuitBreaker, &CircuitBreakerOptions, Instant) -> T,
+    ) -> T {
         let mut breaker = self.breaker.lock().unwrap_or_else(PoisonError::into_inner);
         let before = breaker.state;
-        let answer = ask(&mut breaker, &self.options, Instant::now());
+        let result = update(&mut breaker, &self.options, Instant::now());
         let after = breaker.state;
         drop(breaker);
         if let Some(name) = self.options.name.as_ref().filter(|_| before != after) {
@@ -218,81 +249,86 @@ impl Layer {
                 "[CB] Circuit breaker named '{name}' went from '{before}' to '{after}'"
             ));
         }
-        answer
+        result
     }
 
-    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
-        let begun = self.ask(|breaker, options, now| breaker.begin(options, now));
-        let generation = begun.map_err(|why| {
-            let refusal = Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why);
-            CallError::Refused(Box::new(refusal))
+    async fn handle(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
+        let admitted = self.update(|breaker, options, now| breaker.begin(options, now));
+        let generation = admitted.map_err(|reason| {
+            let rejection = RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, reason);
+            BackendCallError::Rejected(Box::new(rejection))
         })?;
         let request = AttemptProgress::track_upload(request);
-        let mut trial = Trial {
+        let mut guard = BreakerCallGuard {
             layer: self,
             generation,
             deadline: request.deadline,
             progress: request.progress.clone(),
-            end: None,
+            outcome: None,
         };
         let result = self.next.call(request).await;
-        trial.end = Some(match &result {
-            Ok(_) => End::Success,
-            Err(error) if error.limit_status().is_some() => End::Abandoned,
+        guard.outcome = Some(match &result {
+            Ok(_) => CallOutcome::Success,
+            Err(error) if error.limit_status().is_some() => CallOutcome::Abandoned,
             // One dead host must not open the breaker for the healthy ones.
             Err(_)
-                if trial
+                if guard
                     .progress
                     .as_ref()
                     .is_some_and(|it| it.will_be_retried()) =>
             {
-                End::Abandoned
+                CallOutcome::Abandoned
             }
-            Err(_) => End::Failure,
+            Err(_) => CallOutcome::Failure,
         });
         result
     }
 }
 
-impl Proxy for Layer {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        self.pass(request).boxed()
+impl Proxy for CircuitBreakerLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        self.handle(request).boxed()
     }
 }
 
 /// A request on its way, which may be dropped there.
-struct Trial<'l> {
-    layer: &'l Layer,
+struct BreakerCallGuard<'l> {
+    layer: &'l CircuitBreakerLayer,
     generation: u64,
     deadline: tokio::time::Instant,
     progress: Option<AttemptProgress>,
-    end: Option<End>,
+    outcome: Option<CallOutcome>,
 }
 
-impl Drop for Trial<'_> {
+impl Drop for BreakerCallGuard<'_> {
     fn drop(&mut self) {
-        let is_late = tokio::time::Instant::now() >= self.deadline;
+        let is_past_deadline = tokio::time::Instant::now() >= self.deadline;
         let is_uploading = self
             .progress
             .as_ref()
-            .is_some_and(|it| it.is_held_by_client());
-        let end = match self.end {
-            None | Some(End::Failure) if is_late && is_uploading => End::Abandoned,
-            None if is_late => End::Failure,
-            end => end.unwrap_or(End::Abandoned),
+            .is_some_and(|it| it.is_blocked_on_client());
+        let outcome = match self.outcome {
+            None | Some(CallOutcome::Failure) if is_past_deadline && is_uploading => {
+                CallOutcome::Abandoned
+            }
+            None if is_past_deadline => CallOutcome::Failure,
+            outcome => outcome.unwrap_or(CallOutcome::Abandoned),
         };
         let generation = self.generation;
         self.layer
-            .ask(|breaker, options, now| breaker.end(generation, end, options, now));
+            .update(|breaker, options, now| breaker.end(generation, outcome, options, now));
     }
 }
 
-impl State {
+impl CircuitState {
     fn name(self) -> &'static str {
         match self {
-            State::Closed => "closed",
-            State::Open => "open",
-            State::HalfOpen => "half-open",
+            CircuitState::Closed => "closed",
+            CircuitState::Open => "open",
+            CircuitState::HalfOpen => "half-open",
         }
     }
 }
@@ -302,41 +338,41 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use End::{Abandoned, Failure, Success};
+    use CallOutcome::{Abandoned, Failure, Success};
 
-    fn breaker(options: Value) -> (Options, Breaker, Instant) {
-        let options = read(&options, &mut Notes::default()).expect("a breaker");
+    fn breaker(options: Value) -> (CircuitBreakerOptions, CircuitBreaker, Instant) {
+        let options = parse_options(&options, &mut Diagnostics::default()).expect("a breaker");
         let start = Instant::now();
-        (options, Breaker::new(start), start)
+        (options, CircuitBreaker::new(start), start)
     }
 
     #[test]
     fn a_breaker_opens_tries_once_and_closes_as_gobreaker_does() {
         let (options, mut breaker, start) =
             breaker(json!({"interval": 60, "timeout": 10, "max_errors": 1}));
-        let mut at = |second: u64, end: End| {
+        let mut call_at = |second: u64, outcome: CallOutcome| {
             let now = start + Duration::from_secs(second);
             let generation = breaker.begin(&options, now)?;
-            breaker.end(generation, end, &options, now);
+            breaker.end(generation, outcome, &options, now);
             Ok::<_, &str>(breaker.state)
         };
         let open = Err("circuit breaker is open");
-        assert_eq!(at(1, Failure), Ok(State::Closed));
+        assert_eq!(call_at(1, Failure), Ok(CircuitState::Closed));
         // One good answer forgives all failures, and so does the interval; who goes away is no failure.
-        assert_eq!(at(2, Success), Ok(State::Closed));
-        assert_eq!(at(3, Failure), Ok(State::Closed));
-        assert_eq!(at(4, Abandoned), Ok(State::Closed));
-        assert_eq!(at(61, Failure), Ok(State::Closed));
-        assert_eq!(at(62, Failure), Ok(State::Open));
-        assert_eq!(at(72, Success), open);
-        assert_eq!(at(73, Failure), Ok(State::Open));
-        assert_eq!(at(83, Success), open);
-        assert_eq!(at(84, Abandoned), Ok(State::HalfOpen));
-        assert_eq!(at(84, Success), Ok(State::Closed));
+        assert_eq!(call_at(2, Success), Ok(CircuitState::Closed));
+        assert_eq!(call_at(3, Failure), Ok(CircuitState::Closed));
+        assert_eq!(call_at(4, Abandoned), Ok(CircuitState::Closed));
+        assert_eq!(call_at(61, Failure), Ok(CircuitState::Closed));
+        assert_eq!(call_at(62, Failure), Ok(CircuitState::Open));
+        assert_eq!(call_at(72, Success), open);
+        assert_eq!(call_at(73, Failure), Ok(CircuitState::Open));
+        assert_eq!(call_at(83, Success), open);
+        assert_eq!(call_at(84, Abandoned), Ok(CircuitState::HalfOpen));
+        assert_eq!(call_at(84, Success), Ok(CircuitState::Closed));
     }
 
     #[test]
-    fn one_request_is_tried_at_a_time_and_late_ends_count_no_more() {
+    fn one_probe_runs_at_a_time_and_stale_outcomes_are_ignored() {
         let (options, mut breaker, start) = breaker(json!({"max_errors": 0, "timeout": 1}));
         let late = breaker.begin(&options, start).expect("it is closed");
         let first = breaker.begin(&options, start).expect("it is closed");
@@ -347,7 +383,7 @@ mod tests {
         breaker.end(late, Success, &options, then);
         assert_eq!(breaker.begin(&options, then), Err("too many requests"));
         breaker.end(trial, Success, &options, then);
-        assert_eq!(breaker.state, State::Closed);
+        assert_eq!(breaker.state, CircuitState::Closed);
     }
 
     #[test]
@@ -358,10 +394,13 @@ mod tests {
             json!({"timeout": "10s"}),
             json!({"max_errors": -1}),
         ] {
-            let mut notes = Notes::default();
-            assert!(read(&options, &mut notes).is_none(), "{options}");
+            let mut diagnostics = Diagnostics::default();
             assert!(
-                notes.refused().is_ok() && !notes.found.is_empty(),
+                parse_options(&options, &mut diagnostics).is_none(),
+                "{options}"
+            );
+            assert!(
+                diagnostics.ensure_no_errors().is_ok() && !diagnostics.entries.is_empty(),
                 "{options}"
             );
         }

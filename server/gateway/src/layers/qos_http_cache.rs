@@ -16,14 +16,14 @@ use quick_cache::sync::Cache;
 use serde_json::Value;
 
 pub use self::cache_control::has_directive;
-pub use self::response::{CachedResponse, Credentials, Freshness};
-use super::{Notes, Place, RetainedStates, auth_validator};
-use crate::config::{Backend, ServiceConfig};
+pub use self::response::{CacheFreshness, CachedResponse, CredentialSource};
+use super::{BuildContext, Diagnostics, RetainedLayerStates, auth_validator};
+use crate::config::{BackendConfig, ServiceConfig};
 
 pub const NAMESPACE: &str = "qos/http-cache";
 
 /// Of a cache without a size of its own, which KrakenD lets grow until memory ends.
-const MAX_BYTES: u64 = 256 * 1024 * 1024;
+const DEFAULT_MAX_BYTES: u64 = 256 * 1024 * 1024;
 /// URLs share these counters by their hash. A collision only keeps one response from being stored.
 const INVALIDATION_COUNTERS: usize = 1_024;
 /// These can give a backend's requests credentials of their own, so only backends with the same ones share responses.
@@ -35,12 +35,12 @@ const MODIFIERS: [&str; 3] = [
 /// Clients identify themselves with these on any endpoint.
 const CREDENTIAL_HEADERS: [&str; 3] = ["authorization", "cookie", "x-api-key"];
 
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     for name in ["max_size", "max_items"] {
         let number = options.get(name);
         if number.is_some_and(|number| number.as_u64().is_none()) {
             let message = format!("{name} must be a whole number; otherwise it has no effect");
-            notes.warn(format!("/{name}"), message);
+            diagnostics.warn(format!("/{name}"), message);
         }
     }
     if options
@@ -48,24 +48,24 @@ pub fn check(options: &Value, notes: &mut Notes) {
         .is_some_and(|shared| !shared.is_boolean())
     {
         let message = "shared must be true or false; otherwise the backend gets its own cache";
-        notes.warn("/shared", message);
+        diagnostics.warn("/shared", message);
     }
 }
 
 /// The caches that the backends of a configuration have in common.
 #[derive(Default)]
 pub struct SharedCaches {
-    plain: OnceLock<Arc<HttpCache>>,
+    default_sized: OnceLock<Arc<HttpCache>>,
     sized: OnceLock<Arc<HttpCache>>,
 }
 
 impl SharedCaches {
     /// They last for as long as all endpoints that use them stay the same.
-    pub fn of(config: &ServiceConfig, states: &RetainedStates) -> Arc<Self> {
-        let shares = |it: &Backend| it.extra.get(NAMESPACE).is_some_and(is_shared);
+    pub fn for_config(config: &ServiceConfig, states: &RetainedLayerStates) -> Arc<Self> {
+        let shares = |it: &BackendConfig| it.extra.get(NAMESPACE).is_some_and(is_shared);
         let users = config.endpoints.iter();
         let users: Vec<_> = users.filter(|it| it.backends.iter().any(shares)).collect();
-        states.take((users, &config.transport), Self::default)
+        states.reuse_or_create((users, &config.transport), Self::default)
     }
 }
 
@@ -74,17 +74,17 @@ fn is_shared(options: &Value) -> bool {
 }
 
 /// The cache of the backend that is being built, if it has one. Its own lasts for as long as the endpoint stays the same.
-pub fn cache(place: &Place<'_>) -> Option<BackendCache> {
-    let credentials = match place.backend?.extra.get("auth/client-credentials") {
-        Some(_) => Credentials::OfGateway,
-        None => Credentials::OfClient,
+pub fn backend_cache(context: &BuildContext<'_>) -> Option<BackendCache> {
+    let credentials = match context.backend?.extra.get("auth/client-credentials") {
+        Some(_) => CredentialSource::Gateway,
+        None => CredentialSource::Client,
     };
-    let store = store(place)?;
-    let mut identity_headers = auth_validator::token_headers(place.endpoint?);
+    let store = store(context)?;
+    let mut identity_headers = auth_validator::token_headers(context.endpoint?);
     identity_headers.extend(CREDENTIAL_HEADERS.map(HeaderName::from_static));
     identity_headers.sort_by(|a, b| a.as_str().cmp(b.as_str()));
     identity_headers.dedup();
-    let extra = &place.backend?.extra;
+    let extra = &context.backend?.extra;
     let modifiers = MODIFIERS.map(|it| extra.get(it));
     Some(BackendCache {
         store,
@@ -94,20 +94,24 @@ pub fn cache(place: &Place<'_>) -> Option<BackendCache> {
     })
 }
 
-fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
-    let options = place.backend?.extra.get(NAMESPACE)?;
+fn store(context: &BuildContext<'_>) -> Option<Arc<HttpCache>> {
+    let options = context.backend?.extra.get(NAMESPACE)?;
     let number = |name: &str| options.get(name).and_then(Value::as_u64).unwrap_or(0);
     let size = Some((number("max_size"), number("max_items")));
     // As with KrakenD, one of them alone is no bound.
     let size = size.filter(|(bytes, items)| *bytes > 0 && *items > 0);
     if !is_shared(options) {
-        let settings = (place.endpoint, &place.service.transport);
-        return Some(place.states.take(settings, || HttpCache::new(size)));
+        let settings = (context.endpoint, &context.service.transport);
+        return Some(
+            context
+                .states
+                .reuse_or_create(settings, || HttpCache::new(size)),
+        );
     }
     let shared = if size.is_some() {
-        &place.caches.sized
+        &context.caches.sized
     } else {
-        &place.caches.plain
+        &context.caches.default_sized
     };
     Some(
         shared
@@ -120,7 +124,7 @@ fn store(place: &Place<'_>) -> Option<Arc<HttpCache>> {
 #[derive(Clone)]
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
-    pub credentials: Credentials,
+    pub credentials: CredentialSource,
     /// Describes its [`MODIFIERS`] and `identity_headers`. A backend gets only the responses of its own scope.
     pub scope: Arc<str>,
     /// The request headers that can tell its backend who the client is.
@@ -129,7 +133,7 @@ pub struct BackendCache {
 
 /// Responses by method and URL.
 pub struct HttpCache {
-    responses: Cache<String, Arc<CachedResponse>, Weight>,
+    responses: Cache<String, Arc<CachedResponse>, CacheEntryWeighter>,
     max_bytes: u64,
     invalidations: Box<[AtomicU32]>,
 }
@@ -142,9 +146,9 @@ pub struct CacheKey {
 
 /// Weighs an entry by its size. Each counts for at least this many bytes, which bounds their number.
 #[derive(Clone)]
-struct Weight(u64);
+struct CacheEntryWeighter(u64);
 
-impl Weighter<String, Arc<CachedResponse>> for Weight {
+impl Weighter<String, Arc<CachedResponse>> for CacheEntryWeighter {
     fn weight(&self, key: &String, response: &Arc<CachedResponse>) -> u64 {
         ((key.len() + response.size()) as u64).max(self.0)
     }
@@ -152,11 +156,11 @@ impl Weighter<String, Arc<CachedResponse>> for Weight {
 
 impl HttpCache {
     fn new(size: Option<(u64, u64)>) -> Self {
-        let (max_bytes, max_items) = size.unwrap_or((MAX_BYTES, MAX_BYTES));
-        let weight = Weight((max_bytes / max_items).max(1));
+        let (max_bytes, max_items) = size.unwrap_or((DEFAULT_MAX_BYTES, DEFAULT_MAX_BYTES));
+        let weighter = CacheEntryWeighter((max_bytes / max_items).max(1));
         HttpCache {
             // A higher estimate of the entries would shard the cache, and no shard would take a large response.
-            responses: Cache::with_weighter(1, max_bytes, weight),
+            responses: Cache::with_weighter(1, max_bytes, weighter),
             max_bytes,
             invalidations: (0..INVALIDATION_COUNTERS)
                 .map(|_| AtomicU32::new(0))
@@ -231,7 +235,7 @@ mod tests {
 
     fn response() -> Arc<CachedResponse> {
         let none = HeaderMap::new();
-        CachedResponse::new(&none, StatusCode::OK, &none, Credentials::OfClient).into()
+        CachedResponse::new(&none, StatusCode::OK, &none, CredentialSource::Client).into()
     }
 
     #[test]

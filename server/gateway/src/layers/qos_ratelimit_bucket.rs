@@ -4,61 +4,63 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
-use super::Notes;
+use super::Diagnostics;
 use crate::config::parse_duration;
 
 /// The text of KrakenD's error, misspelt as there: clients may look for it.
-pub const LIMITED: &str = "rate limit exceded";
+pub const RATE_LIMIT_MESSAGE: &str = "rate limit exceded";
 
 /// How fast a bucket fills, and how much it holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Rate {
+pub struct BucketRate {
     interval: Duration,
     capacity: u64,
 }
 
 /// What somebody may still send at once.
 #[derive(Clone, Copy, Debug)]
-pub struct Bucket {
+pub struct TokenBucket {
     tokens: u64,
-    filled: Instant,
+    refilled_at: Instant,
 }
 
-impl Rate {
+impl BucketRate {
     /// `None` where nothing is limited. Nobody is let through once in 32 years only.
     pub fn new(per_second: f64, capacity: u64) -> Option<Self> {
         let interval = 1e9 / per_second.max(1e-9);
-        (per_second > 0.0).then(|| Rate {
+        (per_second > 0.0).then(|| BucketRate {
             interval: Duration::from_nanos((interval as u64).max(1)),
             capacity: capacity.max(1),
         })
     }
 
     /// A full bucket.
-    pub fn bucket(&self, now: Instant) -> Bucket {
-        Bucket {
+    pub fn full_bucket(&self, now: Instant) -> TokenBucket {
+        TokenBucket {
             tokens: self.capacity,
-            filled: now,
+            refilled_at: now,
         }
     }
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Whether one more may pass. As in KrakenD a bucket is filled only when it is empty, and then for all the time since it last
     /// was: who was quiet for long may send twice the capacity at once, and one more.
-    pub fn take(&mut self, rate: &Rate, now: Instant) -> bool {
+    pub fn try_take(&mut self, rate: &BucketRate, now: Instant) -> bool {
         if self.tokens > 0 {
             self.tokens -= 1;
             return true;
         }
-        let waited = now.saturating_duration_since(self.filled).as_nanos();
+        let elapsed = now.saturating_duration_since(self.refilled_at).as_nanos();
         let interval = rate.interval.as_nanos();
-        let gained = u64::try_from(waited / interval).unwrap_or(u64::MAX);
+        let gained = u64::try_from(elapsed / interval).unwrap_or(u64::MAX);
         if gained == 0 {
             return false;
         }
-        let rest = u64::try_from(waited % interval).unwrap_or_default();
-        self.filled = now.checked_sub(Duration::from_nanos(rest)).unwrap_or(now);
+        let remainder = u64::try_from(elapsed % interval).unwrap_or_default();
+        self.refilled_at = now
+            .checked_sub(Duration::from_nanos(remainder))
+            .unwrap_or(now);
         self.tokens = match gained > rate.capacity {
             true => rate.capacity,
             false => gained - 1,
@@ -68,28 +70,33 @@ impl Bucket {
 }
 
 /// Reads options as KrakenD does: what it would take for no limit at all is a dropped protection.
-pub struct Options<'o> {
+pub struct RateLimitOptionReader<'o> {
     map: Option<&'o Map<String, Value>>,
-    pub notes: &'o mut Notes,
+    pub diagnostics: &'o mut Diagnostics,
 }
 
-impl<'o> Options<'o> {
-    pub fn new(options: &'o Value, notes: &'o mut Notes) -> Self {
+impl<'o> RateLimitOptionReader<'o> {
+    pub fn new(options: &'o Value, diagnostics: &'o mut Diagnostics) -> Self {
         if !options.is_object() {
-            notes.unprotected(
+            diagnostics.unprotected(
                 "",
                 "the limits must be an object; otherwise nothing is limited",
             );
         }
         let map = options.as_object();
-        Options { map, notes }
+        RateLimitOptionReader { map, diagnostics }
     }
 
     /// Said of limits that are not there though nothing is wrong.
-    pub fn nothing_limited(&mut self, missing: &str) {
-        if !self.notes.found.iter().any(|note| note.drops_protection) {
+    pub fn warn_no_limit(&mut self, missing: &str) {
+        if !self
+            .diagnostics
+            .entries
+            .iter()
+            .any(|diagnostic| diagnostic.drops_protection)
+        {
             let message = format!("there is no {missing} above 0, so nothing is limited");
-            self.notes.warn("", message);
+            self.diagnostics.warn("", message);
         }
     }
 
@@ -106,12 +113,12 @@ impl<'o> Options<'o> {
         if number.is_none_or(|number| number < 0.0) {
             let problem = format!("{name} must be a number of at least 0, not a string");
             if name.ends_with("max_rate") {
-                self.notes.unprotected(
+                self.diagnostics.unprotected(
                     format!("/{name}"),
                     format!("{problem}; otherwise nothing is limited"),
                 );
             } else {
-                self.notes.unprotected(
+                self.diagnostics.unprotected(
                     format!("/{name}"),
                     format!("{problem}; otherwise bursts are limited by the rate alone"),
                 );
@@ -121,7 +128,7 @@ impl<'o> Options<'o> {
     }
 
     /// The time that rates are for; a second unless it says otherwise.
-    pub fn every(&mut self) -> Duration {
+    pub fn period(&mut self) -> Duration {
         const SECOND: Duration = Duration::from_secs(1);
         let Some(value) = self.get("every") else {
             return SECOND;
@@ -131,11 +138,11 @@ impl<'o> Options<'o> {
             other => parse_duration(&other.to_string()),
         };
         match parsed {
-            Ok(every) if !every.is_zero() => every,
+            Ok(period) if !period.is_zero() => period,
             Ok(_) => SECOND,
-            Err(why) => {
-                let message = format!("every: {why}; the rates apply per second");
-                self.notes.unprotected("/every", message);
+            Err(reason) => {
+                let message = format!("every: {reason}; the rates apply per second");
+                self.diagnostics.unprotected("/every", message);
                 SECOND
             }
         }
@@ -159,11 +166,13 @@ mod tests {
     fn a_bucket_lets_through_what_krakends_does() {
         let start = Instant::now();
         let at = |seconds: f64| start + Duration::from_secs_f64(seconds);
-        let rate = Rate::new(2.0, 3).expect("a limit");
-        let mut bucket = rate.bucket(start);
+        let rate = BucketRate::new(2.0, 3).expect("a limit");
+        let mut bucket = rate.full_bucket(start);
         let mut passed = |seconds: f64| {
             let tries = 0..20;
-            tries.filter(|_| bucket.take(&rate, at(seconds))).count()
+            tries
+                .filter(|_| bucket.try_take(&rate, at(seconds)))
+                .count()
         };
         // The capacity, and what came since the start.
         assert_eq!(passed(0.0), 3);
@@ -179,13 +188,13 @@ mod tests {
 
     #[test]
     fn a_rate_that_no_clock_can_measure_still_limits() {
-        assert_eq!(Rate::new(0.0, 9), None);
-        assert_eq!(Rate::new(-1.0, 9), None);
+        assert_eq!(BucketRate::new(0.0, 9), None);
+        assert_eq!(BucketRate::new(-1.0, 9), None);
         for rate in [f64::INFINITY, f64::MIN_POSITIVE] {
-            let rate = Rate::new(rate, 0).expect("a limit");
+            let rate = BucketRate::new(rate, 0).expect("a limit");
             let now = Instant::now();
-            let mut bucket = rate.bucket(now);
-            assert!(bucket.take(&rate, now) && !bucket.take(&rate, now));
+            let mut bucket = rate.full_bucket(now);
+            assert!(bucket.try_take(&rate, now) && !bucket.try_take(&rate, now));
         }
     }
 }

@@ -8,70 +8,84 @@ use futures::future::{BoxFuture, ready};
 use http::StatusCode;
 use serde_json::Value;
 
-use super::qos_ratelimit_bucket::{Bucket, LIMITED, Options, Rate};
-use super::{Notes, OptionNames, Place};
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
+use super::qos_ratelimit_bucket::{
+    BucketRate, RATE_LIMIT_MESSAGE, RateLimitOptionReader, TokenBucket,
+};
+use super::{BuildContext, Diagnostics, OptionNames};
+use crate::engine::{
+    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
+};
 
-struct Limit {
-    rate: Rate,
-    bucket: Arc<Mutex<Bucket>>,
+struct BackendRateLimiter {
+    rate: BucketRate,
+    bucket: Arc<Mutex<TokenBucket>>,
     next: NextProxy,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
-pub fn wrap(options: &Value, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let mut notes = Notes::default();
-    let rate = read(options, &mut notes);
-    notes.refused()?;
+pub fn wrap(
+    options: &Value,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, String> {
+    let mut diagnostics = Diagnostics::default();
+    let rate = parse_options(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
     let Some(rate) = rate else { return Ok(next) };
-    let backend = place
+    let backend = context
         .backend
         .map(|it| (&it.hosts, &it.method, &it.url_pattern));
-    let full = || Mutex::new(rate.bucket(Instant::now()));
-    let bucket = place.states.take((place.route(), backend, options), full);
-    Ok(Arc::new(Limit { rate, bucket, next }))
+    let new_bucket = || Mutex::new(rate.full_bucket(Instant::now()));
+    let bucket = context
+        .states
+        .reuse_or_create((context.route(), backend, options), new_bucket);
+    Ok(Arc::new(BackendRateLimiter { rate, bucket, next }))
 }
 
-fn read(options: &Value, notes: &mut Notes) -> Option<Rate> {
+fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<BucketRate> {
     let known = &["capacity", "every", "max_rate"];
-    notes.unknown_options(
+    diagnostics.unknown_options(
         options,
         &OptionNames {
             known,
             restricting: known,
         },
     );
-    let mut options = Options::new(options, notes);
-    let every = options.every().as_secs_f64();
-    let per_second = options.number("max_rate") / every;
+    let mut options = RateLimitOptionReader::new(options, diagnostics);
+    let period = options.period().as_secs_f64();
+    let per_second = options.number("max_rate") / period;
     let capacity = options.number("capacity") as u64;
     if per_second <= 0.0 {
-        options.nothing_limited("max_rate");
+        options.warn_no_limit("max_rate");
     }
-    Rate::new(per_second, capacity_of(capacity, per_second))
+    BucketRate::new(per_second, capacity_or_default(capacity, per_second))
 }
 
 /// What KrakenD takes where no capacity is written: what comes in a second.
-pub fn capacity_of(capacity: u64, per_second: f64) -> u64 {
+pub fn capacity_or_default(capacity: u64, per_second: f64) -> u64 {
     match capacity {
         0 => (per_second as u64).max(1),
-        written => written,
+        configured => configured,
     }
 }
 
-impl Proxy for Limit {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for BackendRateLimiter {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
-        let passes = bucket.take(&self.rate, Instant::now());
+        let is_allowed = bucket.try_take(&self.rate, Instant::now());
         drop(bucket);
-        match passes {
+        match is_allowed {
             true => self.next.call(request),
             false => {
-                let refusal = Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, LIMITED);
-                ready(Err(CallError::Refused(Box::new(refusal)))).boxed()
+                let rejection =
+                    RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, RATE_LIMIT_MESSAGE);
+                ready(Err(BackendCallError::Rejected(Box::new(rejection)))).boxed()
             }
         }
     }

@@ -5,33 +5,37 @@
 
 use serde_json::Value;
 
-use super::qos_ratelimit_router::{ClientCapacity, Limits};
-use super::{Notes, Place};
+use super::qos_ratelimit_router::{DefaultClientCapacity, RateLimits};
+use super::{BuildContext, Diagnostics};
 use crate::engine::NextResponder;
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    if Limits::read(options, notes, ClientCapacity::Documented).is_by_parameter() {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    if RateLimits::parse(options, diagnostics, DefaultClientCapacity::Documented).is_by_parameter()
+    {
         let message = "with the strategy \"param\", every endpoint without this parameter answers 429; use qos/ratelimit/router on the endpoints that have it";
-        notes.warn("/strategy", message);
+        diagnostics.warn("/strategy", message);
     }
 }
 
 pub fn wrap(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
-    let limits = Limits::read(options, &mut notes, ClientCapacity::Documented);
-    notes.refused()?;
-    Ok(limits.around(next, place))
+    let mut diagnostics = Diagnostics::default();
+    let limits = RateLimits::parse(options, &mut diagnostics, DefaultClientCapacity::Documented);
+    diagnostics.ensure_no_errors()?;
+    Ok(limits.wrap(next, context))
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{Severity, Strictness, check};
+    use crate::config::{CheckStrictness, FindingSeverity, check};
 
-    fn found(extra: &str, strictness: Strictness) -> Vec<(Severity, &'static str)> {
+    fn finding_codes(
+        extra: &str,
+        strictness: CheckStrictness,
+    ) -> Vec<(FindingSeverity, &'static str)> {
         let document = format!(r#"{{"version": 3, "extra_config": {{{extra}}}}}"#);
         let findings = check(document.as_bytes(), strictness).findings;
         findings.iter().map(|it| (it.severity, it.code)).collect()
@@ -40,9 +44,9 @@ mod tests {
     #[test]
     fn every_fleet_is_warned_that_krakend_ce_ignores_the_limit() {
         let limit = r#""qos/ratelimit/service": {"client_max_rate": 5, "strategy": "ip"}"#;
-        for strictness in [Strictness::Strict, Strictness::Lenient] {
-            let warning = (Severity::Warning, "enterprise-namespace");
-            assert_eq!(found(limit, strictness), [warning]);
+        for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
+            let warning = (FindingSeverity::Warning, "enterprise-namespace");
+            assert_eq!(finding_codes(limit, strictness), [warning]);
         }
     }
 
@@ -50,16 +54,27 @@ mod tests {
     fn redis_is_refused_for_the_embedded_gateway_only_and_a_bad_option_is_a_warning() {
         let redis = r#""qos/ratelimit/service/redis": {"max_rate": 5}"#;
         let code = "enterprise-namespace";
-        assert!(found(redis, Strictness::Strict).contains(&(Severity::Error, code)));
-        assert!(found(redis, Strictness::Lenient).contains(&(Severity::Warning, code)));
+        assert!(
+            finding_codes(redis, CheckStrictness::Strict).contains(&(FindingSeverity::Error, code))
+        );
+        assert!(
+            finding_codes(redis, CheckStrictness::Lenient)
+                .contains(&(FindingSeverity::Warning, code))
+        );
         let text = r#""qos/ratelimit/service": {"max_rate": "5"}"#;
-        assert!(found(text, Strictness::Strict).contains(&(Severity::Warning, "bad-option")));
+        assert!(
+            finding_codes(text, CheckStrictness::Strict)
+                .contains(&(FindingSeverity::Warning, "bad-option"))
+        );
     }
 
     #[test]
     fn a_limit_by_parameter_is_a_warning() {
         let limit =
             r#""qos/ratelimit/service": {"client_max_rate": 5, "strategy": "param", "key": "id"}"#;
-        assert!(found(limit, Strictness::Strict).contains(&(Severity::Warning, "option")));
+        assert!(
+            finding_codes(limit, CheckStrictness::Strict)
+                .contains(&(FindingSeverity::Warning, "option"))
+        );
     }
 }

@@ -6,18 +6,18 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
-type States = HashMap<String, Arc<dyn Any + Send + Sync>>;
+type LayerStateMap = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
 /// The states of one configuration's layers, by a description of the settings that they depend on.
 #[derive(Default)]
-pub struct RetainedStates {
-    current: Mutex<States>,
+pub struct RetainedLayerStates {
+    current: Mutex<LayerStateMap>,
     /// Empty once the configuration is built, so that unused states are freed.
-    previous: States,
+    previous: LayerStateMap,
 }
 
-impl RetainedStates {
-    pub fn after(previous: Option<&Self>) -> Self {
+impl RetainedLayerStates {
+    pub fn inherit_from(previous: Option<&Self>) -> Self {
         let states = previous.map(|it| {
             it.current
                 .lock()
@@ -31,7 +31,7 @@ impl RetainedStates {
     }
 
     /// The previous configuration's state for these settings, or a new one. Layers with equal settings get one each, in order.
-    pub fn take<T: Any + Send + Sync>(
+    pub fn reuse_or_create<T: Any + Send + Sync>(
         &self,
         settings: impl Debug,
         new: impl FnOnce() -> T,
@@ -62,7 +62,7 @@ impl RetainedStates {
             .get(&key)
             .cloned();
         let current = current.and_then(|it| it.downcast().ok());
-        current.unwrap_or_else(|| self.take(settings, new))
+        current.unwrap_or_else(|| self.reuse_or_create(settings, new))
     }
 
     /// Every state of one type.
@@ -77,7 +77,7 @@ impl RetainedStates {
     pub fn finish(self) -> Self {
         Self {
             current: self.current,
-            previous: States::new(),
+            previous: LayerStateMap::new(),
         }
     }
 }

@@ -15,11 +15,11 @@ use regex::bytes::{RegexSet, RegexSetBuilder};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::options::lowercased;
-use super::{Notes, OptionNames, Place};
-use crate::engine::{Body, NextResponder, Responder, Visit, render};
+use super::option_reader::lowercased;
+use super::{BuildContext, Diagnostics, OptionNames};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
 
-const NAMES: OptionNames<'_> = OptionNames {
+const OPTION_NAMES: OptionNames<'_> = OptionNames {
     known: &[
         "allow",
         "cache_size",
@@ -32,7 +32,7 @@ const NAMES: OptionNames<'_> = OptionNames {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct BotDetectorOptions {
     allow: Vec<String>,
     deny: Vec<String>,
     patterns: Vec<String>,
@@ -41,93 +41,99 @@ struct Written {
 }
 
 struct BotDetector {
-    rules: Rules,
+    rules: BotRules,
     next: NextResponder,
 }
 
-struct Rules {
+struct BotRules {
     allowed: HashSet<Vec<u8>>,
     denied: HashSet<Vec<u8>>,
     patterns: RegexSet,
-    denies_nobody: bool,
+    empty_user_agent_is_bot: bool,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    Rules::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    BotRules::parse(options, diagnostics);
 }
 
-pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
-    let rules = Rules::read(options, &mut notes);
-    notes.refused()?;
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    let mut diagnostics = Diagnostics::default();
+    let rules = BotRules::parse(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
     Ok(match rules {
         Some(rules) => Arc::new(BotDetector { rules, next }),
         None => next,
     })
 }
 
-impl Rules {
+impl BotRules {
     /// `None` where the options cannot be read: KrakenD then lets every bot in.
-    fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
         let options = lowercased(options);
-        notes.unknown_options(&options, &NAMES);
-        let written = match Written::deserialize(&options) {
-            Ok(written) if options.is_object() => written,
+        diagnostics.unknown_options(&options, &OPTION_NAMES);
+        let config = match BotDetectorOptions::deserialize(&options) {
+            Ok(config) if options.is_object() => config,
             result => {
-                let why = result.map_or_else(
+                let reason = result.map_or_else(
                     |error| error.to_string(),
                     |_| "they must be an object".to_owned(),
                 );
-                notes.unprotected(
+                diagnostics.unprotected(
                     "",
-                    format!("KrakenD cannot read these options, and lets every bot in: {why}"),
+                    format!("KrakenD cannot read these options, and lets every bot in: {reason}"),
                 );
                 return None;
             }
         };
-        if written.cache_size <= -1.0 {
-            notes.unprotected(
+        if config.cache_size <= -1.0 {
+            diagnostics.unprotected(
                 "/cache_size",
                 "cache_size is negative, so KrakenD lets every bot in; remove it",
             );
             return None;
         }
-        let patterns = written.patterns.iter().map(|it| translate_regex(it));
+        let patterns = config.patterns.iter().map(|it| translate_regex(it));
         let patterns = RegexSetBuilder::new(patterns)
             .size_limit(MAX_REGEX_BYTES)
             .build()
             .map_err(|error| {
-                notes.error(
+                diagnostics.error(
                     "/patterns",
                     format!("a pattern is invalid, so KrakenD lets every bot in: {error}"),
                 );
-                notes.mark_last_as_unprotected();
+                diagnostics.mark_last_as_unprotected();
             });
         let names = |names: Vec<String>| names.into_iter().map(String::into_bytes).collect();
-        Some(Rules {
-            allowed: names(written.allow),
-            denied: names(written.deny),
+        Some(BotRules {
+            allowed: names(config.allow),
+            denied: names(config.deny),
             patterns: patterns.ok()?,
-            denies_nobody: written.empty_user_agent_is_bot,
+            empty_user_agent_is_bot: config.empty_user_agent_is_bot,
         })
     }
 
-    fn is_bot(&self, name: &[u8]) -> bool {
-        match name {
-            b"" => self.denies_nobody,
-            name if self.allowed.contains(name) => false,
-            name => self.denied.contains(name) || self.patterns.is_match(name),
+    fn is_bot(&self, user_agent: &[u8]) -> bool {
+        match user_agent {
+            b"" => self.empty_user_agent_is_bot,
+            user_agent if self.allowed.contains(user_agent) => false,
+            user_agent => self.denied.contains(user_agent) || self.patterns.is_match(user_agent),
         }
     }
 }
 
 impl Responder for BotDetector {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let name = visit.parts.headers.get(USER_AGENT);
-        let name = name.map(http::HeaderValue::as_bytes).unwrap_or_default();
-        match self.rules.is_bot(name) {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let user_agent = request.parts.headers.get(USER_AGENT);
+        let user_agent = user_agent
+            .map(http::HeaderValue::as_bytes)
+            .unwrap_or_default();
+        match self.rules.is_bot(user_agent) {
             true => std::future::ready(render::empty(StatusCode::FORBIDDEN)).boxed(),
-            false => self.next.respond(visit),
+            false => self.next.respond(request),
         }
     }
 }
@@ -139,11 +145,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bots_are_known_by_their_names() {
+    fn bots_are_detected_by_their_user_agent() {
         let options = json!({"allow": ["good bot"], "deny": ["bad"], "patterns": ["(?i)bot$", "^curl/\\d+"],
             "empty_user_agent_is_bot": true, "cache_size": 100});
-        let rules = Rules::read(&options, &mut Notes::default()).expect("good patterns");
-        for (name, is_bot) in [
+        let rules = BotRules::parse(&options, &mut Diagnostics::default()).expect("good patterns");
+        for (user_agent, is_bot) in [
             ("good bot", false),
             ("other Bot", true),
             ("bad", true),
@@ -152,7 +158,7 @@ mod tests {
             ("a curl/8", false),
             ("", true),
         ] {
-            assert_eq!(rules.is_bot(name.as_bytes()), is_bot, "{name}");
+            assert_eq!(rules.is_bot(user_agent.as_bytes()), is_bot, "{user_agent}");
         }
     }
 
@@ -163,13 +169,13 @@ mod tests {
             json!({"deny": "bad"}),
             json!({"cache_size": -1}),
         ] {
-            let mut notes = Notes::default();
-            check(&options, &mut notes);
+            let mut diagnostics = Diagnostics::default();
+            check(&options, &mut diagnostics);
             assert!(
-                notes
-                    .found
+                diagnostics
+                    .entries
                     .iter()
-                    .any(|note| note.is_error() || note.drops_protection),
+                    .any(|diagnostic| diagnostic.is_error() || diagnostic.drops_protection),
                 "{options}"
             );
         }

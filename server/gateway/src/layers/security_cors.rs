@@ -14,27 +14,29 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
 use serde_json::Value;
 
-use super::{NamedLog, Notes, Options, Place};
-use crate::config::nanoseconds;
-use crate::engine::headers::{canonical, put_first};
-use crate::engine::{Body, NextResponder, Responder, Visit, render};
+use super::{BuildContext, Diagnostics, OptionReader, PrefixedLog};
+use crate::config::parse_nanoseconds;
+use crate::engine::headers::{canonical_name, prepend};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
 use crate::header_values;
 
-const ASKS_PRIVATE: HeaderName = HeaderName::from_static("access-control-request-private-network");
-const ALLOWS_PRIVATE: HeaderName = HeaderName::from_static("access-control-allow-private-network");
+const REQUEST_PRIVATE_NETWORK: HeaderName =
+    HeaderName::from_static("access-control-request-private-network");
+const ALLOW_PRIVATE_NETWORK: HeaderName =
+    HeaderName::from_static("access-control-allow-private-network");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
 /// As many empty elements a list may have (RFC 9110, 5.6.1.2, asks for a reasonable number).
-const MAX_EMPTY: usize = 16;
+const MAX_EMPTY_LIST_ELEMENTS: usize = 16;
 
-struct Cors {
-    rules: Rules,
-    log: NamedLog,
+struct CorsLayer {
+    policy: CorsPolicy,
+    log: PrefixedLog,
     next: NextResponder,
 }
 
 #[derive(Debug, PartialEq)]
-struct Rules {
-    origins: Vec<Origin>,
+struct CorsPolicy {
+    origins: Vec<OriginPattern>,
     methods: Vec<String>,
     /// In lower case and sorted; `None` for all.
     headers: Option<Vec<String>>,
@@ -43,87 +45,87 @@ struct Rules {
     credentials: bool,
     private_network: bool,
     /// Whether the router answers browsers that ask, too.
-    passes_on: bool,
+    options_passthrough: bool,
     status: StatusCode,
-    is_told: bool,
+    debug: bool,
 }
 
 /// In lower case.
 #[derive(Debug, PartialEq)]
-enum Origin {
+enum OriginPattern {
     Any,
-    One(String),
+    Exact(String),
     /// What stands before and after the `*`.
-    Between(String, String),
+    Wildcard(String, String),
 }
 
-impl Origin {
-    fn of(text: &str) -> Self {
+impl OriginPattern {
+    fn parse(text: &str) -> Self {
         let text = text.to_lowercase();
         match text.split_once('*') {
-            Some(("", "")) => Origin::Any,
-            Some((begin, end)) => Origin::Between(begin.to_owned(), end.to_owned()),
-            None => Origin::One(text),
+            Some(("", "")) => OriginPattern::Any,
+            Some((prefix, suffix)) => OriginPattern::Wildcard(prefix.to_owned(), suffix.to_owned()),
+            None => OriginPattern::Exact(text),
         }
     }
 
-    fn is(&self, origin: &str) -> bool {
+    fn matches(&self, origin: &str) -> bool {
         match self {
-            Origin::Any => true,
-            Origin::One(one) => one == origin,
-            Origin::Between(begin, end) => {
-                let rest = origin.strip_prefix(begin.as_str());
-                rest.is_some_and(|rest| rest.ends_with(end.as_str()))
+            OriginPattern::Any => true,
+            OriginPattern::Exact(exact) => exact == origin,
+            OriginPattern::Wildcard(prefix, suffix) => {
+                let rest = origin.strip_prefix(prefix.as_str());
+                rest.is_some_and(|rest| rest.ends_with(suffix.as_str()))
             }
         }
     }
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    Rules::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    CorsPolicy::parse(options, diagnostics);
 }
 
 pub fn wrap(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
     if !options.is_object() {
         return Ok(next);
     }
-    let rules = Rules::read(options, &mut Notes::default());
-    let log = NamedLog::new(place.log, "[CORS]");
-    Ok(Arc::new(Cors { rules, log, next }))
+    let policy = CorsPolicy::parse(options, &mut Diagnostics::default());
+    let log = PrefixedLog::new(context.log, "[CORS]");
+    Ok(Arc::new(CorsLayer { policy, log, next }))
 }
 
-impl Rules {
-    fn read(options: &Value, notes: &mut Notes) -> Self {
+impl CorsPolicy {
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Self {
         if !options["max_age"].is_string() && !options["max_age"].is_null() {
-            notes.error(
+            diagnostics.error(
                 "/max_age",
                 "KrakenD crashes at startup unless max_age is a string; use a value like \"12h\"",
             );
         }
-        let mut options = Options::new(options, notes);
+        let mut options = OptionReader::new(options, diagnostics);
         let (origins, methods) = (
-            options.texts("allow_origins"),
-            options.texts("allow_methods"),
+            options.strings("allow_origins"),
+            options.strings("allow_methods"),
         );
-        let mut headers = options.texts("allow_headers");
-        let exposed = options.texts("expose_headers");
-        let exposed: Vec<String> = exposed.iter().map(|name| canonical(name)).collect();
-        let seconds = match options.text("max_age") {
+        let mut headers = options.strings("allow_headers");
+        let exposed = options.strings("expose_headers");
+        let exposed: Vec<String> = exposed.iter().map(|name| canonical_name(name)).collect();
+        let seconds = match options.string("max_age") {
             "" => 0,
-            age => match nanoseconds(age) {
+            age => match parse_nanoseconds(age) {
                 Ok(age) => age / 1_000_000_000,
-                Err(why) => {
-                    options.ignored("max_age", why);
+                Err(reason) => {
+                    options.ignored("max_age", reason);
                     0
                 }
             },
         };
         let max_age = (seconds != 0).then(|| HeaderValue::from(seconds.max(0)));
-        let status = match options.number("options_success_status") {
+        let status = match options.integer("options_success_status") {
             0 => Some(StatusCode::NO_CONTENT),
             status => u16::try_from(status)
                 .ok()
@@ -137,10 +139,13 @@ impl Rules {
         headers = headers.iter().map(|name| name.to_lowercase()).collect();
         headers.sort_unstable();
         headers.dedup();
-        let rules = Rules {
+        let policy = CorsPolicy {
             origins: match origins.is_empty() || origins.iter().any(|origin| origin == "*") {
-                true => vec![Origin::Any],
-                false => origins.iter().map(|origin| Origin::of(origin)).collect(),
+                true => vec![OriginPattern::Any],
+                false => origins
+                    .iter()
+                    .map(|origin| OriginPattern::parse(origin))
+                    .collect(),
             },
             methods: match methods.is_empty() {
                 true => ["GET", "POST", "HEAD"].map(str::to_owned).into(),
@@ -153,45 +158,51 @@ impl Rules {
             max_age,
             credentials: options.flag("allow_credentials"),
             private_network: options.flag("allow_private_network"),
-            passes_on: options.flag("options_passthrough"),
+            options_passthrough: options.flag("options_passthrough"),
             status: status.unwrap_or(StatusCode::NO_CONTENT),
-            is_told: options.flag("debug"),
+            debug: options.flag("debug"),
         };
-        options.end_with_restricting(&["allow_origins"]);
-        rules
+        options.finish_with_restricting(&["allow_origins"]);
+        policy
     }
 
     /// The origin as it is allowed, or why it is not.
-    fn allowed(&self, client: &HeaderMap, method: &str) -> Result<HeaderValue, &'static str> {
-        let origin = client.get(ORIGIN).filter(|origin| !origin.is_empty());
+    fn allowed_origin(
+        &self,
+        request_headers: &HeaderMap,
+        method: &str,
+    ) -> Result<HeaderValue, &'static str> {
+        let origin = request_headers
+            .get(ORIGIN)
+            .filter(|origin| !origin.is_empty());
         let origin = origin.ok_or("the request has no origin")?;
-        if self.origins.first() == Some(&Origin::Any) {
-            return match self.takes(method) {
+        if self.origins.first() == Some(&OriginPattern::Any) {
+            return match self.allows_method(method) {
                 true => Ok(HeaderValue::from_static("*")),
                 false => Err("the method is not allowed"),
             };
         }
         let text = header_values::text(origin).to_lowercase();
-        if !self.origins.iter().any(|allowed| allowed.is(&text)) {
+        if !self.origins.iter().any(|pattern| pattern.matches(&text)) {
             return Err("the origin is not allowed");
         }
-        match self.takes(method) {
+        match self.allows_method(method) {
             true => Ok(origin.clone()),
             false => Err("the method is not allowed"),
         }
     }
 
-    fn takes(&self, method: &str) -> bool {
+    fn allows_method(&self, method: &str) -> bool {
         method == "OPTIONS" || self.methods.iter().any(|allowed| allowed == method)
     }
 
     /// Whether a browser may send these headers. Browsers write them in lower case, sorted, and each once.
-    fn takes_headers(&self, client: &HeaderMap) -> bool {
+    fn allows_headers(&self, request_headers: &HeaderMap) -> bool {
         let Some(allowed) = &self.headers else {
             return true;
         };
         let (mut next, mut empty) = (0, 0);
-        for line in client.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        for line in request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
             let Ok(line) = line.to_str() else {
                 return false;
             };
@@ -200,13 +211,13 @@ impl Rules {
                 let name = name.strip_suffix([' ', '\t']).unwrap_or(name);
                 if name.is_empty() {
                     empty += 1;
-                    if empty > MAX_EMPTY {
+                    if empty > MAX_EMPTY_LIST_ELEMENTS {
                         return false;
                     }
                     continue;
                 }
                 match allowed.iter().skip(next).position(|it| it == name) {
-                    Some(at) => next += at + 1,
+                    Some(index) => next += index + 1,
                     None => return false,
                 }
             }
@@ -215,98 +226,109 @@ impl Rules {
     }
 
     /// What a browser hears that asks before it sends.
-    fn preflight(&self, client: &HeaderMap, log: &NamedLog) -> HeaderMap {
-        let mut own = HeaderMap::new();
+    fn preflight_headers(&self, request_headers: &HeaderMap, log: &PrefixedLog) -> HeaderMap {
+        let mut cors_headers = HeaderMap::new();
         let vary = match self.private_network {
             true => {
                 "Origin, Access-Control-Request-Method, Access-Control-Request-Headers, Access-Control-Request-Private-Network"
             }
             false => "Origin, Access-Control-Request-Method, Access-Control-Request-Headers",
         };
-        own.insert(VARY, HeaderValue::from_static(vary));
-        let method = client.get(ACCESS_CONTROL_REQUEST_METHOD);
+        cors_headers.insert(VARY, HeaderValue::from_static(vary));
+        let method = request_headers.get(ACCESS_CONTROL_REQUEST_METHOD);
         let text = method.and_then(|method| method.to_str().ok());
-        let origin = self.allowed(client, text.unwrap_or_default());
-        let origin = origin.and_then(|origin| match self.takes_headers(client) {
+        let origin = self.allowed_origin(request_headers, text.unwrap_or_default());
+        let origin = origin.and_then(|origin| match self.allows_headers(request_headers) {
             true => Ok(origin),
             false => Err("a header is not allowed"),
         });
         let (Ok(origin), Some(method)) = (&origin, method) else {
-            self.tell(client, origin.err(), log);
-            return own;
+            self.log_rejection(request_headers, origin.err(), log);
+            return cors_headers;
         };
-        own.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        own.insert(ACCESS_CONTROL_ALLOW_METHODS, method.clone());
-        let headers = client.get_all(ACCESS_CONTROL_REQUEST_HEADERS);
+        cors_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+        cors_headers.insert(ACCESS_CONTROL_ALLOW_METHODS, method.clone());
+        let headers = request_headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS);
         if headers.iter().next().is_some_and(|first| !first.is_empty()) {
             for line in headers {
-                own.append(ACCESS_CONTROL_ALLOW_HEADERS, line.clone());
+                cors_headers.append(ACCESS_CONTROL_ALLOW_HEADERS, line.clone());
             }
         }
         if self.credentials {
-            own.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
+            cors_headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
         }
-        if self.private_network && client.get(ASKS_PRIVATE).is_some_and(|asks| asks == "true") {
-            own.insert(ALLOWS_PRIVATE, TRUE);
+        if self.private_network
+            && request_headers
+                .get(REQUEST_PRIVATE_NETWORK)
+                .is_some_and(|value| value == "true")
+        {
+            cors_headers.insert(ALLOW_PRIVATE_NETWORK, TRUE);
         }
         if let Some(age) = &self.max_age {
-            own.insert(ACCESS_CONTROL_MAX_AGE, age.clone());
+            cors_headers.insert(ACCESS_CONTROL_MAX_AGE, age.clone());
         }
-        own
+        cors_headers
     }
 
     /// What goes with any other answer.
-    fn actual(&self, client: &HeaderMap, method: &Method, log: &NamedLog) -> HeaderMap {
-        let mut own = HeaderMap::new();
-        own.insert(VARY, HeaderValue::from_static("Origin"));
-        match self.allowed(client, method.as_str()) {
-            Err(why) => self.tell(client, Some(why), log),
+    fn response_headers(
+        &self,
+        request_headers: &HeaderMap,
+        method: &Method,
+        log: &PrefixedLog,
+    ) -> HeaderMap {
+        let mut cors_headers = HeaderMap::new();
+        cors_headers.insert(VARY, HeaderValue::from_static("Origin"));
+        match self.allowed_origin(request_headers, method.as_str()) {
+            Err(reason) => self.log_rejection(request_headers, Some(reason), log),
             Ok(origin) => {
-                own.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+                cors_headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
                 if let Some(exposed) = &self.exposed {
-                    own.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone());
+                    cors_headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone());
                 }
                 if self.credentials {
-                    own.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
+                    cors_headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, TRUE);
                 }
             }
         }
-        own
+        cors_headers
     }
 
     /// Tells why a page may not read an answer, for `debug`.
-    fn tell(&self, client: &HeaderMap, why: Option<&str>, log: &NamedLog) {
-        if self.is_told
-            && let Some(why) = why
+    fn log_rejection(&self, request_headers: &HeaderMap, reason: Option<&str>, log: &PrefixedLog) {
+        if self.debug
+            && let Some(reason) = reason
         {
-            let origin = client.get(ORIGIN);
-            log.debug(format_args!("no headers for {origin:?}: {why}"));
+            let origin = request_headers.get(ORIGIN);
+            log.debug(format_args!("no headers for {origin:?}: {reason}"));
         }
     }
 }
 
-impl Responder for Cors {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        self.answer(visit).boxed()
+impl Responder for CorsLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
     }
 }
 
-impl Cors {
-    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
-        let parts = &visit.parts;
-        let asked = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD);
-        let is_preflight =
-            parts.method == Method::OPTIONS && asked.is_some_and(|method| !method.is_empty());
-        let own = match is_preflight {
-            true => self.rules.preflight(&parts.headers, &self.log),
-            false => self.rules.actual(&parts.headers, &parts.method, &self.log),
+impl CorsLayer {
+    async fn handle(&self, request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let parts = &request.parts;
+        let requested_method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD);
+        let is_preflight = parts.method == Method::OPTIONS
+            && requested_method.is_some_and(|method| !method.is_empty());
+        let cors_headers = match is_preflight {
+            true => self.policy.preflight_headers(&parts.headers, &self.log),
+            false => self
+                .policy
+                .response_headers(&parts.headers, &parts.method, &self.log),
         };
-        let mut response = match is_preflight && !self.rules.passes_on {
-            true => render::empty(self.rules.status),
-            false => self.next.respond(visit).await,
+        let mut response = match is_preflight && !self.policy.options_passthrough {
+            true => render::empty(self.policy.status),
+            false => self.next.respond(request).await,
         };
-        for (name, value) in &own {
-            put_first(response.headers_mut(), name.clone(), value.clone());
+        for (name, value) in &cors_headers {
+            prepend(response.headers_mut(), name.clone(), value.clone());
         }
         response
     }
@@ -320,9 +342,9 @@ mod tests {
 
     #[test]
     fn origins_match_as_they_are_written() {
-        let rules = Rules::read(
+        let policy = CorsPolicy::parse(
             &json!({"allow_origins": ["http://*.a.com", "HTTPS://b.com"]}),
-            &mut Notes::default(),
+            &mut Diagnostics::default(),
         );
         for (origin, allowed) in [
             ("http://x.a.com", true),
@@ -334,17 +356,21 @@ mod tests {
             ("null", false),
             ("", false),
         ] {
-            let mut client = HeaderMap::new();
-            client.insert(ORIGIN, HeaderValue::from_static(origin));
-            assert_eq!(rules.allowed(&client, "GET").is_ok(), allowed, "{origin}");
+            let mut request_headers = HeaderMap::new();
+            request_headers.insert(ORIGIN, HeaderValue::from_static(origin));
+            assert_eq!(
+                policy.allowed_origin(&request_headers, "GET").is_ok(),
+                allowed,
+                "{origin}"
+            );
         }
     }
 
     #[test]
     fn headers_are_taken_as_browsers_list_them() {
-        let rules = Rules::read(
+        let policy = CorsPolicy::parse(
             &json!({"allow_headers": ["X-B", "x-a", "x-c"]}),
-            &mut Notes::default(),
+            &mut Diagnostics::default(),
         );
         for (lines, allowed) in [
             (&["x-a, x-c"][..], true),
@@ -356,19 +382,23 @@ mod tests {
             (&["x-a,  x-b"], false),
             (&["x-d"], false),
         ] {
-            let mut client = HeaderMap::new();
+            let mut request_headers = HeaderMap::new();
             for line in lines {
-                client.append(
+                request_headers.append(
                     ACCESS_CONTROL_REQUEST_HEADERS,
                     HeaderValue::from_static(line),
                 );
             }
-            assert_eq!(rules.takes_headers(&client), allowed, "{lines:?}");
+            assert_eq!(
+                policy.allows_headers(&request_headers),
+                allowed,
+                "{lines:?}"
+            );
         }
     }
 
     #[test]
-    fn what_would_let_everybody_in_by_mistake_is_a_warning() {
+    fn mistyped_options_that_could_allow_every_origin_are_warnings() {
         for (options, warnings) in [
             (json!({"allow_origins": "http://a.com"}), 1),
             (json!({"allow_credentials": "true", "max_age": "12"}), 2),
@@ -377,10 +407,10 @@ mod tests {
                 0,
             ),
         ] {
-            let mut notes = Notes::default();
-            check(&options, &mut notes);
-            assert!(notes.refused().is_ok(), "{options}");
-            assert_eq!(notes.found.len(), warnings, "{options}");
+            let mut diagnostics = Diagnostics::default();
+            check(&options, &mut diagnostics);
+            assert!(diagnostics.ensure_no_errors().is_ok(), "{options}");
+            assert_eq!(diagnostics.entries.len(), warnings, "{options}");
         }
     }
 }

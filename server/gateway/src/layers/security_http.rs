@@ -14,30 +14,30 @@ use krakend_template::translate_regex;
 use regex::bytes::RegexSet;
 use serde_json::Value;
 
-use super::{Notes, Options, Place};
-use crate::engine::headers::put_first;
-use crate::engine::{Body, NextResponder, Responder, Visit, render};
+use super::{BuildContext, Diagnostics, OptionReader};
+use crate::engine::headers::prepend;
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render};
 
-struct Secure {
-    rules: Rules,
+struct HttpSecurityLayer {
+    rules: HttpSecurityRules,
     /// Whether the port itself has TLS.
     is_secure: bool,
     next: NextResponder,
 }
 
 #[derive(Default)]
-struct Rules {
-    hosts: Hosts,
+struct HttpSecurityRules {
+    hosts: AllowedHosts,
     /// Those that name the host instead of `Host`, the first one counts.
     host_headers: Vec<HeaderName>,
     /// With the value that says that a proxy in front has TLS.
-    secure_headers: Vec<(HeaderName, HeaderValue)>,
-    redirects: bool,
+    ssl_proxy_headers: Vec<(HeaderName, HeaderValue)>,
+    redirects_to_https: bool,
     /// Where a redirect leads; empty for the host that was asked.
     redirect_host: String,
-    strict_transport: Option<HeaderValue>,
+    hsts: Option<HeaderValue>,
     /// Also where clients came without TLS.
-    always_strict: bool,
+    force_hsts: bool,
     /// With every answer.
     headers: Vec<(HeaderName, HeaderValue)>,
     /// The one with a number of its own for each answer in it.
@@ -45,42 +45,46 @@ struct Rules {
 }
 
 #[derive(Default)]
-enum Hosts {
+enum AllowedHosts {
     #[default]
     All,
     Names(Vec<String>),
     Patterns(RegexSet),
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    Rules::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    HttpSecurityRules::parse(options, diagnostics);
 }
 
 pub fn wrap(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
-    let rules = Rules::read(options, &mut notes);
+    let mut diagnostics = Diagnostics::default();
+    let rules = HttpSecurityRules::parse(options, &mut diagnostics);
     // With half of the rules it would protect less than it says.
-    if let Some(error) = notes.found.into_iter().find(|note| note.is_error()) {
+    if let Some(error) = diagnostics
+        .entries
+        .into_iter()
+        .find(|diagnostic| diagnostic.is_error())
+    {
         return Err(error.message);
     }
-    let is_secure = place.service.is_secure;
-    Ok(Arc::new(Secure {
+    let is_secure = context.service.is_secure;
+    Ok(Arc::new(HttpSecurityLayer {
         rules,
         is_secure,
         next,
     }))
 }
 
-impl Rules {
-    fn read(options: &Value, notes: &mut Notes) -> Self {
-        let mut options = Options::new(options, notes);
+impl HttpSecurityRules {
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Self {
+        let mut options = OptionReader::new(options, diagnostics);
         let is_development = options.flag("is_development");
-        let mut rules = Rules::default();
-        for name in options.texts("host_proxy_headers") {
+        let mut rules = HttpSecurityRules::default();
+        for name in options.strings("host_proxy_headers") {
             match name.parse::<HeaderName>() {
                 Ok(name) => rules.host_headers.push(name),
                 Err(_) => options.ignored(
@@ -89,65 +93,65 @@ impl Rules {
                 ),
             }
         }
-        for (name, value) in options.renames("ssl_proxy_headers") {
+        for (name, value) in options.string_pairs("ssl_proxy_headers") {
             match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
-                (Ok(name), Ok(value)) => rules.secure_headers.push((name, value)),
+                (Ok(name), Ok(value)) => rules.ssl_proxy_headers.push((name, value)),
                 _ => options.ignored(
                     "ssl_proxy_headers",
                     format!("{name:?} is not a valid header name"),
                 ),
             }
         }
-        let hosts = options.texts("allowed_hosts");
+        let hosts = options.strings("allowed_hosts");
         let are_patterns = options.flag("allowed_hosts_are_regex");
         if is_development && !hosts.is_empty() {
             let message = "is_development switches allowed_hosts off, so every host is served; remove it in production";
-            options.doubt("is_development", message);
+            options.suspicious("is_development", message);
         } else if !hosts.is_empty() {
             rules.hosts = match are_patterns {
-                false => Hosts::Names(hosts),
+                false => AllowedHosts::Names(hosts),
                 true => match RegexSet::new(
                     hosts
                         .iter()
                         .map(|host| format!("^{}$", translate_regex(host))),
                 ) {
-                    Ok(patterns) => Hosts::Patterns(patterns),
+                    Ok(patterns) => AllowedHosts::Patterns(patterns),
                     Err(error) => {
                         options.error("allowed_hosts", format!("a pattern is invalid: {error}"));
-                        Hosts::Names(Vec::new())
+                        AllowedHosts::Names(Vec::new())
                     }
                 },
             };
         }
-        rules.redirects = options.flag("ssl_redirect") && !is_development;
+        rules.redirects_to_https = options.flag("ssl_redirect") && !is_development;
         options
-            .text("ssl_host")
+            .string("ssl_host")
             .clone_into(&mut rules.redirect_host);
-        rules.read_headers(&mut options, is_development);
-        options.end_with_restricting(&["allowed_hosts", "ssl_redirect"]);
+        rules.parse_headers(&mut options, is_development);
+        options.finish_with_restricting(&["allowed_hosts", "ssl_redirect"]);
         rules
     }
 
-    fn read_headers(&mut self, options: &mut Options<'_>, is_development: bool) {
-        let seconds = options.number("sts_seconds");
+    fn parse_headers(&mut self, options: &mut OptionReader<'_>, is_development: bool) {
+        let seconds = options.integer("sts_seconds");
         let subdomains = match options.flag("sts_include_subdomains") {
             true => "; includeSubDomains",
             false => "",
         };
         if seconds != 0 && !is_development {
             let value = format!("max-age={seconds}{subdomains}");
-            self.strict_transport = HeaderValue::from_str(&value).ok();
+            self.hsts = HeaderValue::from_str(&value).ok();
         }
-        self.always_strict = options.flag("force_sts_header");
+        self.force_hsts = options.flag("force_sts_header");
         let denies_frames = options.flag("frame_deny");
-        let frames = match options.text("custom_frame_options_value") {
+        let frames = match options.string("custom_frame_options_value") {
             "" if denies_frames => "DENY",
             custom => custom,
         };
-        let either = |is_on: bool, value: &'static str| if is_on { value } else { "" };
-        let sniffing = either(options.flag("content_type_nosniff"), "nosniff");
-        let scripts = either(options.flag("browser_xss_filter"), "1; mode=block");
-        let mut policy = options.text("content_security_policy");
+        let value_if = |is_on: bool, value: &'static str| if is_on { value } else { "" };
+        let sniffing = value_if(options.flag("content_type_nosniff"), "nosniff");
+        let xss_protection = value_if(options.flag("browser_xss_filter"), "1; mode=block");
+        let mut policy = options.string("content_security_policy");
         if policy.contains("$NONCE") {
             self.policy_with_nonce = Some(policy.to_owned());
             policy = "";
@@ -155,12 +159,12 @@ impl Rules {
         for (key, name, value) in [
             ("custom_frame_options_value", X_FRAME_OPTIONS, frames),
             ("content_type_nosniff", X_CONTENT_TYPE_OPTIONS, sniffing),
-            ("browser_xss_filter", X_XSS_PROTECTION, scripts),
+            ("browser_xss_filter", X_XSS_PROTECTION, xss_protection),
             ("content_security_policy", CONTENT_SECURITY_POLICY, policy),
             (
                 "referrer_policy",
                 REFERRER_POLICY,
-                options.text("referrer_policy"),
+                options.string("referrer_policy"),
             ),
         ] {
             // Go writes line breaks in a header as spaces.
@@ -176,30 +180,39 @@ impl Rules {
         }
     }
 
-    fn host<'r>(&self, client: &'r HeaderMap) -> &'r [u8] {
-        let named = self.host_headers.iter().filter_map(|name| client.get(name));
-        let named = named.chain(client.get(HOST)).find(|host| !host.is_empty());
-        named.map(HeaderValue::as_bytes).unwrap_or_default()
+    fn host<'r>(&self, request_headers: &'r HeaderMap) -> &'r [u8] {
+        let candidates = self
+            .host_headers
+            .iter()
+            .filter_map(|name| request_headers.get(name));
+        let candidates = candidates
+            .chain(request_headers.get(HOST))
+            .find(|host| !host.is_empty());
+        candidates.map(HeaderValue::as_bytes).unwrap_or_default()
     }
 
-    fn serves(&self, host: &[u8]) -> bool {
+    fn allows_host(&self, host: &[u8]) -> bool {
         match &self.hosts {
-            Hosts::All => true,
-            Hosts::Names(names) => {
+            AllowedHosts::All => true,
+            AllowedHosts::Names(names) => {
                 let mut names = names.iter();
                 names.any(|name| name.as_bytes().eq_ignore_ascii_case(host))
             }
-            Hosts::Patterns(patterns) => patterns.is_match(host),
+            AllowedHosts::Patterns(patterns) => patterns.is_match(host),
         }
     }
 
     /// The answer to a request that goes no further.
-    fn refuse(&self, request: &Parts, is_secure: bool) -> Option<Response<Body>> {
+    fn reject_or_redirect(
+        &self,
+        request: &Parts,
+        is_secure: bool,
+    ) -> Option<Response<GatewayBody>> {
         let host = self.host(&request.headers);
-        if !self.serves(host) {
+        if !self.allows_host(host) {
             return Some(bad_host());
         }
-        if !self.redirects || is_secure {
+        if !self.redirects_to_https || is_secure {
             return None;
         }
         let host = match self.redirect_host.as_str() {
@@ -219,26 +232,26 @@ impl Rules {
         })
     }
 
-    fn write(&self, headers: &mut HeaderMap, is_secure: bool) {
+    fn add_headers(&self, headers: &mut HeaderMap, is_secure: bool) {
         for (name, value) in &self.headers {
-            put_first(headers, name.clone(), value.clone());
+            prepend(headers, name.clone(), value.clone());
         }
         if let Some(policy) = &self.policy_with_nonce {
             let nonce = format!("'nonce-{:032x}'", rand::random::<u128>());
             if let Ok(policy) = policy.replace("$NONCE", &nonce).parse() {
-                put_first(headers, CONTENT_SECURITY_POLICY, policy);
+                prepend(headers, CONTENT_SECURITY_POLICY, policy);
             }
         }
-        if let Some(value) = &self.strict_transport
-            && (is_secure || self.always_strict)
+        if let Some(value) = &self.hsts
+            && (is_secure || self.force_hsts)
         {
-            put_first(headers, STRICT_TRANSPORT_SECURITY, value.clone());
+            prepend(headers, STRICT_TRANSPORT_SECURITY, value.clone());
         }
     }
 }
 
-fn bad_host() -> Response<Body> {
-    let mut response = render::refusal(StatusCode::INTERNAL_SERVER_ERROR, "Bad Host\n");
+fn bad_host() -> Response<GatewayBody> {
+    let mut response = render::rejection(StatusCode::INTERNAL_SERVER_ERROR, "Bad Host\n");
     let nosniff = HeaderValue::from_static("nosniff");
     response
         .headers_mut()
@@ -246,24 +259,24 @@ fn bad_host() -> Response<Body> {
     response
 }
 
-impl Responder for Secure {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        self.answer(visit).boxed()
+impl Responder for HttpSecurityLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
     }
 }
 
-impl Secure {
-    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
-        let request = &visit.parts;
-        let mut told = self.rules.secure_headers.iter();
+impl HttpSecurityLayer {
+    async fn handle(&self, request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let parts = &request.parts;
+        let mut proxy_headers = self.rules.ssl_proxy_headers.iter();
         let is_secure = self.is_secure
-            || request.uri.scheme_str() == Some("https")
-            || told.any(|(name, value)| request.headers.get(name) == Some(value));
-        if let Some(refusal) = self.rules.refuse(request, is_secure) {
-            return refusal;
+            || parts.uri.scheme_str() == Some("https")
+            || proxy_headers.any(|(name, value)| parts.headers.get(name) == Some(value));
+        if let Some(rejection) = self.rules.reject_or_redirect(parts, is_secure) {
+            return rejection;
         }
-        let mut response = self.next.respond(visit).await;
-        self.rules.write(response.headers_mut(), is_secure);
+        let mut response = self.next.respond(request).await;
+        self.rules.add_headers(response.headers_mut(), is_secure);
         response
     }
 }

@@ -12,104 +12,110 @@ use jiff::Zoned;
 use serde_json::Value;
 
 use super::telemetry_logging::LOG_TARGET;
-use super::{Notes, Place};
-use crate::engine::{Body, NextResponder, Responder, Visit, decode};
+use super::{BuildContext, Diagnostics};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
 
 /// What went wrong with a request, for its line in the access log. It travels with the answer.
 #[derive(Clone, Debug)]
-pub struct Failures(Arc<[String]>);
+pub struct AccessLogErrors(Arc<[String]>);
 
-impl Failures {
-    pub fn of<E: Display>(errors: impl IntoIterator<Item = E>) -> Self {
-        Failures(errors.into_iter().map(|it| it.to_string()).collect())
+impl AccessLogErrors {
+    pub fn new<E: Display>(errors: impl IntoIterator<Item = E>) -> Self {
+        AccessLogErrors(errors.into_iter().map(|it| it.to_string()).collect())
     }
 
-    pub fn travel_with(self, response: &mut Response<Body>) {
+    pub fn attach_to(self, response: &mut Response<GatewayBody>) {
         response.extensions_mut().insert(self);
     }
 }
 
 /// Travels with answers that are in no access log: the router's own redirects.
 #[derive(Clone, Copy, Debug)]
-pub struct Unlogged;
+pub struct SkipAccessLog;
 
-struct AccessLog {
-    skipped: Vec<String>,
+struct AccessLogLayer {
+    skipped_paths: Vec<String>,
     next: NextResponder,
 }
 
-pub fn check(_: &Value, _: &mut Notes) {}
+pub fn check(_: &Value, _: &mut Diagnostics) {}
 
 pub fn wrap(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
     let is_off = options.get("disable_access_log").and_then(Value::as_bool) == Some(true);
-    if is_off || !place.log.has_access_log {
+    if is_off || !context.log.has_access_log {
         return Ok(next);
     }
-    let skipped = options.get("logger_skip_paths").and_then(Value::as_array);
-    let skipped = skipped.into_iter().flatten().filter_map(Value::as_str);
-    let skipped = skipped.map(str::to_owned).collect();
-    Ok(Arc::new(AccessLog { skipped, next }))
+    let skipped_paths = options.get("logger_skip_paths").and_then(Value::as_array);
+    let skipped_paths = skipped_paths
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str);
+    let skipped_paths = skipped_paths.map(str::to_owned).collect();
+    Ok(Arc::new(AccessLogLayer {
+        skipped_paths,
+        next,
+    }))
 }
 
-impl AccessLog {
-    async fn tell(&self, visit: Box<Visit>) -> Response<Body> {
+impl AccessLogLayer {
+    async fn respond_and_log(&self, request: Box<ClientRequest>) -> Response<GatewayBody> {
         let started = Instant::now();
-        let (method, uri) = (visit.parts.method.clone(), visit.parts.uri.clone());
-        let client = visit.client;
-        let response = self.next.respond(visit).await;
-        let line = Line {
+        let (method, uri) = (request.parts.method.clone(), request.parts.uri.clone());
+        let client = request.client_ip;
+        let response = self.next.respond(request).await;
+        let line = AccessLogLine {
             path: decode(uri.path()).unwrap_or_default(),
-            took: started.elapsed(),
+            latency: started.elapsed(),
             status: response.status().as_u16(),
             uri: &uri,
             method,
             client,
         };
-        let is_skipped = response.extensions().get::<Unlogged>().is_some()
-            || self.skipped.iter().any(|path| *path == line.path);
+        let is_skipped = response.extensions().get::<SkipAccessLog>().is_some()
+            || self.skipped_paths.iter().any(|path| *path == line.path);
         if !is_skipped {
             tracing::info!(target: LOG_TARGET, "{line}");
-            let failures = response.extensions().get::<Failures>();
-            for (at, why) in failures.iter().flat_map(|it| it.0.iter()).enumerate() {
-                tracing::info!(target: LOG_TARGET, "Error #{:02}: {why}", at + 1);
+            let errors = response.extensions().get::<AccessLogErrors>();
+            for (index, error) in errors.iter().flat_map(|it| it.0.iter()).enumerate() {
+                tracing::info!(target: LOG_TARGET, "Error #{:02}: {error}", index + 1);
             }
         }
         response
     }
 }
 
-impl Responder for AccessLog {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
+impl Responder for AccessLogLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         match tracing::enabled!(target: LOG_TARGET, tracing::Level::INFO) {
-            true => self.tell(visit).boxed(),
-            false => self.next.respond(visit),
+            true => self.respond_and_log(request).boxed(),
+            false => self.next.respond(request),
         }
     }
 }
 
 /// A line as gin writes it.
-struct Line<'l> {
+struct AccessLogLine<'l> {
     path: std::borrow::Cow<'l, str>,
     uri: &'l Uri,
     method: Method,
     client: IpAddr,
     status: u16,
-    took: Duration,
+    latency: Duration,
 }
 
-impl Display for Line<'_> {
+impl Display for AccessLogLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = Zoned::now();
         let time = time.strftime("%Y/%m/%d - %H:%M:%S");
-        let (status, took) = (self.status, took(self.took));
+        let (status, latency) = (self.status, go_duration(self.latency));
         let (client, method) = (self.client.to_string(), self.method.as_str());
         write!(
             f,
-            "[GIN] {time} | {status:>3} | {took:>8} | {client:>15} | {method:<7}  "
+            "[GIN] {time} | {status:>3} | {latency:>8} | {client:>15} | {method:<7}  "
         )?;
         match self.uri.query().filter(|query| !query.is_empty()) {
             Some(query) => write!(f, "{:?}", format_args!("{}?{query}", self.path).to_string()),
@@ -119,24 +125,24 @@ impl Display for Line<'_> {
 }
 
 /// As Go writes durations, with as many digits as gin leaves.
-fn took(took: Duration) -> String {
-    let nanos = took.as_nanos() as u64;
-    let digits = match nanos {
+fn go_duration(go_duration: Duration) -> String {
+    let nanos = go_duration.as_nanos() as u64;
+    let precision = match nanos {
         60_000_000_001.. => 10_000_000_000,
         1_000_000_001.. => 10_000_000,
         1_000_001.. => 10_000,
         _ => 1,
     };
-    let kept = Duration::from_nanos(nanos - nanos % digits);
+    let truncated = Duration::from_nanos(nanos - nanos % precision);
     let mut text = String::with_capacity(12);
     // Writing to a String cannot fail.
-    let _ = match kept.as_secs() {
+    let _ = match truncated.as_secs() {
         seconds @ 3_600.. => {
             let (hours, rest) = (seconds / 3_600, seconds % 3_600);
             write!(text, "{hours}h{}m{}s", rest / 60, rest % 60)
         }
         seconds @ 60.. => write!(text, "{}m{}s", seconds / 60, seconds % 60),
-        _ => write!(text, "{kept:?}"),
+        _ => write!(text, "{truncated:?}"),
     };
     text
 }
@@ -148,31 +154,31 @@ mod tests {
     #[test]
     fn a_line_looks_as_gin_writes_it() {
         let uri: Uri = "/a%20b?x=%22&b=1".parse().expect("an address");
-        let line = Line {
+        let line = AccessLogLine {
             path: decode(uri.path()).expect("a path"),
             uri: &uri,
             method: Method::GET,
             client: [127, 0, 0, 1].into(),
             status: 500,
-            took: Duration::from_nanos(52_534_999),
+            latency: Duration::from_nanos(52_534_999),
         };
         let line = line.to_string();
-        let (begin, rest) = line.split_at("[GIN] 2026/12/24 - 12:14:44".len());
-        assert!(begin.starts_with("[GIN] 2"), "{line}");
-        let wanted = r#" | 500 |  52.53ms |       127.0.0.1 | GET      "/a b?x=%22&b=1""#;
-        assert_eq!(rest, wanted);
+        let (prefix, rest) = line.split_at("[GIN] 2026/12/24 - 12:14:44".len());
+        assert!(prefix.starts_with("[GIN] 2"), "{line}");
+        let expected = r#" | 500 |  52.53ms |       127.0.0.1 | GET      "/a b?x=%22&b=1""#;
+        assert_eq!(rest, expected);
     }
 
     #[test]
     fn durations_look_as_go_writes_them() {
-        for (nanos, wanted) in [
+        for (nanos, expected) in [
             (66_545, "66.545µs"),
             (3_300_999, "3.3ms"),
             (1_219_999_999, "1.21s"),
             (75_000_000_000, "1m10s"),
             (3_600_000_000_000, "1h0m0s"),
         ] {
-            assert_eq!(took(Duration::from_nanos(nanos)), wanted);
+            assert_eq!(go_duration(Duration::from_nanos(nanos)), expected);
         }
     }
 }

@@ -6,27 +6,27 @@ use jiff::Zoned;
 
 /// One thing to write.
 #[derive(Debug)]
-pub struct Record {
-    pub number: u64,
+pub struct LogRecord {
+    pub sequence: u64,
     pub time: Zoned,
     pub level: &'static str,
     pub message: String,
 }
 
 #[derive(Clone, Debug)]
-pub struct Pattern(Vec<Piece>);
+pub struct LogPattern(Vec<LogPatternSegment>);
 
 #[derive(Clone, Debug)]
-enum Piece {
+enum LogPatternSegment {
     Text(String),
-    Time(TimeForm),
-    Variable(Variable, Width),
+    Time(TimeFormat),
+    LogVariable(LogVariable, FieldWidth),
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Variable {
-    Number,
-    Process,
+enum LogVariable {
+    Sequence,
+    Pid,
     Program,
     Level,
     Module,
@@ -39,27 +39,27 @@ enum Variable {
 
 /// What Go's `%-8.4s` and `%04d` ask for.
 #[derive(Clone, Copy, Debug, Default)]
-struct Width {
-    left: bool,
-    zeros: bool,
-    least: usize,
-    most: Option<usize>,
+struct FieldWidth {
+    is_left_aligned: bool,
+    is_zero_padded: bool,
+    min: usize,
+    max: Option<usize>,
 }
 
 /// A time as Go's layouts describe it.
 #[derive(Clone, Debug)]
-pub struct TimeForm {
-    form: String,
+pub struct TimeFormat {
+    strftime: String,
     /// UTC is written as `Z`.
     has_z: bool,
 }
 
-const DEFAULT_TIME: &str = "2006-01-02T15:04:05.999Z07:00";
+const DEFAULT_TIME_LAYOUT: &str = "2006-01-02T15:04:05.999Z07:00";
 /// Wider columns help nobody.
 const MAX_WIDTH: usize = 200;
 
 /// Go's reference time, piece by piece; what begins like another one comes before it.
-const TIME: [(&str, &str); 30] = [
+const GO_TO_STRFTIME: [(&str, &str); 30] = [
     ("January", "%B"),
     ("Jan", "%b"),
     ("Monday", "%A"),
@@ -92,32 +92,32 @@ const TIME: [(&str, &str); 30] = [
     ("%", "%%"),
 ];
 
-impl TimeForm {
-    pub fn read(layout: &str) -> Self {
-        let mut form = String::with_capacity(layout.len());
+impl TimeFormat {
+    pub fn parse(layout: &str) -> Self {
+        let mut strftime = String::with_capacity(layout.len());
         let mut rest = layout;
         while let Some(first) = rest.chars().next() {
-            let known = TIME.iter().find(|(go, _)| rest.starts_with(go));
-            let taken = match known {
-                Some((go, ours)) => {
-                    form.push_str(ours);
+            let known = GO_TO_STRFTIME.iter().find(|(go, _)| rest.starts_with(go));
+            let consumed = match known {
+                Some((go, directive)) => {
+                    strftime.push_str(directive);
                     go.len()
                 }
                 None => {
-                    form.push(first);
+                    strftime.push(first);
                     first.len_utf8()
                 }
             };
-            rest = rest.get(taken..).unwrap_or_default();
+            rest = rest.get(consumed..).unwrap_or_default();
         }
         let has_z = layout.contains("Z07");
-        TimeForm { form, has_z }
+        TimeFormat { strftime, has_z }
     }
 
-    pub fn write(&self, time: &Zoned) -> String {
+    pub fn format(&self, time: &Zoned) -> String {
         let mut text = String::with_capacity(32);
         // A form that cannot be written leaves the time out.
-        let _ = write!(text, "{}", time.strftime(&self.form));
+        let _ = write!(text, "{}", time.strftime(&self.strftime));
         if self.has_z && time.offset().seconds() == 0 {
             text = text.replace("+00:00", "Z").replace("+0000", "Z");
         }
@@ -125,15 +125,15 @@ impl TimeForm {
     }
 }
 
-impl Pattern {
+impl LogPattern {
     /// Fails with what is wrong with it.
-    pub fn read(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut segments = Vec::new();
         let mut rest = text;
-        let mut plain = String::new();
-        while let Some(at) = rest.find("%{") {
-            let (before, from) = rest.split_at(at);
-            plain.push_str(before);
+        let mut literal = String::new();
+        while let Some(offset) = rest.find("%{") {
+            let (before, from) = rest.split_at(offset);
+            literal.push_str(before);
             let inner = from.get(2..).unwrap_or_default();
             let letters = inner.bytes().take_while(u8::is_ascii_lowercase).count();
             let (name, after) = inner.split_at(letters);
@@ -142,44 +142,50 @@ impl Pattern {
                 None => after.strip_prefix('}').map(|rest| ("", rest)),
             };
             let Some((layout, after)) = closed.filter(|_| !name.is_empty()) else {
-                plain.push_str("%{");
+                literal.push_str("%{");
                 rest = inner;
                 continue;
             };
-            if !plain.is_empty() {
-                pieces.push(Piece::Text(std::mem::take(&mut plain)));
+            if !literal.is_empty() {
+                segments.push(LogPatternSegment::Text(std::mem::take(&mut literal)));
             }
-            pieces.push(piece(name, layout)?);
+            segments.push(parse_variable(name, layout)?);
             rest = after;
         }
-        if pieces.is_empty() {
+        if segments.is_empty() {
             return Err(format!("{text:?} has no variable such as %{{message}}"));
         }
-        plain.push_str(rest);
-        pieces.push(Piece::Text(plain));
-        Ok(Pattern(pieces))
+        literal.push_str(rest);
+        segments.push(LogPatternSegment::Text(literal));
+        Ok(LogPattern(segments))
     }
 
-    pub fn write(&self, record: &Record) -> String {
+    pub fn format(&self, record: &LogRecord) -> String {
         let mut line = String::with_capacity(64 + record.message.len());
-        for piece in &self.0 {
-            match piece {
-                Piece::Text(text) => line.push_str(text),
-                Piece::Time(form) => line.push_str(&form.write(&record.time)),
-                Piece::Variable(variable, width) => {
+        for segment in &self.0 {
+            match segment {
+                LogPatternSegment::Text(text) => line.push_str(text),
+                LogPatternSegment::Time(time_format) => {
+                    line.push_str(&time_format.format(&record.time))
+                }
+                LogPatternSegment::LogVariable(variable, width) => {
                     let program = || std::env::args().next().unwrap_or_default();
                     match variable {
-                        Variable::Number => width.put(&mut line, &record.number.to_string()),
-                        Variable::Process => width.put(&mut line, &std::process::id().to_string()),
-                        Variable::Program => {
-                            let program = program();
-                            width.put(&mut line, program.rsplit('/').next().unwrap_or_default());
+                        LogVariable::Sequence => {
+                            width.append(&mut line, &record.sequence.to_string())
                         }
-                        Variable::Level => width.put(&mut line, record.level),
-                        Variable::Module => width.put(&mut line, "KRAKEND"),
-                        Variable::Message => width.put(&mut line, &record.message),
-                        Variable::Unknown => width.put(&mut line, "???"),
-                        Variable::Color => {}
+                        LogVariable::Pid => {
+                            width.append(&mut line, &std::process::id().to_string())
+                        }
+                        LogVariable::Program => {
+                            let program = program();
+                            width.append(&mut line, program.rsplit('/').next().unwrap_or_default());
+                        }
+                        LogVariable::Level => width.append(&mut line, record.level),
+                        LogVariable::Module => width.append(&mut line, "KRAKEND"),
+                        LogVariable::Message => width.append(&mut line, &record.message),
+                        LogVariable::Unknown => width.append(&mut line, "???"),
+                        LogVariable::Color => {}
                     }
                 }
             }
@@ -188,50 +194,57 @@ impl Pattern {
     }
 }
 
-fn piece(name: &str, layout: &str) -> Result<Piece, String> {
+fn parse_variable(name: &str, layout: &str) -> Result<LogPatternSegment, String> {
     let variable = match name {
-        "time" if layout.is_empty() => return Ok(Piece::Time(TimeForm::read(DEFAULT_TIME))),
-        "time" => return Ok(Piece::Time(TimeForm::read(layout))),
-        "id" => Variable::Number,
-        "pid" => Variable::Process,
-        "program" => Variable::Program,
-        "level" => Variable::Level,
-        "module" => Variable::Module,
-        "message" => Variable::Message,
-        "color" => Variable::Color,
+        "time" if layout.is_empty() => {
+            return Ok(LogPatternSegment::Time(TimeFormat::parse(
+                DEFAULT_TIME_LAYOUT,
+            )));
+        }
+        "time" => return Ok(LogPatternSegment::Time(TimeFormat::parse(layout))),
+        "id" => LogVariable::Sequence,
+        "pid" => LogVariable::Pid,
+        "program" => LogVariable::Program,
+        "level" => LogVariable::Level,
+        "module" => LogVariable::Module,
+        "message" => LogVariable::Message,
+        "color" => LogVariable::Color,
         "longfile" | "shortfile" | "longpkg" | "shortpkg" | "longfunc" | "shortfunc"
-        | "callpath" => Variable::Unknown,
+        | "callpath" => LogVariable::Unknown,
         _ => return Err(format!("%{{{name}}} is not a known variable")),
     };
-    Ok(Piece::Variable(variable, Width::read(layout)))
+    Ok(LogPatternSegment::LogVariable(
+        variable,
+        FieldWidth::parse(layout),
+    ))
 }
 
-impl Width {
-    fn read(layout: &str) -> Self {
+impl FieldWidth {
+    fn parse(layout: &str) -> Self {
         let verb = |it: char| it.is_ascii_alphabetic();
         let flags = layout.trim_end_matches(verb);
         let numbers = flags.trim_start_matches('-');
-        let (least, most) = match numbers.split_once('.') {
-            Some((least, most)) => (least, Some(most.parse().unwrap_or(0))),
+        let (min, max) = match numbers.split_once('.') {
+            Some((min, max)) => (min, Some(max.parse().unwrap_or(0))),
             None => (numbers, None),
         };
-        Width {
-            left: flags.starts_with('-'),
-            zeros: least.starts_with('0'),
-            least: least.parse().unwrap_or(0).min(MAX_WIDTH),
-            most,
+        FieldWidth {
+            is_left_aligned: flags.starts_with('-'),
+            is_zero_padded: min.starts_with('0'),
+            min: min.parse().unwrap_or(0).min(MAX_WIDTH),
+            max,
         }
     }
 
-    fn put(self, line: &mut String, text: &str) {
-        let cut = self.most.and_then(|most| text.char_indices().nth(most));
-        let text = cut.map_or(text, |(at, _)| text.get(..at).unwrap_or(text));
-        let least = self.least;
+    fn append(self, line: &mut String, text: &str) {
+        let cut = self.max.and_then(|max| text.char_indices().nth(max));
+        let text = cut.map_or(text, |(offset, _)| text.get(..offset).unwrap_or(text));
+        let min = self.min;
         // Writing to a String cannot fail.
-        let _ = match (self.left, self.zeros) {
-            (true, _) => write!(line, "{text:<least$}"),
-            (false, true) => write!(line, "{text:0>least$}"),
-            (false, false) => write!(line, "{text:>least$}"),
+        let _ = match (self.is_left_aligned, self.is_zero_padded) {
+            (true, _) => write!(line, "{text:<min$}"),
+            (false, true) => write!(line, "{text:0>min$}"),
+            (false, false) => write!(line, "{text:>min$}"),
         };
     }
 }
@@ -242,18 +255,18 @@ mod tests {
 
     fn line(pattern: &str) -> String {
         let time = "2026-02-04T21:05:07.0801+00:00[UTC]".parse();
-        let record = Record {
-            number: 7,
+        let record = LogRecord {
+            sequence: 7,
             time: time.expect("a time"),
             level: "WARNING",
             message: "it % is {so}".to_owned(),
         };
-        Pattern::read(pattern).expect(pattern).write(&record)
+        LogPattern::parse(pattern).expect(pattern).format(&record)
     }
 
     #[test]
     fn lines_look_as_go_logging_writes_them() {
-        for (pattern, wanted) in [
+        for (pattern, expected) in [
             ("%{message}", "it % is {so}"),
             (
                 " %{time:2006/01/02 - 15:04:05.000} %{color}▶ %{level}%{color:reset} %{message}",
@@ -272,9 +285,9 @@ mod tests {
                 "0007 100% %{ KRAKEND {x}",
             ),
         ] {
-            assert_eq!(line(pattern), wanted);
+            assert_eq!(line(pattern), expected);
         }
-        assert!(Pattern::read("no variable").is_err());
-        assert!(Pattern::read("%{nothing}").is_err());
+        assert!(LogPattern::parse("no variable").is_err());
+        assert!(LogPattern::parse("%{nothing}").is_err());
     }
 }

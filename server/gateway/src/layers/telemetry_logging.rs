@@ -10,25 +10,25 @@ use jiff::Zoned;
 use serde_json::Value;
 use tracing::enabled;
 
-use super::telemetry_log_pattern::{Pattern, Record};
-use super::telemetry_syslog::Syslog;
-use super::{Notes, Place};
-use crate::config::Extra;
+use super::telemetry_log_pattern::{LogPattern, LogRecord};
+use super::telemetry_syslog::SyslogWriter;
+use super::{BuildContext, Diagnostics};
+use crate::config::ExtraConfig;
 use crate::engine::NextResponder;
 
 /// Target of the lines that a KrakenD would write to its standard output.
 pub const LOG_TARGET: &str = "gateway::output";
 pub const NAMESPACE: &str = "telemetry/logging";
 
-const DEFAULT: &str =
+const DEFAULT_PATTERN: &str =
     " %{time:2006/01/02 - 15:04:05.000} %{color}▶ %{level}%{color:reset} %{message}";
-const LOGSTASH: &str = r#"{"@timestamp":"%{time:2006-01-02T15:04:05.000+00:00}", "@version": 1, "level": "%{level}", "message": "%{message}", "module": "%{module}"}"#;
+const LOGSTASH_PATTERN: &str = r#"{"@timestamp":"%{time:2006-01-02T15:04:05.000+00:00}", "@version": 1, "level": "%{level}", "message": "%{message}", "module": "%{module}"}"#;
 /// Of the log that KrakenD has without any options.
-const PLAIN: &str = "%{time:2006/01/02 15:04:05} KRAKEND %{level}: %{message}";
+const FALLBACK_PATTERN: &str = "%{time:2006/01/02 15:04:05} KRAKEND %{level}: %{message}";
 
 /// KrakenD's levels, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum LogLevel {
     Critical,
     Error,
     Warning,
@@ -37,22 +37,22 @@ pub enum Level {
     Debug,
 }
 
-const LEVELS: [(Level, &str); 6] = [
-    (Level::Critical, "CRITICAL"),
-    (Level::Error, "ERROR"),
-    (Level::Warning, "WARNING"),
-    (Level::Notice, "NOTICE"),
-    (Level::Info, "INFO"),
-    (Level::Debug, "DEBUG"),
+const LEVELS: [(LogLevel, &str); 6] = [
+    (LogLevel::Critical, "CRITICAL"),
+    (LogLevel::Error, "ERROR"),
+    (LogLevel::Warning, "WARNING"),
+    (LogLevel::Notice, "NOTICE"),
+    (LogLevel::Info, "INFO"),
+    (LogLevel::Debug, "DEBUG"),
 ];
 
-impl Level {
+impl LogLevel {
     pub fn name(self) -> &'static str {
         let found = LEVELS.iter().find(|(level, _)| *level == self);
         found.map_or("", |(_, name)| name)
     }
 
-    fn read(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         let found = LEVELS.iter().find(|it| it.1.eq_ignore_ascii_case(name));
         found.map(|(level, _)| *level)
     }
@@ -60,56 +60,59 @@ impl Level {
 
 /// The log of one configuration.
 #[derive(Debug)]
-pub struct Log {
-    level: Level,
+pub struct GatewayLog {
+    level: LogLevel,
     /// `None` where nothing goes to standard output.
-    output: Option<(String, Pattern)>,
-    syslog: Option<Syslog>,
-    written: AtomicU64,
+    output: Option<(String, LogPattern)>,
+    syslog: Option<SyslogWriter>,
+    sequence: AtomicU64,
     pub has_access_log: bool,
 }
 
-impl Log {
+impl GatewayLog {
     /// Of a gateway of which nobody is to hear.
-    pub fn none() -> Self {
-        Log {
-            level: Level::Critical,
+    pub fn disabled() -> Self {
+        GatewayLog {
+            level: LogLevel::Critical,
             output: None,
             syslog: None,
-            written: AtomicU64::new(0),
+            sequence: AtomicU64::new(0),
             has_access_log: false,
         }
     }
 
-    pub fn new(extra: &Extra) -> Self {
+    pub fn new(extra: &ExtraConfig) -> Self {
         let options = extra.get(NAMESPACE);
-        match options.and_then(|it| read(it, &mut Notes::default())) {
-            Some(options) => Self::of(&options),
-            None => Self::plain(),
+        match options.and_then(|it| parse_options(it, &mut Diagnostics::default())) {
+            Some(options) => Self::from_options(&options),
+            None => Self::fallback(),
         }
     }
 
-    fn plain() -> Self {
-        Log {
-            level: Level::Debug,
-            output: Pattern::read(PLAIN).ok().map(|it| (String::new(), it)),
+    fn fallback() -> Self {
+        GatewayLog {
+            level: LogLevel::Debug,
+            output: LogPattern::parse(FALLBACK_PATTERN)
+                .ok()
+                .map(|it| (String::new(), it)),
             has_access_log: true,
-            ..Self::none()
+            ..Self::disabled()
         }
     }
 
-    fn of(options: &Options) -> Self {
+    fn from_options(options: &LoggingOptions) -> Self {
         let syslog = options
             .syslog
             .as_ref()
-            .map(|facility| Syslog::open(facility, options.level, &options.prefix));
+            .map(|facility| SyslogWriter::open(facility, options.level, &options.prefix));
         let syslog = match syslog.transpose() {
             Ok(syslog) => syslog,
             // KrakenD falls back in the same way.
             Err(error) => {
-                let log = Self::plain();
-                let why = format_args!("[SERVICE: Logging] Unable to create the logger: {error}");
-                log.write(Level::Error, why);
+                let log = Self::fallback();
+                let reason =
+                    format_args!("[SERVICE: Logging] Unable to create the logger: {error}");
+                log.write(LogLevel::Error, reason);
                 return log;
             }
         };
@@ -120,36 +123,36 @@ impl Log {
             };
             (prefix, options.pattern.clone())
         });
-        Log {
+        GatewayLog {
             level: options.level,
             output,
             syslog,
-            written: AtomicU64::new(0),
+            sequence: AtomicU64::new(0),
             has_access_log: true,
         }
     }
 
     pub fn error(&self, message: impl Display) {
-        self.write(Level::Error, message);
+        self.write(LogLevel::Error, message);
     }
 
     pub fn warning(&self, message: impl Display) {
-        self.write(Level::Warning, message);
+        self.write(LogLevel::Warning, message);
     }
 
-    pub fn write(&self, level: Level, message: impl Display) {
-        let is_heard = || self.syslog.is_some() || is_put(level);
-        if level > self.level || !is_heard() {
+    pub fn write(&self, level: LogLevel, message: impl Display) {
+        let has_output = || self.syslog.is_some() || is_enabled(level);
+        if level > self.level || !has_output() {
             return;
         }
-        let record = Record {
-            number: self.written.fetch_add(1, Ordering::Relaxed) + 1,
+        let record = LogRecord {
+            sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
             time: Zoned::now(),
             level: level.name(),
             message: message.to_string(),
         };
         if let Some((prefix, pattern)) = &self.output {
-            put(level, format_args!("{prefix}{}", pattern.write(&record)));
+            emit(level, format_args!("{prefix}{}", pattern.format(&record)));
         }
         if let Some(syslog) = &self.syslog {
             syslog.send(&record);
@@ -159,85 +162,85 @@ impl Log {
 
 /// The log for one layer: its lines begin with where it stands.
 #[derive(Clone)]
-pub struct NamedLog {
-    log: Arc<Log>,
-    name: Arc<str>,
+pub struct PrefixedLog {
+    log: Arc<GatewayLog>,
+    prefix: Arc<str>,
 }
 
-impl NamedLog {
+impl PrefixedLog {
     /// `name` is such as `[ENDPOINT: /users][CEL]`.
-    pub fn new(log: &Arc<Log>, name: impl Into<Arc<str>>) -> Self {
-        let (log, name) = (log.clone(), name.into());
-        NamedLog { log, name }
+    pub fn new(log: &Arc<GatewayLog>, prefix: impl Into<Arc<str>>) -> Self {
+        let (log, prefix) = (log.clone(), prefix.into());
+        PrefixedLog { log, prefix }
     }
 
     pub fn error(&self, message: impl Display) {
-        self.write(Level::Error, message);
+        self.write(LogLevel::Error, message);
     }
 
     pub fn warning(&self, message: impl Display) {
-        self.write(Level::Warning, message);
+        self.write(LogLevel::Warning, message);
     }
 
     pub fn info(&self, message: impl Display) {
-        self.write(Level::Info, message);
+        self.write(LogLevel::Info, message);
     }
 
     pub fn debug(&self, message: impl Display) {
-        self.write(Level::Debug, message);
+        self.write(LogLevel::Debug, message);
     }
 
-    fn write(&self, level: Level, message: impl Display) {
-        let line = format_args!("{} {message}", self.name);
+    fn write(&self, level: LogLevel, message: impl Display) {
+        let line = format_args!("{} {message}", self.prefix);
         self.log.write(level, line);
     }
 }
 
 /// Whether anybody reads what is [`put`] there.
-fn is_put(level: Level) -> bool {
+fn is_enabled(level: LogLevel) -> bool {
     match level {
-        Level::Critical | Level::Error => enabled!(target: LOG_TARGET, tracing::Level::ERROR),
-        Level::Warning => enabled!(target: LOG_TARGET, tracing::Level::WARN),
-        Level::Notice | Level::Info => enabled!(target: LOG_TARGET, tracing::Level::INFO),
-        Level::Debug => enabled!(target: LOG_TARGET, tracing::Level::DEBUG),
+        LogLevel::Critical | LogLevel::Error => enabled!(target: LOG_TARGET, tracing::Level::ERROR),
+        LogLevel::Warning => enabled!(target: LOG_TARGET, tracing::Level::WARN),
+        LogLevel::Notice | LogLevel::Info => enabled!(target: LOG_TARGET, tracing::Level::INFO),
+        LogLevel::Debug => enabled!(target: LOG_TARGET, tracing::Level::DEBUG),
     }
 }
 
-fn put(level: Level, line: fmt::Arguments<'_>) {
+fn emit(level: LogLevel, line: fmt::Arguments<'_>) {
     match level {
-        Level::Critical | Level::Error => tracing::error!(target: LOG_TARGET, "{line}"),
-        Level::Warning => tracing::warn!(target: LOG_TARGET, "{line}"),
-        Level::Notice | Level::Info => tracing::info!(target: LOG_TARGET, "{line}"),
-        Level::Debug => tracing::debug!(target: LOG_TARGET, "{line}"),
+        LogLevel::Critical | LogLevel::Error => tracing::error!(target: LOG_TARGET, "{line}"),
+        LogLevel::Warning => tracing::warn!(target: LOG_TARGET, "{line}"),
+        LogLevel::Notice | LogLevel::Info => tracing::info!(target: LOG_TARGET, "{line}"),
+        LogLevel::Debug => tracing::debug!(target: LOG_TARGET, "{line}"),
     }
 }
 
-struct Options {
-    level: Level,
+struct LoggingOptions {
+    level: LogLevel,
     prefix: String,
     has_prefix: bool,
     stdout: bool,
     /// The facility's name.
     syslog: Option<String>,
-    pattern: Pattern,
+    pattern: LogPattern,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
 /// Who writes has the log from its place: nothing stands around the service for it.
-pub fn wrap(_: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
+pub fn wrap(_: &Value, next: NextResponder, _: &BuildContext<'_>) -> Result<NextResponder, String> {
     Ok(next)
 }
 
 /// `None` where KrakenD takes the log that it has without options.
-fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
+fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<LoggingOptions> {
     let mut flag = |name: &str| {
         let value = options.get(name);
         if value.is_some_and(|value| !value.is_boolean()) {
             let message = format!("{name} must be true or false: KrakenD exits on anything else");
-            notes.error(format!("/{name}"), message);
+            diagnostics.error(format!("/{name}"), message);
         }
         value.and_then(Value::as_bool) == Some(true)
     };
@@ -249,29 +252,29 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
             .unwrap_or_default()
     };
     let pattern = match text("format") {
-        "logstash" => LOGSTASH,
+        "logstash" => LOGSTASH_PATTERN,
         "custom" => text("custom_format"),
-        _ => DEFAULT,
+        _ => DEFAULT_PATTERN,
     };
-    let pattern = match Pattern::read(pattern) {
+    let pattern = match LogPattern::parse(pattern) {
         Ok(pattern) => pattern,
-        Err(why) => {
+        Err(reason) => {
             let message = format!(
-                "KrakenD crashes at startup: {why}; use a value like \"%{{time:2006/01/02 15:04:05}} %{{level}} %{{message}}\""
+                "KrakenD crashes at startup: {reason}; use a value like \"%{{time:2006/01/02 15:04:05}} %{{level}} %{{message}}\""
             );
-            notes.error("/custom_format", message);
+            diagnostics.error("/custom_format", message);
             return None;
         }
     };
-    let Some(level) = Level::read(text("level")) else {
+    let Some(level) = LogLevel::from_name(text("level")) else {
         // Without anybody to write to KrakenD looks at no level.
         if stdout || syslog {
             let message = "level must be DEBUG, INFO, WARNING, ERROR or CRITICAL; otherwise KrakenD ignores all these options and logs everything";
-            notes.warn("", message);
+            diagnostics.warn("", message);
             return None;
         }
-        return Some(Options {
-            level: Level::Critical,
+        return Some(LoggingOptions {
+            level: LogLevel::Critical,
             prefix: String::new(),
             has_prefix: false,
             stdout,
@@ -279,7 +282,7 @@ fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
             pattern,
         });
     };
-    Some(Options {
+    Some(LoggingOptions {
         level,
         prefix: text("prefix").to_owned(),
         has_prefix: !matches!(text("format"), "logstash" | "custom"),
@@ -300,31 +303,31 @@ mod tests {
         for (options, level, stdout) in [
             (
                 json!({"level": "warning", "stdout": true}),
-                Some(Level::Warning),
+                Some(LogLevel::Warning),
                 true,
             ),
             (
                 json!({"level": "ERROR", "stdout": false}),
-                Some(Level::Error),
+                Some(LogLevel::Error),
                 false,
             ),
             (json!({"level": "loud", "stdout": true}), None, true),
             (json!({"stdout": true}), None, true),
         ] {
-            let mut notes = Notes::default();
-            let read = read(&options, &mut notes);
-            assert!(notes.refused().is_ok(), "{options}");
-            assert_eq!(read.as_ref().map(|it| it.level), level, "{options}");
-            assert_eq!(read.is_none_or(|it| it.stdout), stdout, "{options}");
+            let mut diagnostics = Diagnostics::default();
+            let parsed = parse_options(&options, &mut diagnostics);
+            assert!(diagnostics.ensure_no_errors().is_ok(), "{options}");
+            assert_eq!(parsed.as_ref().map(|it| it.level), level, "{options}");
+            assert_eq!(parsed.is_none_or(|it| it.stdout), stdout, "{options}");
         }
         for options in [
             json!({"level": "ERROR", "stdout": "yes"}),
             json!({"level": "ERROR", "format": "custom"}),
             json!({"level": "ERROR", "format": "custom", "custom_format": "%{text}"}),
         ] {
-            let mut notes = Notes::default();
-            read(&options, &mut notes);
-            assert!(notes.refused().is_err(), "{options}");
+            let mut diagnostics = Diagnostics::default();
+            parse_options(&options, &mut diagnostics);
+            assert!(diagnostics.ensure_no_errors().is_err(), "{options}");
         }
     }
 }

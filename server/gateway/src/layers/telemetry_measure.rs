@@ -10,84 +10,87 @@ use futures::future::BoxFuture;
 use http::Response;
 use hyper::body::Body as _;
 
-use super::Log;
-use super::telemetry_metrics::{self, Metrics};
-use super::telemetry_opentelemetry::{Exchanges, OpenTelemetry};
-use super::telemetry_pages::Pages;
-use crate::config::{self, Endpoint, ServiceConfig};
+use super::GatewayLog;
+use super::telemetry_listeners::MetricsPages;
+use super::telemetry_metrics::{self, KrakendMetrics};
+use super::telemetry_opentelemetry::{HttpClientTelemetry, OpenTelemetry};
+use crate::config::{self, EndpointConfig, ServiceConfig};
 use crate::engine::{
-    Answer, Body, CallError, NextProxy, NextResponder, Proxy, Request, Responder, Visit,
+    BackendCallError, ClientRequest, GatewayBody, NextProxy, NextResponder, Proxy, ProxyRequest,
+    ProxyResponse, Responder,
 };
 
 /// An answer of an endpoint.
-pub struct Reply {
-    pub took: Duration,
+pub struct ResponseMeasurement {
+    pub duration: Duration,
     pub status: u16,
     /// Of the body, as far as it is known when it begins.
     pub size: u64,
 }
 
 /// The end of a call on its way to the backends.
-pub struct Call<'c> {
-    pub took: Duration,
-    pub result: &'c Result<Answer, CallError>,
+pub struct CallMeasurement<'c> {
+    pub duration: Duration,
+    pub result: &'c Result<ProxyResponse, BackendCallError>,
 }
 
-impl Call<'_> {
+impl CallMeasurement<'_> {
     pub fn is_complete(&self) -> bool {
-        self.result.as_ref().is_ok_and(|answer| answer.is_complete)
+        self.result
+            .as_ref()
+            .is_ok_and(|response| response.is_complete)
     }
 
     pub fn is_error(&self) -> bool {
         match self.result {
-            Ok(answer) => !answer.errors.is_empty(),
+            Ok(response) => !response.errors.is_empty(),
             Err(_) => true,
         }
     }
 }
 
-pub type OnReply = Box<dyn Fn(&Reply) + Send + Sync>;
-pub type OnCall = Box<dyn Fn(&Call<'_>) + Send + Sync>;
+pub type ResponseObserver = Box<dyn Fn(&ResponseMeasurement) + Send + Sync>;
+pub type CallObserver = Box<dyn Fn(&CallMeasurement<'_>) + Send + Sync>;
 
 /// The meters that a service's options ask for.
 #[derive(Default)]
-pub struct Meters {
-    metrics: Option<Arc<Metrics>>,
+pub struct ServiceTelemetry {
+    metrics: Option<Arc<KrakendMetrics>>,
     open_telemetry: Option<Arc<OpenTelemetry>>,
 }
 
-impl Meters {
-    pub fn new(service: &ServiceConfig, log: &Arc<Log>) -> Self {
+impl ServiceTelemetry {
+    pub fn new(service: &ServiceConfig, log: &Arc<GatewayLog>) -> Self {
         let metrics = service.extra.get(telemetry_metrics::NAMESPACE);
-        Meters {
-            metrics: metrics.map(|options| Arc::new(Metrics::new(options))),
+        ServiceTelemetry {
+            metrics: metrics.map(|options| Arc::new(KrakendMetrics::new(options))),
             open_telemetry: OpenTelemetry::new(service, log),
         }
     }
 
     /// What is to be read, and where.
-    pub fn pages(&self) -> Pages {
-        let metrics = self.metrics.iter().flat_map(Metrics::pages);
+    pub fn pages(&self) -> MetricsPages {
+        let metrics = self.metrics.iter().flat_map(KrakendMetrics::pages);
         let open_telemetry = self.open_telemetry.iter().flat_map(|it| it.pages());
         metrics.chain(open_telemetry).collect()
     }
 
     /// Ends when collectors have what they were to be told, once the configuration is gone.
-    pub fn told(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
-        self.open_telemetry.as_ref().map(|it| it.told())
+    pub fn flush(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.open_telemetry.as_ref().map(|it| it.flush())
     }
 
-    pub fn around_router(&self, next: NextResponder) -> NextResponder {
+    pub fn wrap_router(&self, next: NextResponder) -> NextResponder {
         match &self.open_telemetry {
-            Some(open_telemetry) => open_telemetry.server(next),
+            Some(open_telemetry) => open_telemetry.wrap_router(next),
             None => next,
         }
     }
 
-    pub fn around_endpoint(&self, endpoint: &Endpoint, next: NextResponder) -> NextResponder {
-        let tell = self.metrics.as_ref().and_then(|it| it.endpoint(endpoint));
-        let next: NextResponder = match tell {
-            Some(tell) => Arc::new(MeasuredResponder { tell, next }),
+    pub fn wrap_endpoint(&self, endpoint: &EndpointConfig, next: NextResponder) -> NextResponder {
+        let observer = self.metrics.as_ref().and_then(|it| it.endpoint(endpoint));
+        let next: NextResponder = match observer {
+            Some(observer) => Arc::new(MeasuredResponder { observer, next }),
             None => next,
         };
         match &self.open_telemetry {
@@ -96,23 +99,23 @@ impl Meters {
         }
     }
 
-    pub fn around_pipe(&self, endpoint: &Endpoint, next: NextProxy) -> NextProxy {
-        let tell = self.metrics.as_ref().and_then(|it| it.pipe(endpoint));
-        let next = measured(tell, next);
+    pub fn wrap_pipe(&self, endpoint: &EndpointConfig, next: NextProxy) -> NextProxy {
+        let observer = self.metrics.as_ref().and_then(|it| it.pipe(endpoint));
+        let next = with_observer(observer, next);
         match &self.open_telemetry {
-            Some(open_telemetry) => open_telemetry.pipe(endpoint, next),
+            Some(open_telemetry) => open_telemetry.wrap_pipe(endpoint, next),
             None => next,
         }
     }
 
-    pub fn around_backend(
+    pub fn wrap_backend(
         &self,
-        endpoint: &Endpoint,
-        backend: &config::Backend,
+        endpoint: &EndpointConfig,
+        backend: &config::BackendConfig,
         next: NextProxy,
     ) -> NextProxy {
-        let tell = self.metrics.as_ref().and_then(|it| it.backend(backend));
-        let next = measured(tell, next);
+        let observer = self.metrics.as_ref().and_then(|it| it.backend(backend));
+        let next = with_observer(observer, next);
         match &self.open_telemetry {
             Some(open_telemetry) => open_telemetry.backend(endpoint, backend, next),
             None => next,
@@ -120,60 +123,63 @@ impl Meters {
     }
 
     /// Of the requests to a backend; `None` where nobody is told of them.
-    pub fn exchanges(
+    pub fn client_telemetry(
         &self,
-        endpoint: &Endpoint,
-        backend: &config::Backend,
-    ) -> Option<Arc<Exchanges>> {
+        endpoint: &EndpointConfig,
+        backend: &config::BackendConfig,
+    ) -> Option<Arc<HttpClientTelemetry>> {
         let open_telemetry = self.open_telemetry.as_ref()?;
-        open_telemetry.exchanges(endpoint, backend)
+        open_telemetry.client_telemetry(endpoint, backend)
     }
 }
 
 struct MeasuredResponder {
-    tell: OnReply,
+    observer: ResponseObserver,
     next: NextResponder,
 }
 
 impl Responder for MeasuredResponder {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let answer = async move {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let future = async move {
             let started = Instant::now();
-            let response = self.next.respond(visit).await;
-            let reply = Reply {
-                took: started.elapsed(),
+            let response = self.next.respond(request).await;
+            let measurement = ResponseMeasurement {
+                duration: started.elapsed(),
                 status: response.status().as_u16(),
                 size: response.body().size_hint().lower(),
             };
-            (self.tell)(&reply);
+            (self.observer)(&measurement);
             response
         };
-        answer.boxed()
+        future.boxed()
     }
 }
 
 struct MeasuredProxy {
-    tell: OnCall,
+    observer: CallObserver,
     next: NextProxy,
 }
 
-fn measured(tell: Option<OnCall>, next: NextProxy) -> NextProxy {
-    match tell {
-        Some(tell) => Arc::new(MeasuredProxy { tell, next }),
+fn with_observer(observer: Option<CallObserver>, next: NextProxy) -> NextProxy {
+    match observer {
+        Some(observer) => Arc::new(MeasuredProxy { observer, next }),
         None => next,
     }
 }
 
 impl Proxy for MeasuredProxy {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         let call = async move {
             let started = Instant::now();
             let result = self.next.call(request).await;
-            let call = Call {
-                took: started.elapsed(),
+            let call = CallMeasurement {
+                duration: started.elapsed(),
                 result: &result,
             };
-            (self.tell)(&call);
+            (self.observer)(&call);
             result
         };
         call.boxed()
@@ -181,12 +187,12 @@ impl Proxy for MeasuredProxy {
 }
 
 /// An endpoint as KrakenD's router writes it: `/users/:id`.
-pub fn route(endpoint: &str) -> String {
+pub fn gin_route(endpoint: &str) -> String {
     endpoint.replace('{', ":").replace('}', "")
 }
 
 /// A backend's pattern as KrakenD keeps it: `/users/{{.Id}}`.
-pub fn template(pattern: &str) -> String {
+pub fn go_template(pattern: &str) -> String {
     let mut text = String::with_capacity(pattern.len() + 4);
     let mut parts = pattern.split('{');
     text.push_str(parts.next().unwrap_or_default());

@@ -7,85 +7,89 @@ use std::time::{Duration, Instant};
 
 use sketches_ddsketch::DDSketch;
 
-use crate::json::Json;
+use crate::json::LazyJson;
 use crate::statistics::new_sketch;
 
 /// Numbers the collection times, so that nothing needs a task that empties it.
-pub struct Clock {
-    began: Instant,
-    each: Duration,
+pub struct WindowClock {
+    started: Instant,
+    window_length: Duration,
 }
 
-impl Clock {
-    pub fn new(each: Duration) -> Self {
-        let began = Instant::now();
-        Clock { began, each }
+impl WindowClock {
+    pub fn new(window_length: Duration) -> Self {
+        let started = Instant::now();
+        WindowClock {
+            started,
+            window_length,
+        }
     }
 
     pub fn window(&self) -> u64 {
-        let passed = self.began.elapsed().as_nanos() / self.each.as_nanos().max(1);
-        u64::try_from(passed).unwrap_or(u64::MAX)
+        let elapsed_windows =
+            self.started.elapsed().as_nanos() / self.window_length.as_nanos().max(1);
+        u64::try_from(elapsed_windows).unwrap_or(u64::MAX)
     }
 }
 
 /// What was measured within one collection time.
 #[derive(Default)]
-pub struct Histogram(Mutex<Measured>);
+pub struct WindowedHistogram(Mutex<HistogramWindow>);
 
 #[derive(Default)]
-struct Measured {
+struct HistogramWindow {
     window: u64,
     /// `None` before the first value.
     values: Option<(DDSketch, f64)>,
 }
 
-impl Histogram {
+impl WindowedHistogram {
     pub fn add(&self, window: u64, value: f64) {
-        let mut measured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        measured.enter(window);
-        let (sketch, squares) = measured.values.get_or_insert_with(|| (new_sketch(), 0.0));
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance_to(window);
+        let (sketch, squares) = state.values.get_or_insert_with(|| (new_sketch(), 0.0));
         sketch.add(value);
         *squares += value * value;
     }
 
-    pub fn tell(&self, lines: &mut Lines, name: &str, window: u64) {
-        let mut measured = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        measured.enter(window);
-        let values = measured.values.as_ref();
+    pub fn report(&self, snapshot: &mut MetricsSnapshot, name: &str, window: u64) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance_to(window);
+        let values = state.values.as_ref();
         let count = values.map_or(0.0, |(sketch, _)| sketch.count() as f64);
-        let of = |get: fn(&DDSketch) -> Option<f64>| {
+        let statistic = |get: fn(&DDSketch) -> Option<f64>| {
             values
                 .and_then(|(sketch, _)| get(sketch))
                 .unwrap_or_default()
         };
-        let mean = of(DDSketch::sum) / count.max(1.0);
+        let mean = statistic(DDSketch::sum) / count.max(1.0);
         let squares = values.map_or(0.0, |(_, squares)| squares / count.max(1.0));
-        lines.add(format!("{name}.count"), count);
-        lines.add(format!("{name}.max"), of(DDSketch::max));
-        lines.add(format!("{name}.min"), of(DDSketch::min));
-        lines.add(format!("{name}.mean"), mean);
+        snapshot.add(format!("{name}.count"), count);
+        snapshot.add(format!("{name}.max"), statistic(DDSketch::max));
+        snapshot.add(format!("{name}.min"), statistic(DDSketch::min));
+        snapshot.add(format!("{name}.mean"), mean);
         let deviation = (squares - mean * mean).max(0.0).sqrt();
-        lines.add(format!("{name}.std-dev"), deviation);
-        for (part, word) in [
+        snapshot.add(format!("{name}.std-dev"), deviation);
+        for (quantile, label) in [
             (0.5, "50"),
             (0.75, "75"),
             (0.95, "95"),
             (0.99, "99"),
             (0.999, "999"),
         ] {
-            let value = values.and_then(|(sketch, _)| sketch.quantile(part).ok().flatten());
-            lines.add(
-                format!("{name}.{word}-percentile"),
+            let value = values.and_then(|(sketch, _)| sketch.quantile(quantile).ok().flatten());
+            snapshot.add(
+                format!("{name}.{label}-percentile"),
                 value.unwrap_or_default(),
             );
         }
     }
 }
 
-impl Measured {
-    fn enter(&mut self, window: u64) {
+impl HistogramWindow {
+    fn advance_to(&mut self, window: u64) {
         if self.window != window {
-            *self = Measured {
+            *self = HistogramWindow {
                 window,
                 values: None,
             };
@@ -95,34 +99,34 @@ impl Measured {
 
 /// A counter with what the last collection time added.
 #[derive(Default)]
-pub struct Tally(Mutex<Counted>);
+pub struct WindowedCounter(Mutex<CounterState>);
 
 #[derive(Default)]
-struct Counted {
+struct CounterState {
     window: u64,
     current: u64,
     last: u64,
     total: u64,
 }
 
-impl Tally {
+impl WindowedCounter {
     pub fn add(&self, window: u64) {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counted.enter(window);
-        counted.current += 1;
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance_to(window);
+        state.current += 1;
     }
 
-    pub fn tell(&self, lines: &mut Lines, name: &str, window: u64) {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counted.enter(window);
-        lines.add(name.to_owned(), counted.current as f64);
-        lines.add(format!("{name}-gauge"), counted.last as f64);
-        lines.add(format!("{name}-total"), counted.total as f64);
+    pub fn report(&self, snapshot: &mut MetricsSnapshot, name: &str, window: u64) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance_to(window);
+        snapshot.add(name.to_owned(), state.current as f64);
+        snapshot.add(format!("{name}-gauge"), state.last as f64);
+        snapshot.add(format!("{name}-total"), state.total as f64);
     }
 }
 
-impl Counted {
-    fn enter(&mut self, window: u64) {
+impl CounterState {
+    fn advance_to(&mut self, window: u64) {
         if window <= self.window {
             return;
         }
@@ -138,18 +142,18 @@ impl Counted {
 
 /// The page: names with numbers, sorted.
 #[derive(Default)]
-pub struct Lines(BTreeMap<String, f64>);
+pub struct MetricsSnapshot(BTreeMap<String, f64>);
 
-impl Lines {
+impl MetricsSnapshot {
     pub fn add(&mut self, name: String, value: f64) {
         self.0.insert(name, value);
     }
 
     /// One a line, as Go's expvar writes them.
-    pub fn write(&self) -> String {
+    pub fn to_json(&self) -> String {
         let mut text = String::with_capacity(64 + self.0.len() * 96);
         for (name, value) in &self.0 {
-            let name = Json::string(name).to_bytes();
+            let name = LazyJson::string(name).to_bytes();
             let separator = if text.is_empty() { "{\n" } else { ",\n" };
             // Writing to a String cannot fail.
             let _ = write!(
@@ -169,45 +173,48 @@ impl Lines {
 mod tests {
     use super::*;
 
-    fn told(tell: impl FnOnce(&mut Lines)) -> BTreeMap<String, f64> {
-        let mut lines = Lines::default();
-        tell(&mut lines);
-        let text = lines.write();
-        let read: BTreeMap<String, f64> = serde_json::from_str(&text).expect("JSON");
-        assert_eq!(read, lines.0, "{text}");
-        read
+    fn reported(report: impl FnOnce(&mut MetricsSnapshot)) -> BTreeMap<String, f64> {
+        let mut snapshot = MetricsSnapshot::default();
+        report(&mut snapshot);
+        let text = snapshot.to_json();
+        let parsed: BTreeMap<String, f64> = serde_json::from_str(&text).expect("JSON");
+        assert_eq!(parsed, snapshot.0, "{text}");
+        parsed
     }
 
     #[test]
-    fn a_histogram_has_what_came_since_the_collection_time_began() {
-        let histogram = Histogram::default();
+    fn a_histogram_holds_only_the_values_of_the_current_window() {
+        let histogram = WindowedHistogram::default();
         for value in [1.0, 2.0, 6.0] {
             histogram.add(3, value);
         }
-        let now = told(|lines| histogram.tell(lines, "x", 3));
+        let now = reported(|snapshot| histogram.report(snapshot, "x", 3));
         assert_eq!(
             (now["x.count"], now["x.min"], now["x.max"], now["x.mean"]),
             (3.0, 1.0, 6.0, 3.0)
         );
         assert!((now["x.std-dev"] - (14.0_f64 / 3.0).sqrt()).abs() < 1e-9);
         assert!((now["x.50-percentile"] - 2.0).abs() < 0.1);
-        let later = told(|lines| histogram.tell(lines, "x", 4));
+        let later = reported(|snapshot| histogram.report(snapshot, "x", 4));
         assert!(later.len() == 10 && later.values().all(|value| *value == 0.0));
     }
 
     #[test]
-    fn a_tally_is_added_up_when_a_collection_time_is_over() {
-        let tally = Tally::default();
-        tally.add(0);
-        tally.add(0);
-        tally.add(1);
-        for (window, wanted) in [
+    fn a_counter_is_added_to_its_total_when_a_window_ends() {
+        let counter = WindowedCounter::default();
+        counter.add(0);
+        counter.add(0);
+        counter.add(1);
+        for (window, expected) in [
             (1, [1.0, 2.0, 2.0]),
             (2, [0.0, 1.0, 3.0]),
             (9, [0.0, 0.0, 3.0]),
         ] {
-            let told = told(|lines| tally.tell(lines, "x", window));
-            assert_eq!([told["x"], told["x-gauge"], told["x-total"]], wanted);
+            let reported = reported(|snapshot| counter.report(snapshot, "x", window));
+            assert_eq!(
+                [reported["x"], reported["x-gauge"], reported["x-total"]],
+                expected
+            );
         }
     }
 }

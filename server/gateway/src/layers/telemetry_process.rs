@@ -11,23 +11,23 @@ use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
 #[derive(Debug)]
-pub struct Process;
+pub struct ProcessCollector;
 
 /// What `/proc/self/stat` says.
 #[derive(Debug, PartialEq)]
-struct Used {
+struct ProcessUsage {
     cpu_ticks: u64,
     virtual_bytes: u64,
     resident_pages: u64,
 }
 
-impl Used {
-    fn read(stat: &str) -> Option<Self> {
+impl ProcessUsage {
+    fn parse(stat: &str) -> Option<Self> {
         // The program's name may hold anything.
         let (_, fields) = stat.rsplit_once(')')?;
         let fields: Vec<_> = fields.split_whitespace().collect();
-        let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
-        Some(Used {
+        let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
+        Some(ProcessUsage {
             cpu_ticks: number(11)? + number(12)?,
             virtual_bytes: number(20)?,
             resident_pages: number(21)?,
@@ -35,40 +35,41 @@ impl Used {
     }
 }
 
-impl Collector for Process {
+impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        let Some(used) = Used::read(&stat) else {
+        let Some(usage) = ProcessUsage::parse(&stat) else {
             return Ok(());
         };
-        let cpu = ConstCounter::new(used.cpu_ticks as f64 / clock_ticks_per_second() as f64);
-        let told = encoder.encode_descriptor(
+        let cpu = ConstCounter::new(usage.cpu_ticks as f64 / clock_ticks_per_second() as f64);
+        let metric_encoder = encoder.encode_descriptor(
             "process_cpu_seconds",
             "CPU time spent",
             None,
             cpu.metric_type(),
         )?;
-        cpu.encode(told)?;
+        cpu.encode(metric_encoder)?;
         let open_files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-        let most_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let memory = used.resident_pages as f64 * page_size() as f64;
+        let max_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let memory = usage.resident_pages as f64 * page_size() as f64;
         for (name, help, value) in [
             ("process_resident_memory_bytes", "Memory in use", memory),
             (
                 "process_virtual_memory_bytes",
                 "Memory that is laid out",
-                used.virtual_bytes as f64,
+                usage.virtual_bytes as f64,
             ),
             (
                 "process_open_fds",
                 "Open files and connections",
                 open_files as f64,
             ),
-            ("process_max_fds", "Most of them", most_files as f64),
+            ("process_max_fds", "Most of them", max_files as f64),
         ] {
             let gauge = ConstGauge::new(value);
-            let told = encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
-            gauge.encode(told)?;
+            let metric_encoder =
+                encoder.encode_descriptor(name, help, None, gauge.metric_type())?;
+            gauge.encode(metric_encoder)?;
         }
         Ok(())
     }
@@ -81,12 +82,12 @@ mod tests {
     #[test]
     fn the_kernels_line_is_read_whatever_the_program_is_called() {
         let line = "7 (a) b) S 1 2 3 4 5 6 7 8 9 10 150 50 13 14 15 16 17 18 19 4096 3 22";
-        let used = Used {
+        let usage = ProcessUsage {
             cpu_ticks: 200,
             virtual_bytes: 4096,
             resident_pages: 3,
         };
-        assert_eq!(Used::read(line), Some(used));
-        assert_eq!(Used::read(""), None);
+        assert_eq!(ProcessUsage::parse(line), Some(usage));
+        assert_eq!(ProcessUsage::parse(""), None);
     }
 }

@@ -3,47 +3,47 @@
 use std::io;
 use std::os::unix::net::UnixDatagram;
 
-use super::telemetry_log_pattern::{Record, TimeForm};
-use super::telemetry_logging::Level;
+use super::telemetry_log_pattern::{LogRecord, TimeFormat};
+use super::telemetry_logging::LogLevel;
 
-const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+const SOCKET_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 /// `local3`, as KrakenD takes it.
 const DEFAULT_FACILITY: u8 = 19;
 
 #[derive(Debug)]
-pub struct Syslog {
+pub struct SyslogWriter {
     socket: UnixDatagram,
     priority: u8,
     tag: String,
-    time: TimeForm,
+    time_format: TimeFormat,
 }
 
-impl Syslog {
-    pub fn open(facility: &str, level: Level, prefix: &str) -> io::Result<Self> {
+impl SyslogWriter {
+    pub fn open(facility: &str, level: LogLevel, prefix: &str) -> io::Result<Self> {
         let socket = UnixDatagram::unbound()?;
-        let connected = SOCKETS.iter().any(|path| socket.connect(path).is_ok());
+        let connected = SOCKET_PATHS.iter().any(|path| socket.connect(path).is_ok());
         if !connected {
             return Err(io::Error::other("Unix syslog delivery error"));
         }
         // A log that takes nothing must not hold requests up.
         socket.set_nonblocking(true)?;
         let program = std::env::args().next().unwrap_or_default();
-        Ok(Syslog {
+        Ok(SyslogWriter {
             socket,
             priority: priority(facility, level),
             tag: match prefix {
                 "" => program,
                 prefix => prefix.to_owned(),
             },
-            time: TimeForm::read("Jan 02 15:04:05"),
+            time_format: TimeFormat::parse("Jan 02 15:04:05"),
         })
     }
 
-    pub fn send(&self, record: &Record) {
+    pub fn send(&self, record: &LogRecord) {
         let text = format!(
             "<{}>{} {}[{}]: {} > {}\n",
             self.priority,
-            self.time.write(&record.time),
+            self.time_format.format(&record.time),
             self.tag,
             std::process::id(),
             record.level,
@@ -55,18 +55,18 @@ impl Syslog {
 }
 
 /// KrakenD gives all lines the severity of the configured level.
-fn priority(facility: &str, level: Level) -> u8 {
+fn priority(facility: &str, level: LogLevel) -> u8 {
     let local = facility.to_lowercase();
     let local = local.strip_prefix("local").and_then(|it| it.parse().ok());
     let facility = local
         .filter(|number: &u8| *number < 8)
         .map_or(DEFAULT_FACILITY, |number| 16 + number);
     let severity = match level {
-        Level::Critical | Level::Notice => 2,
-        Level::Error => 3,
-        Level::Warning => 4,
-        Level::Info => 6,
-        Level::Debug => 7,
+        LogLevel::Critical | LogLevel::Notice => 2,
+        LogLevel::Error => 3,
+        LogLevel::Warning => 4,
+        LogLevel::Info => 6,
+        LogLevel::Debug => 7,
     };
     facility * 8 + severity
 }
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn priorities_are_those_of_krakend() {
-        assert_eq!(priority("", Level::Critical), 19 * 8 + 2);
-        assert_eq!(priority("LOCAL7", Level::Debug), 23 * 8 + 7);
-        assert_eq!(priority("local9", Level::Error), 19 * 8 + 3);
+        assert_eq!(priority("", LogLevel::Critical), 19 * 8 + 2);
+        assert_eq!(priority("LOCAL7", LogLevel::Debug), 23 * 8 + 7);
+        assert_eq!(priority("local9", LogLevel::Error), 19 * 8 + 3);
     }
 }

@@ -4,17 +4,17 @@ use http::Uri;
 
 use crate::engine::escape;
 
-pub fn parsed(query: &str) -> Vec<(String, String)> {
-    let mut pairs: Vec<_> = escape::pairs(query).collect();
+pub fn parse(query: &str) -> Vec<(String, String)> {
+    let mut pairs: Vec<_> = escape::query_pairs(query).collect();
     pairs.sort_by(|a, b| a.0.cmp(&b.0));
     pairs
 }
 
-pub fn of(uri: &Uri) -> Vec<(String, String)> {
-    parsed(uri.query().unwrap_or_default())
+pub fn from_uri(uri: &Uri) -> Vec<(String, String)> {
+    parse(uri.query().unwrap_or_default())
 }
 
-pub fn encoded(query: &[(String, String)]) -> String {
+pub fn encode(query: &[(String, String)]) -> String {
     let mut text = String::new();
     for (name, value) in query {
         if !text.is_empty() {
@@ -30,12 +30,12 @@ pub fn encoded(query: &[(String, String)]) -> String {
 /// Gives a name one value.
 pub fn set(query: &mut Vec<(String, String)>, name: String, value: String) {
     query.retain(|it| it.0 != name);
-    let at = query.partition_point(|it| it.0 < name);
-    query.insert(at, (name, value));
+    let index = query.partition_point(|it| it.0 < name);
+    query.insert(index, (name, value));
 }
 
 /// The same address with another query; `None` where that is none.
-pub fn with(uri: &Uri, query: &str) -> Option<Uri> {
+pub fn replace_in(uri: &Uri, query: &str) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
     let path = match query.is_empty() {
         true => uri.path().to_owned(),

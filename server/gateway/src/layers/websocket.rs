@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Notes, Options};
-use crate::config::Endpoint;
+use super::{Diagnostics, OptionReader};
+use crate::config::EndpointConfig;
 
 pub const NAMESPACE: &str = "websocket";
 
 const DIRECT: &str = "enable_direct_communication";
 /// They tune the multiplexer of KrakenD Enterprise, or its buffers.
-const WITHOUT_EFFECT: [&str; 9] = [
+const IGNORED_OPTIONS: [&str; 9] = [
     "backoff_strategy",
     "connect_event",
     "disable_otel_metrics",
@@ -40,38 +40,38 @@ pub struct WebSocketOptions {
     pub write_timeout: Duration,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     if options[DIRECT] != true {
         let message = format!(
             "the embedded gateway does not multiplex WebSockets; set {DIRECT:?}: true for one backend connection for each client, or run this fleet on KrakenD Enterprise"
         );
-        return notes.lacks("", message);
+        return diagnostics.unsupported("", message);
     }
-    WebSocketOptions::read(options, notes);
+    WebSocketOptions::parse(options, diagnostics);
 }
 
 impl WebSocketOptions {
     /// `None` unless the endpoint relays WebSockets.
-    pub fn of(endpoint: &Endpoint) -> Option<Self> {
+    pub fn for_endpoint(endpoint: &EndpointConfig) -> Option<Self> {
         let options = endpoint
             .extra
             .get(NAMESPACE)
             .filter(|it| it[DIRECT] == true)?;
-        Some(Self::read(options, &mut Notes::default()))
+        Some(Self::parse(options, &mut Diagnostics::default()))
     }
 
-    fn read(options: &Value, notes: &mut Notes) -> Self {
-        let mut options = Options::new(options, notes);
-        options.leave(DIRECT);
-        WITHOUT_EFFECT.iter().for_each(|it| options.leave(it));
+    fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Self {
+        let mut options = OptionReader::new(options, diagnostics);
+        options.mark_known(DIRECT);
+        IGNORED_OPTIONS.iter().for_each(|it| options.mark_known(it));
         let seconds = Duration::from_secs;
         let client_timeout = options.duration("pong_wait").unwrap_or(seconds(60));
         let backend_timeout = options.duration("timeout").unwrap_or(seconds(300));
         let ping_period = options.duration("ping_period").unwrap_or(seconds(54));
         let max_message_bytes = options.count("max_message_size", u64::from(u32::MAX));
-        let read = Self {
-            input_headers: options.texts("input_headers"),
-            subprotocols: options.texts("subprotocols"),
+        let parsed = Self {
+            input_headers: options.strings("input_headers"),
+            subprotocols: options.strings("subprotocols"),
             max_message_bytes: max_message_bytes.filter(|it| *it > 0).unwrap_or(512),
             // A healthy peer must get its ping in time to respond.
             ping_period: ping_period.min(client_timeout.min(backend_timeout) * 9 / 10),
@@ -79,7 +79,7 @@ impl WebSocketOptions {
             backend_timeout,
             write_timeout: options.duration("write_wait").unwrap_or(seconds(10)),
         };
-        options.end();
-        read
+        options.finish();
+        parsed
     }
 }

@@ -6,55 +6,55 @@ use std::time::{Duration, Instant};
 
 /// When a connection last did something.
 #[derive(Debug)]
-pub(super) struct Activity {
-    opened: Instant,
-    requests: AtomicUsize,
+pub(super) struct ConnectionActivity {
+    opened_at: Instant,
+    active_requests: AtomicUsize,
     /// Since it was opened.
-    last_ms: AtomicU64,
+    last_active_ms: AtomicU64,
 }
 
-impl Activity {
+impl ConnectionActivity {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
-            opened: Instant::now(),
-            requests: AtomicUsize::new(0),
-            last_ms: AtomicU64::new(0),
+            opened_at: Instant::now(),
+            active_requests: AtomicUsize::new(0),
+            last_active_ms: AtomicU64::new(0),
         })
     }
 
     /// Something came.
     pub(super) fn touch(&self) {
-        let now_ms = self.opened.elapsed().as_millis() as u64;
-        self.last_ms.store(now_ms, Ordering::Relaxed);
+        let now_ms = self.opened_at.elapsed().as_millis() as u64;
+        self.last_active_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// A request, until what is returned is dropped.
-    pub(super) fn begin(self: &Arc<Self>) -> Busy {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        Busy(Arc::clone(self))
+    pub(super) fn begin_request(self: &Arc<Self>) -> ActiveRequestGuard {
+        self.active_requests.fetch_add(1, Ordering::Relaxed);
+        ActiveRequestGuard(Arc::clone(self))
     }
 
     /// Whether a request is being answered.
     pub(super) fn is_busy(&self) -> bool {
-        self.requests.load(Ordering::Relaxed) > 0
+        self.active_requests.load(Ordering::Relaxed) > 0
     }
 
     /// For how long there has been nothing to do.
-    pub(super) fn idle(&self) -> Duration {
+    pub(super) fn idle_time(&self) -> Duration {
         if self.is_busy() {
             return Duration::ZERO;
         }
-        let last = Duration::from_millis(self.last_ms.load(Ordering::Relaxed));
-        self.opened.elapsed().saturating_sub(last)
+        let last = Duration::from_millis(self.last_active_ms.load(Ordering::Relaxed));
+        self.opened_at.elapsed().saturating_sub(last)
     }
 
     /// Comes back once the connection has been idle for so long; `None` is for ever.
-    pub(super) async fn idle_for(&self, limit: Option<Duration>) {
+    pub(super) async fn wait_until_idle_for(&self, limit: Option<Duration>) {
         let Some(limit) = limit else {
             return std::future::pending().await;
         };
         loop {
-            let idle = self.idle();
+            let idle = self.idle_time();
             if idle >= limit {
                 return;
             }
@@ -65,12 +65,12 @@ impl Activity {
 
 /// A request that is being answered.
 #[derive(Debug)]
-pub(super) struct Busy(Arc<Activity>);
+pub(super) struct ActiveRequestGuard(Arc<ConnectionActivity>);
 
-impl Drop for Busy {
+impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
         self.0.touch();
-        self.0.requests.fetch_sub(1, Ordering::Relaxed);
+        self.0.active_requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -80,13 +80,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_with_a_long_request_is_never_idle() {
-        let activity = Activity::new();
-        let busy = activity.begin();
+        let activity = ConnectionActivity::new();
+        let busy = activity.begin_request();
         let limit = Duration::from_millis(20);
-        let idle = activity.idle_for(Some(limit));
+        let idle = activity.wait_until_idle_for(Some(limit));
         assert!(tokio::time::timeout(limit * 5, idle).await.is_err());
         drop(busy);
-        activity.idle_for(Some(limit)).await;
-        assert!(activity.idle() >= limit);
+        activity.wait_until_idle_for(Some(limit)).await;
+        assert!(activity.idle_time() >= limit);
     }
 }

@@ -65,27 +65,27 @@ pub fn dual_stack(address: SocketAddr) -> SocketAddr {
 
 /// Listens on an address. Connections wait until a [`Server`](super::Server) takes the listener.
 pub fn listen(address: SocketAddr) -> Result<TcpListener, BindError> {
-    listen_as(address, false).map_err(|source| BindError::new(address, source))
+    bind_listener(address, false).map_err(|source| BindError::new(address, source))
 }
 
 /// As [`listen`], also where `other` has the same port on addresses that this one is among, or the other way round. The system
 /// allows that to sockets that both say so; they do for this moment only, so that no other program gets in between.
-pub(super) fn listen_beside(
+pub(super) fn listen_overlapping(
     address: SocketAddr,
     other: &TcpListener,
 ) -> Result<TcpListener, BindError> {
-    let beside = || -> io::Result<TcpListener> {
+    let bind = || -> io::Result<TcpListener> {
         SockRef::from(other).set_reuse_port(true)?;
-        let listener = listen_as(address, true);
+        let listener = bind_listener(address, true);
         SockRef::from(other).set_reuse_port(false)?;
         let listener = listener?;
         SockRef::from(&listener).set_reuse_port(false)?;
         Ok(listener)
     };
-    beside().map_err(|source| BindError::new(address, source))
+    bind().map_err(|source| BindError::new(address, source))
 }
 
-fn listen_as(address: SocketAddr, is_shared: bool) -> io::Result<TcpListener> {
+fn bind_listener(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = match address.is_ipv4() {
         true => TcpSocket::new_v4(),
         false => TcpSocket::new_v6(),
@@ -94,7 +94,7 @@ fn listen_as(address: SocketAddr, is_shared: bool) -> io::Result<TcpListener> {
         SockRef::from(&socket).set_only_v6(false)?;
     }
     socket.set_reuseaddr(true)?;
-    socket.set_reuseport(is_shared)?;
+    socket.set_reuseport(reuse_port)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use super::Handler;
-use super::connection::{Signals, serve};
+use super::RequestHandler;
+use super::connection::{ServerSignals, serve};
 use super::proxy_protocol::read_client_address;
 use super::rejecting_handler::RejectingHandler;
 
@@ -23,8 +23,8 @@ const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Closing idle connections wakes all of them.
 const CLOSE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-const OVERLOADED: &str = "the gateway has reached its max_connections; retry later";
-const NO_PROXY_HEADER: &str =
+const OVERLOADED_MESSAGE: &str = "the gateway has reached its max_connections; retry later";
+const NO_PROXY_HEADER_MESSAGE: &str =
     "the gateway expects the PROXY protocol from this address (proxy_protocol_from)";
 
 /// The limits of a server that no configuration sets.
@@ -60,7 +60,7 @@ pub(super) struct ConnectionLimiter {
 }
 
 /// The limiter's decision about one connection.
-pub(super) enum Admission {
+pub(super) enum ConnectionAdmission {
     Admitted(OwnedSemaphorePermit),
     Excess {
         permits: Arc<Semaphore>,
@@ -81,9 +81,9 @@ impl ConnectionLimiter {
         }
     }
 
-    pub fn admit(&mut self) -> Admission {
+    pub fn admit(&mut self) -> ConnectionAdmission {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
-            return Admission::Admitted(permit);
+            return ConnectionAdmission::Admitted(permit);
         }
         let now = Instant::now();
         if now >= self.next_close_idle {
@@ -102,20 +102,20 @@ impl ConnectionLimiter {
         }
         let (eviction, evicted) = oneshot::channel();
         self.excess.push_back(eviction);
-        Admission::Excess {
+        ConnectionAdmission::Excess {
             permits: self.permits.clone(),
             evicted,
         }
     }
 }
 
-impl Admission {
-    pub async fn serve<H: Handler>(
+impl ConnectionAdmission {
+    pub async fn serve<H: RequestHandler>(
         self,
         stream: TcpStream,
         peer: SocketAddr,
         handler: H,
-        signals: Signals,
+        signals: ServerSignals,
     ) {
         let _permit = match self {
             Self::Admitted(permit) => permit,
@@ -143,8 +143,11 @@ impl Admission {
         match client_address(&mut stream, peer, &signals).await {
             Ok(Some(client)) => serve(stream, client, handler, signals).await,
             Ok(None) => {
-                let handler =
-                    RejectingHandler::new(handler, StatusCode::BAD_REQUEST, NO_PROXY_HEADER);
+                let handler = RejectingHandler::new(
+                    handler,
+                    StatusCode::BAD_REQUEST,
+                    NO_PROXY_HEADER_MESSAGE,
+                );
                 let _ = timeout(
                     EXCESS_TIMEOUT,
                     Box::pin(serve(stream, peer, handler, signals)),
@@ -162,10 +165,10 @@ impl Admission {
 async fn client_address(
     stream: &mut TcpStream,
     peer: SocketAddr,
-    signals: &Signals,
+    signals: &ServerSignals,
 ) -> io::Result<Option<SocketAddr>> {
     let is_balancer = signals
-        .port
+        .settings
         .borrow()
         .proxy_protocol_from
         .iter()
@@ -177,9 +180,15 @@ async fn client_address(
     }
 }
 
-async fn reject<H: Handler>(mut stream: TcpStream, peer: SocketAddr, handler: H, signals: Signals) {
+async fn reject<H: RequestHandler>(
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    handler: H,
+    signals: ServerSignals,
+) {
     if let Ok(client) = client_address(&mut stream, peer, &signals).await {
-        let handler = RejectingHandler::new(handler, StatusCode::SERVICE_UNAVAILABLE, OVERLOADED);
+        let handler =
+            RejectingHandler::new(handler, StatusCode::SERVICE_UNAVAILABLE, OVERLOADED_MESSAGE);
         serve(stream, client.unwrap_or(peer), handler, signals).await;
     }
 }

@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::time::Instant;
 
-use super::session::Session;
+use super::session::Http1Session;
 
-const PREFIX: &[u8; 7] = b"HTTP/1.";
+const RESPONSE_PREFIX: &[u8; 7] = b"HTTP/1.";
 /// The pause after each byte. They grow, because the round trip is unknown.
 const PAUSES_MS: [u64; 7] = [2, 10, 50, 250, 1_000, 5_000, 0];
 
 #[derive(Default)]
 pub(super) struct HalfCloseProbe {
     /// The bytes of the response that have been sent ahead.
-    pub sent: usize,
+    pub sent_bytes: usize,
     next_write: Option<Instant>,
 }
 
@@ -28,19 +28,20 @@ impl HalfCloseProbe {
     /// Ready only with the error that shows that the client has gone.
     pub fn poll<S: AsyncWrite + Unpin>(
         &mut self,
-        session: &mut Session<S>,
+        session: &mut Http1Session<S>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            ready!(session.out.poll_write(&mut session.stream, cx))?;
+            ready!(session.write_buffer.poll_write(&mut session.stream, cx))?;
             ready!(Pin::new(&mut session.stream).poll_flush(cx))?;
-            let is_due = self.next_write.is_none() || session.is_late(self.next_write, cx);
-            let Some(&byte) = PREFIX.get(self.sent).filter(|_| is_due) else {
+            let is_due = self.next_write.is_none() || session.has_expired(self.next_write, cx);
+            let Some(&byte) = RESPONSE_PREFIX.get(self.sent_bytes).filter(|_| is_due) else {
                 return Poll::Pending;
             };
-            session.out.small().push(byte);
-            self.next_write = Some(Instant::now() + Duration::from_millis(PAUSES_MS[self.sent]));
-            self.sent += 1;
+            session.write_buffer.inline_mut().push(byte);
+            self.next_write =
+                Some(Instant::now() + Duration::from_millis(PAUSES_MS[self.sent_bytes]));
+            self.sent_bytes += 1;
         }
     }
 }

@@ -20,12 +20,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::activity::Busy;
-use super::connection::{Client, Signals, drive, is_endless};
+use super::activity::ActiveRequestGuard;
+use super::connection::{ClientConnection, ServerSignals, drive, is_endless_stream};
 use super::http2_body::{ConnectionUploads, Http2RequestBody};
 use super::incoming::BodyDeadlines;
-use super::{Handler, Incoming, Port};
-use crate::memory_budget::Reservation;
+use super::{IncomingBody, PortSettings, RequestHandler};
+use crate::memory_budget::MemoryReservation;
 
 /// As in Go.
 const MAX_STREAMS: u32 = 250;
@@ -43,19 +43,19 @@ tokio::task_local! {
 
 pub(super) async fn serve<H, S>(
     stream: S,
-    client: Arc<Client<H>>,
-    port: &Port,
-    mut signals: Signals,
+    client: Arc<ClientConnection<H>>,
+    settings: &PortSettings,
+    mut signals: ServerSignals,
 ) where
-    H: Handler,
+    H: RequestHandler,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let responding = client.clone();
     let uploads = Arc::new(ConnectionUploads::default());
     let service = service_fn(move |request| respond(responding.clone(), uploads.clone(), request));
-    let max_head_bytes = u32::try_from(port.max_head_bytes).unwrap_or(u32::MAX);
+    let max_head_bytes = u32::try_from(settings.max_head_bytes).unwrap_or(u32::MAX);
     let executor = StreamExecutor {
-        write_timeout: port.limits.answer,
+        write_timeout: settings.timeouts.response,
     };
     let connection = http2::Builder::new(executor)
         .timer(TokioTimer::new())
@@ -69,19 +69,19 @@ pub(super) async fn serve<H, S>(
     let shut_down = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
     // The limits of a connection cannot be changed, and a graceful GOAWAY loses no request.
     let end_when_outdated = async {
-        let mut changes = client.port.clone();
+        let mut changes = client.settings.clone();
         if changes
-            .wait_for(|it| !it.has_settings_of(port))
+            .wait_for(|it| !it.is_equivalent_to(settings))
             .await
             .is_ok()
         {
-            client.end.notify_one();
+            client.close_requested.notify_one();
         }
         std::future::pending::<()>().await;
     };
     let connection = pin!(connection);
     tokio::select! {
-        _ = drive(connection, shut_down, &client, port, &mut signals) => {}
+        _ = drive(connection, shut_down, &client, settings, &mut signals) => {}
         () = end_when_outdated => {}
     }
 }
@@ -118,38 +118,42 @@ async fn run_until_deadline(stream: impl Future, write_deadline: Option<Instant>
     .await;
 }
 
-async fn respond<H: Handler>(
-    client: Arc<Client<H>>,
+async fn respond<H: RequestHandler>(
+    client: Arc<ClientConnection<H>>,
     uploads: Arc<ConnectionUploads>,
     request: Request<hyper::body::Incoming>,
-) -> io::Result<Response<ResponseBody<H::Body>>> {
-    let busy = client.activity.begin();
+) -> io::Result<Response<Http2ResponseBody<H::Body>>> {
+    let busy = client.activity.begin_request();
     // One connection may have hundreds of large heads. Beyond the budget, the stream is reset.
     let head_bytes = request.headers().values().map(HeaderValue::len).sum();
-    let _head_memory = Reservation::of(head_bytes).map_err(io::Error::other)?;
+    let _head_memory = MemoryReservation::try_new(head_bytes).map_err(io::Error::other)?;
     let mut request = request.map(|body| {
         if body.is_end_stream() {
-            return Incoming::Nothing;
+            return IncomingBody::Empty;
         }
-        let read_deadline = client.let_in.limits.request.map(|it| Instant::now() + it);
+        let read_deadline = client
+            .initial_settings
+            .timeouts
+            .request
+            .map(|it| Instant::now() + it);
         let deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
         let body = Http2RequestBody::new(body, deadlines, uploads.clone());
-        Incoming::Wrapped(Box::new(body))
+        IncomingBody::Wrapped(Box::new(body))
     });
-    name_host(&mut request);
+    set_host_header(&mut request);
     join_cookies(&mut request);
     let method = request.method().clone();
-    let mut response = client.answer(request).await?;
+    let mut response = client.handle(request).await?;
     let has_body = !omit_body(&method, &mut response);
-    let is_endless = is_endless(
+    let is_endless = is_endless_stream(
         &method,
         response.headers(),
         response.body().size_hint().exact(),
     );
-    if client.is_ending() || uploads.are_too_many_abandoned() {
-        client.end.notify_one();
+    if client.closes_after_response() || uploads.are_too_many_abandoned() {
+        client.close_requested.notify_one();
     }
-    let response = response.map(|inner| ResponseBody {
+    let response = response.map(|inner| Http2ResponseBody {
         deadline: H::deadline(&inner),
         inner,
         has_body,
@@ -158,7 +162,7 @@ async fn respond<H: Handler>(
         send_timeout: client.send_timeout,
         _busy: busy,
     });
-    response.body().wait_for_client();
+    response.body().reset_send_deadline();
     Ok(response)
 }
 
@@ -179,7 +183,7 @@ fn omit_body<B: Body>(method: &Method, response: &mut Response<B>) -> bool {
 }
 
 /// Keeps its connection busy until it has been sent or dropped.
-struct ResponseBody<B> {
+struct Http2ResponseBody<B> {
     inner: B,
     has_body: bool,
     /// The rest of a large frame.
@@ -188,13 +192,16 @@ struct ResponseBody<B> {
     closing: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     deadline: Option<Instant>,
     send_timeout: Duration,
-    _busy: Busy,
+    _busy: ActiveRequestGuard,
 }
 
-impl<B> ResponseBody<B> {
-    fn wait_for_client(&self) {
-        let stalled = Instant::now() + self.send_timeout;
-        set_send_deadline(Some(self.deadline.map_or(stalled, |it| it.min(stalled))));
+impl<B> Http2ResponseBody<B> {
+    fn reset_send_deadline(&self) {
+        let stall_deadline = Instant::now() + self.send_timeout;
+        set_send_deadline(Some(
+            self.deadline
+                .map_or(stall_deadline, |it| it.min(stall_deadline)),
+        ));
     }
 }
 
@@ -202,7 +209,7 @@ fn set_send_deadline(deadline: Option<Instant>) {
     let _ = SEND_DEADLINE.try_with(|it| it.set(deadline));
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for Http2ResponseBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -227,7 +234,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
-        self.wait_for_client();
+        self.reset_send_deadline();
         let length = self.unsent.len().min(MAX_FRAME_BYTES);
         Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(length)))))
     }
@@ -244,7 +251,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
 }
 
 /// Over HTTP/2 there need not be such a header.
-fn name_host(request: &mut Request<Incoming>) {
+fn set_host_header(request: &mut Request<IncomingBody>) {
     let host = request.uri().authority();
     let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());
     if let Some(host) = host {
@@ -253,7 +260,7 @@ fn name_host(request: &mut Request<Incoming>) {
 }
 
 /// Over HTTP/2 each cookie may come in a line of its own (RFC 9113, 8.2.3); HTTP/1 has one.
-fn join_cookies(request: &mut Request<Incoming>) {
+fn join_cookies(request: &mut Request<IncomingBody>) {
     let lines = request.headers().get_all(COOKIE).iter();
     let lines: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();
     if lines.len() > 1

@@ -10,7 +10,7 @@ use http::StatusCode;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
-use crate::http1::Upload;
+use crate::http1::BodyReceiver;
 
 /// An HTTP/2 body, or an adapter around a client's body.
 pub trait WrappedBody:
@@ -25,14 +25,14 @@ impl<B: Body<Data = Bytes, Error = io::Error> + std::fmt::Debug + Send + Sync + 
 
 /// A client's body, as it comes.
 #[derive(Debug)]
-pub enum Incoming {
+pub enum IncomingBody {
     /// There is none.
-    Nothing,
-    Http1(Upload),
+    Empty,
+    Http1(BodyReceiver),
     Wrapped(Box<dyn WrappedBody>),
 }
 
-impl Body for Incoming {
+impl Body for IncomingBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -41,25 +41,25 @@ impl Body for Incoming {
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match self.get_mut() {
-            Incoming::Nothing => Poll::Ready(None),
-            Incoming::Http1(upload) => Pin::new(upload).poll_frame(cx),
-            Incoming::Wrapped(body) => Pin::new(body).poll_frame(cx),
+            IncomingBody::Empty => Poll::Ready(None),
+            IncomingBody::Http1(receiver) => Pin::new(receiver).poll_frame(cx),
+            IncomingBody::Wrapped(body) => Pin::new(body).poll_frame(cx),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Incoming::Nothing => true,
-            Incoming::Http1(upload) => upload.is_end_stream(),
-            Incoming::Wrapped(body) => body.is_end_stream(),
+            IncomingBody::Empty => true,
+            IncomingBody::Http1(receiver) => receiver.is_end_stream(),
+            IncomingBody::Wrapped(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Incoming::Nothing => SizeHint::with_exact(0),
-            Incoming::Http1(upload) => upload.size_hint(),
-            Incoming::Wrapped(body) => body.size_hint(),
+            IncomingBody::Empty => SizeHint::with_exact(0),
+            IncomingBody::Http1(receiver) => receiver.size_hint(),
+            IncomingBody::Wrapped(body) => body.size_hint(),
         }
     }
 }
@@ -119,9 +119,10 @@ impl BodyDeadlines {
 
     /// When the data that is awaited now must have arrived.
     pub(super) fn next(&mut self) -> Instant {
-        let begin = || Instant::now() + self.stall_timeout;
-        let stalled = *self.stall_deadline.get_or_insert_with(begin);
-        self.read_deadline.map_or(stalled, |it| it.min(stalled))
+        let new_deadline = || Instant::now() + self.stall_timeout;
+        let stall_deadline = *self.stall_deadline.get_or_insert_with(new_deadline);
+        self.read_deadline
+            .map_or(stall_deadline, |it| it.min(stall_deadline))
     }
 
     pub(super) fn stall_timeout(&self) -> Duration {

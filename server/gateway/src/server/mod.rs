@@ -2,6 +2,7 @@
 
 mod activity;
 mod bind;
+mod body_reader;
 mod client_stream;
 mod connection;
 mod connection_limit;
@@ -10,7 +11,6 @@ mod http2;
 mod http2_body;
 mod incoming;
 mod proxy_protocol;
-mod receiving;
 mod rejecting_handler;
 mod session;
 mod settings;
@@ -19,9 +19,9 @@ mod upgrade;
 
 pub use bind::{BindError, dual_stack, listen};
 pub use connection_limit::ConnectionLimits;
-pub use incoming::{Incoming, RequestBodyError};
+pub use incoming::{IncomingBody, RequestBodyError};
 pub use proxy_protocol::TrustedNetwork;
-pub use settings::Port;
+pub use settings::PortSettings;
 pub use tls::TlsSettings;
 pub(crate) use upgrade::{OnUpgrade, UpgradedConnection, UpgradedStream};
 
@@ -40,20 +40,20 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::engine::{Body, Engine};
-use crate::statistics::Statistics;
-use connection::Signals;
+use crate::engine::{Engine, GatewayBody};
+use crate::statistics::GatewayStatistics;
+use connection::ServerSignals;
 use connection_limit::ConnectionLimiter;
 
 /// How long a stopping server still answers on kept connections, so that their clients learn of it from an answer.
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER_PERIOD: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (mostly: out of file descriptors).
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How often certificates are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What answers on a port.
-pub trait Handler: Clone + Send + Sync + 'static {
+pub trait RequestHandler: Clone + Send + Sync + 'static {
     /// Of the answers.
     type Body: hyper::body::Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
         + Unpin
@@ -63,12 +63,12 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// Answers one request.
     fn handle(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         peer: SocketAddr,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 
     /// Where connections are counted.
-    fn statistics(&self) -> &Arc<Statistics>;
+    fn statistics(&self) -> &Arc<GatewayStatistics>;
 
     /// Whether clients are to go elsewhere after their next answer.
     fn is_draining(&self) -> bool;
@@ -80,14 +80,18 @@ pub trait Handler: Clone + Send + Sync + 'static {
     fn deadline(body: &Self::Body) -> Option<tokio::time::Instant>;
 }
 
-impl Handler for Engine {
-    type Body = Body;
+impl RequestHandler for Engine {
+    type Body = GatewayBody;
 
-    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Body> {
+    async fn handle(
+        &self,
+        request: Request<IncomingBody>,
+        peer: SocketAddr,
+    ) -> Response<GatewayBody> {
         Engine::handle(self, request, peer).await
     }
 
-    fn statistics(&self) -> &Arc<Statistics> {
+    fn statistics(&self) -> &Arc<GatewayStatistics> {
         Engine::statistics(self)
     }
 
@@ -99,21 +103,21 @@ impl Handler for Engine {
         Engine::is_health_path(self, path)
     }
 
-    fn deadline(body: &Body) -> Option<tokio::time::Instant> {
+    fn deadline(body: &GatewayBody) -> Option<tokio::time::Instant> {
         body.deadline()
     }
 }
 
 /// How a graceful stop ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Drained {
+pub struct ShutdownOutcome {
     /// Requests that were cut off because the grace was over.
     pub unfinished: usize,
 }
 
 /// The states of a server, in their only order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ServerPhase {
     Serving,
     /// No new connections; answers carry `Connection: close`.
     Lingering,
@@ -126,8 +130,8 @@ enum Stage {
 pub struct Server {
     local_addr: SocketAddr,
     /// Every connection and the accept loop hold a receiver: when all are gone, the server is drained.
-    stage: watch::Sender<Stage>,
-    port: Arc<watch::Sender<Arc<Port>>>,
+    phase: watch::Sender<ServerPhase>,
+    settings: Arc<watch::Sender<Arc<PortSettings>>>,
     /// The accept loop has it.
     listener: Weak<TcpListener>,
     tasks: [JoinHandle<()>; 2],
@@ -137,7 +141,12 @@ impl Server {
     /// Listens on an address and serves it with the engine. Must be called inside a Tokio runtime.
     pub fn bind(address: SocketAddr, engine: Engine) -> Result<Server, BindError> {
         let listener = listen(address)?;
-        let started = Self::start(listener, engine, Port::default(), ConnectionLimits::DEFAULT);
+        let started = Self::start(
+            listener,
+            engine,
+            PortSettings::default(),
+            ConnectionLimits::DEFAULT,
+        );
         started.map_err(|source| BindError::new(address, source))
     }
 
@@ -145,38 +154,43 @@ impl Server {
     pub fn from_listener(listener: std::net::TcpListener, engine: Engine) -> io::Result<Server> {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        Self::start(listener, engine, Port::default(), ConnectionLimits::DEFAULT)
+        Self::start(
+            listener,
+            engine,
+            PortSettings::default(),
+            ConnectionLimits::DEFAULT,
+        )
     }
 
     /// Serves a listener with any handler.
-    pub fn start<H: Handler>(
+    pub fn start<H: RequestHandler>(
         listener: TcpListener,
         handler: H,
-        port: Port,
+        settings: PortSettings,
         limits: ConnectionLimits,
     ) -> io::Result<Server> {
         let local_addr = listener.local_addr()?;
-        let (stage, stages) = watch::channel(Stage::Serving);
-        let (port, ports) = watch::channel(Arc::new(port));
-        let port = Arc::new(port);
-        let crowd = watch::Sender::new(());
-        let signals = Signals {
-            stage: stages,
-            port: ports,
-            crowd: crowd.subscribe(),
+        let (phase, phase_receiver) = watch::channel(ServerPhase::Serving);
+        let (settings, settings_receiver) = watch::channel(Arc::new(settings));
+        let settings = Arc::new(settings);
+        let close_idle = watch::Sender::new(());
+        let signals = ServerSignals {
+            phase: phase_receiver,
+            settings: settings_receiver,
+            close_idle: close_idle.subscribe(),
             send_timeout: limits.send_timeout,
         };
-        let limiter = ConnectionLimiter::new(limits, crowd);
+        let limiter = ConnectionLimiter::new(limits, close_idle);
         let listener = Arc::new(listener);
         let weak = Arc::downgrade(&listener);
-        let accepting = tokio::spawn(accept(listener, handler, signals, limiter));
-        let renewing = tokio::spawn(renew_regularly(port.clone()));
+        let accepting = tokio::spawn(accept_loop(listener, handler, signals, limiter));
+        let watching = tokio::spawn(watch_certificates(settings.clone()));
         Ok(Server {
             local_addr,
-            stage,
-            port,
+            phase,
+            settings,
             listener: weak,
-            tasks: [accepting, renewing],
+            tasks: [accepting, watching],
         })
     }
 
@@ -189,8 +203,8 @@ impl Server {
     /// is shut down.
     pub fn listen_also(&self, address: SocketAddr) -> Result<TcpListener, BindError> {
         match self.listener.upgrade() {
-            Some(own) if address.port() == self.local_addr.port() => {
-                bind::listen_beside(address, &own)
+            Some(current) if address.port() == self.local_addr.port() => {
+                bind::listen_overlapping(address, &current)
             }
             _ => listen(address),
         }
@@ -198,32 +212,32 @@ impl Server {
 
     /// Serves new connections so. Open ones with other settings close after their next response, so that a canary's traffic tests the
     /// new settings, and a rollback ends bad ones. If the port demands more of their clients, they get no further response.
-    pub fn set_port(&self, port: Port) {
-        self.port.send_replace(Arc::new(port));
+    pub fn set_port_settings(&self, settings: PortSettings) {
+        self.settings.send_replace(Arc::new(settings));
     }
 
     /// Reads the certificates anew. On an error those before are shown on.
-    pub fn renew(&self) -> impl Future<Output = Result<(), TlsError>> + Send + use<> {
-        let port = self.port.clone();
-        async move { renew(&port).await }
+    pub fn reload_certificates(&self) -> impl Future<Output = Result<(), TlsError>> + Send + use<> {
+        let settings = self.settings.clone();
+        async move { reload_certificates(&settings).await }
     }
 
     /// Stops well: no new connections, requests in flight finish, kept connections are told to close and then closed.
     /// What is not done after `grace` is cut off and counted.
-    pub async fn shutdown(self, grace: Duration) -> Drained {
+    pub async fn shutdown(self, grace: Duration) -> ShutdownOutcome {
         let deadline = tokio::time::Instant::now() + grace;
-        self.stage.send_replace(Stage::Lingering);
-        let linger = LINGER.min(grace / 2);
-        if tokio::time::timeout(linger, self.stage.closed())
+        self.phase.send_replace(ServerPhase::Lingering);
+        let linger = LINGER_PERIOD.min(grace / 2);
+        if tokio::time::timeout(linger, self.phase.closed())
             .await
             .is_err()
         {
-            self.stage.send_replace(Stage::Closing);
+            self.phase.send_replace(ServerPhase::Closing);
             // Connections that were idle are gone as soon as their tasks have run.
-            let _ = tokio::time::timeout_at(deadline, self.stage.closed()).await;
+            let _ = tokio::time::timeout_at(deadline, self.phase.closed()).await;
         }
-        Drained {
-            unfinished: self.stage.receiver_count(),
+        ShutdownOutcome {
+            unfinished: self.phase.receiver_count(),
         }
     }
 }
@@ -237,47 +251,48 @@ impl Drop for Server {
 }
 
 /// Looks at the certificates now and then: whoever renews them need not tell.
-async fn renew_regularly(port: Arc<watch::Sender<Arc<Port>>>) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    let mut told = None;
+async fn watch_certificates(settings: Arc<watch::Sender<Arc<PortSettings>>>) {
+    let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
+    let mut previous_error = None;
     loop {
         ticks.tick().await;
-        let Some(tls) = port.borrow().tls.clone() else {
+        let Some(tls) = settings.borrow().tls.clone() else {
             continue;
         };
-        let is_old = tokio::task::spawn_blocking(move || tls.is_old()).await;
-        let error = match is_old.unwrap_or(false) {
-            true => renew(&port).await.err(),
+        let has_changed = tokio::task::spawn_blocking(move || tls.have_files_changed()).await;
+        let error = match has_changed.unwrap_or(false) {
+            true => reload_certificates(&settings).await.err(),
             false => None,
         };
         // Certificate and key change one after the other: what is still wrong at the next look is.
-        if let (Some(error), true) = (&error, error == told) {
+        if let (Some(error), true) = (&error, error == previous_error) {
             tracing::error!(
                 "the renewed certificates cannot be used, those before are shown on: {error}"
             );
         }
-        told = error;
+        previous_error = error;
     }
 }
 
-async fn renew(port: &watch::Sender<Arc<Port>>) -> Result<(), TlsError> {
-    let before = port.borrow().clone();
-    let Some(tls) = before.tls.clone() else {
+async fn reload_certificates(settings: &watch::Sender<Arc<PortSettings>>) -> Result<(), TlsError> {
+    let previous = settings.borrow().clone();
+    let Some(tls) = previous.tls.clone() else {
         return Ok(());
     };
-    let loading = tokio::task::spawn_blocking(move || tls::Tls::load(tls.settings().clone()));
-    let failed = |error: tokio::task::JoinError| TlsError {
-        at: "tls".into(),
+    let loading =
+        tokio::task::spawn_blocking(move || tls::LoadedServerTls::load(tls.settings().clone()));
+    let to_error = |error: tokio::task::JoinError| TlsError {
+        setting: "tls".into(),
         reason: error.to_string(),
     };
-    let tls = loading.await.map_err(failed)??;
-    port.send_if_modified(|now| {
+    let tls = loading.await.map_err(to_error)??;
+    settings.send_if_modified(|current| {
         // Another configuration may have come meanwhile.
-        let is_same = Arc::ptr_eq(now, &before);
+        let is_same = Arc::ptr_eq(current, &previous);
         if is_same {
-            *now = Arc::new(Port {
+            *current = Arc::new(PortSettings {
                 tls: Some(tls),
-                ..Port::clone(now)
+                ..PortSettings::clone(current)
             });
             tracing::info!("the certificates were read anew");
         }
@@ -286,16 +301,16 @@ async fn renew(port: &watch::Sender<Arc<Port>>) -> Result<(), TlsError> {
     Ok(())
 }
 
-async fn accept<H: Handler>(
+async fn accept_loop<H: RequestHandler>(
     listener: Arc<TcpListener>,
     handler: H,
-    mut signals: Signals,
+    mut signals: ServerSignals,
     mut limiter: ConnectionLimiter,
 ) {
     loop {
         let accepted = tokio::select! {
             biased;
-            _ = signals.stage.changed() => break,
+            _ = signals.phase.changed() => break,
             accepted = listener.accept() => accepted,
         };
         match accepted {
@@ -311,7 +326,7 @@ async fn accept<H: Handler>(
             }
             Err(error) => {
                 tracing::warn!(%error, "a client connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }

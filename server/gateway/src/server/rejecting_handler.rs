@@ -9,9 +9,9 @@ use http::{Request, Response, StatusCode};
 use http_body_util::Either;
 use tokio::time::Instant;
 
-use super::{Handler, Incoming};
-use crate::engine::{Body, render};
-use crate::statistics::{NO_ROUTE, Statistics};
+use super::{IncomingBody, RequestHandler};
+use crate::engine::{GatewayBody, render};
+use crate::statistics::{GatewayStatistics, NO_ROUTE};
 
 #[derive(Clone)]
 pub(super) struct RejectingHandler<H> {
@@ -30,17 +30,21 @@ impl<H> RejectingHandler<H> {
     }
 }
 
-impl<H: Handler> Handler for RejectingHandler<H> {
-    type Body = Either<H::Body, Body>;
+impl<H: RequestHandler> RequestHandler for RejectingHandler<H> {
+    type Body = Either<H::Body, GatewayBody>;
 
-    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Self::Body> {
+    async fn handle(
+        &self,
+        request: Request<IncomingBody>,
+        peer: SocketAddr,
+    ) -> Response<Self::Body> {
         if self.is_health_path(request.uri().path()) {
             return self.inner.handle(request, peer).await.map(Either::Left);
         }
         let (status, method) = (self.status, request.method().as_str());
         let statistics = self.statistics();
         statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
-        let mut response = render::refusal(status, self.message);
+        let mut response = render::rejection(status, self.message);
         if status == StatusCode::SERVICE_UNAVAILABLE {
             response
                 .headers_mut()
@@ -49,7 +53,7 @@ impl<H: Handler> Handler for RejectingHandler<H> {
         response.map(Either::Right)
     }
 
-    fn statistics(&self) -> &Arc<Statistics> {
+    fn statistics(&self) -> &Arc<GatewayStatistics> {
         self.inner.statistics()
     }
 

@@ -14,58 +14,58 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
-use super::Handler;
-use super::activity::Activity;
+use super::RequestHandler;
+use super::activity::ConnectionActivity;
+use super::body_reader::RequestBodyReader;
 use super::client_stream::ClientStream;
-use super::connection::{Client, is_endless};
+use super::connection::{ClientConnection, is_endless_stream};
 use super::half_close::HalfCloseProbe;
 use super::incoming::BodyDeadlines;
-use super::receiving::Receiving;
-use super::settings::Port;
+use super::settings::PortSettings;
 use super::upgrade::{OnUpgrade, UpgradeTask};
-use crate::http1::{self, Flaw, Out, RequestHead, Sending, Sizing};
-use crate::memory_budget::Reservation;
+use crate::http1::{self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer};
+use crate::memory_budget::MemoryReservation;
 
 /// A head that takes longer is given up where the configuration names no limit. One that has not begun may take for ever.
-const HEAD_WITHIN: Duration = Duration::from_secs(75);
-const SEES_ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(75);
+const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a client may take; `None` for ever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(super) struct ClientTimeouts {
     /// For a request's head. Where there is a limit, the first one begins with the connection, as in Go.
     pub(super) head: Option<Duration>,
     /// For a request with its body.
     pub(super) request: Option<Duration>,
     /// From a request's head to the end of its answer.
-    pub(super) answer: Option<Duration>,
+    pub(super) response: Option<Duration>,
 }
 
-pub(super) struct Session<S> {
+pub(super) struct Http1Session<S> {
     pub(super) stream: S,
     /// Not taken yet.
-    pub(super) read: BytesMut,
+    pub(super) read_buffer: BytesMut,
     /// Where the search for the end of a head goes on.
-    seen: usize,
-    pub(super) out: Out,
-    limits: Limits,
+    scanned: usize,
+    pub(super) write_buffer: WriteBuffer,
+    timeouts: ClientTimeouts,
     max_head_bytes: usize,
-    port_changes: watch::Receiver<Arc<Port>>,
+    settings_changes: watch::Receiver<Arc<PortSettings>>,
     /// The port has other settings than when the connection was accepted.
     is_outdated: bool,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     /// When the request that is being read did; at first the connection.
-    began: Option<Instant>,
+    request_started: Option<Instant>,
     /// For the limit that comes next.
     timer: Option<Pin<Box<Sleep>>>,
     /// The client still sends a request that has its answer.
-    is_cut: bool,
+    has_unread_request: bool,
     /// The response under way ends with the connection, so only a reset can show an HTTP/1.0 client that it is incomplete.
     resets_on_close: bool,
     /// The client sends nothing more, but may still read.
     pub(super) is_read_closed: bool,
     /// For the head of the current request, if it is large.
-    head_memory: Reservation,
+    head_memory: MemoryReservation,
     /// Takes the connection over once [`Session::run`] has returned.
     pub(super) upgrade: Option<UpgradeTask>,
 }
@@ -81,205 +81,225 @@ struct SendDeadlines {
 impl SendDeadlines {
     fn stall_deadline(&mut self, total_written: usize) -> Instant {
         self.stalled.take_if(|it| it.0 != total_written);
-        let begin = || (total_written, Instant::now() + self.send_timeout);
-        self.stalled.get_or_insert_with(begin).1
+        let new_stall = || (total_written, Instant::now() + self.send_timeout);
+        self.stalled.get_or_insert_with(new_stall).1
     }
 }
 
-impl<S> Session<S> {
+impl<S> Http1Session<S> {
     /// Whether a moment has come. If not, the task is woken then.
-    pub(super) fn is_late(&mut self, until: Option<Instant>, cx: &mut Context<'_>) -> bool {
-        let Some(until) = until else {
+    pub(super) fn has_expired(&mut self, deadline: Option<Instant>, cx: &mut Context<'_>) -> bool {
+        let Some(deadline) = deadline else {
             self.timer = None;
             return false;
         };
         let timer = &mut self.timer;
-        let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(until)));
-        if timer.deadline() != until {
-            timer.as_mut().reset(until);
+        let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
         }
         timer.as_mut().poll(cx).is_ready()
     }
 }
 
-impl<S: ClientStream> Session<S> {
-    pub(super) fn new<H>(stream: S, client: &Client<H>) -> Self {
-        let port = &client.let_in;
+impl<S: ClientStream> Http1Session<S> {
+    pub(super) fn new<H>(stream: S, client: &ClientConnection<H>) -> Self {
+        let settings = &client.initial_settings;
         Self {
             stream,
-            read: BytesMut::new(),
-            seen: 0,
-            out: Out::default(),
-            limits: port.limits,
-            max_head_bytes: port.max_head_bytes,
-            port_changes: client.port.clone(),
+            read_buffer: BytesMut::new(),
+            scanned: 0,
+            write_buffer: WriteBuffer::default(),
+            timeouts: settings.timeouts,
+            max_head_bytes: settings.max_head_bytes,
+            settings_changes: client.settings.clone(),
             is_outdated: false,
             activity: client.activity.clone(),
-            began: port.limits.head.map(|_| Instant::now()),
+            request_started: settings.timeouts.head.map(|_| Instant::now()),
             timer: None,
-            is_cut: false,
+            has_unread_request: false,
             resets_on_close: false,
             is_read_closed: false,
-            head_memory: Reservation::default(),
+            head_memory: MemoryReservation::default(),
             upgrade: None,
         }
     }
 
     /// Answers requests until the connection ends, or is over.
-    pub(super) async fn run<H: Handler>(&mut self, client: &Client<H>) -> io::Result<()> {
+    pub(super) async fn run<H: RequestHandler>(
+        &mut self,
+        client: &ClientConnection<H>,
+    ) -> io::Result<()> {
         loop {
             let head = poll_fn(|cx| self.poll_head(client, cx)).await?;
             let head = match head {
                 None => return Ok(()),
                 Some(Ok(head)) => head,
-                Some(Err(flaw)) => {
-                    client.record_rejected_head(flaw, &self.read);
-                    let refusing = tokio::time::timeout(client.send_timeout, self.refuse(flaw));
-                    return refusing.await?;
+                Some(Err(error)) => {
+                    client.record_rejected_head(error, &self.read_buffer);
+                    let rejecting = tokio::time::timeout(client.send_timeout, self.reject(error));
+                    return rejecting.await?;
                 }
             };
-            let _busy = self.activity.begin();
-            if !self.answer(client, head).await? {
+            let _busy = self.activity.begin_request();
+            if !self.serve_request(client, head).await? {
                 return Ok(());
             }
-            self.head_memory = Reservation::default();
-            http1::release_if_large(&mut self.read);
+            self.head_memory = MemoryReservation::default();
+            http1::release_if_large(&mut self.read_buffer);
         }
     }
 
     /// The next request's head. `None` when none will come.
-    fn poll_head<H: Handler>(
+    fn poll_head<H: RequestHandler>(
         &mut self,
-        client: &Client<H>,
+        client: &ClientConnection<H>,
         cx: &mut Context<'_>,
-    ) -> Poll<io::Result<Option<Result<RequestHead, Flaw>>>> {
-        self.update_limits(&client.let_in);
+    ) -> Poll<io::Result<Option<Result<RequestHead, RequestParseError>>>> {
+        self.update_limits(&client.initial_settings);
         loop {
             // Line breaks between requests mean nothing.
-            while let Some(b'\r' | b'\n') = self.read.first() {
-                self.read.advance(1);
-                self.seen = 0;
+            while let Some(b'\r' | b'\n') = self.read_buffer.first() {
+                self.read_buffer.advance(1);
+                self.scanned = 0;
             }
             // Such as the beginning of TLS, which has no line to wait for.
             if self
-                .read
+                .read_buffer
                 .first()
                 .is_some_and(|byte| !byte.is_ascii_graphic())
             {
-                return Poll::Ready(Ok(Some(Err(Flaw::Malformed))));
+                return Poll::Ready(Ok(Some(Err(RequestParseError::Malformed))));
             }
-            let end = http1::end_of_head(&self.read, &mut self.seen);
-            if end.unwrap_or(self.read.len()) > self.max_head_bytes {
-                return Poll::Ready(Ok(Some(Err(Flaw::TooLarge))));
+            let end = http1::end_of_head(&self.read_buffer, &mut self.scanned);
+            if end.unwrap_or(self.read_buffer.len()) > self.max_head_bytes {
+                return Poll::Ready(Ok(Some(Err(RequestParseError::TooLarge))));
             }
             if let Some(end) = end {
-                let head = self.read.split_to(end).freeze();
-                self.seen = 0;
-                return Poll::Ready(Ok(Some(http1::read_request(&head))));
+                let head = self.read_buffer.split_to(end).freeze();
+                self.scanned = 0;
+                return Poll::Ready(Ok(Some(http1::parse_request(&head))));
             }
-            if self.head_memory.grow_to(self.read.len()).is_err() {
-                return Poll::Ready(Ok(Some(Err(Flaw::Overloaded))));
+            if self.head_memory.grow_to(self.read_buffer.len()).is_err() {
+                return Poll::Ready(Ok(Some(Err(RequestParseError::Overloaded))));
             }
-            if self.read.is_empty() && client.is_over() {
+            if self.read_buffer.is_empty() && client.is_closing() {
                 return Poll::Ready(Ok(None));
             }
-            match http1::fill(&mut self.stream, &mut self.read, http1::HEAD_ROOM, cx) {
-                Poll::Ready(Ok(0)) if self.read.is_empty() => return Poll::Ready(Ok(None)),
+            match http1::poll_fill(
+                &mut self.stream,
+                &mut self.read_buffer,
+                http1::HEAD_BUFFER_BYTES,
+                cx,
+            ) {
+                Poll::Ready(Ok(0)) if self.read_buffer.is_empty() => return Poll::Ready(Ok(None)),
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
                 Poll::Ready(Ok(_)) => {}
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => return self.poll_late_head(cx),
+                Poll::Pending => return self.poll_head_timeout(cx),
             }
         }
     }
 
     /// Gives the next request the limits of the configuration that serves it.
-    fn update_limits(&mut self, accepted_under: &Port) {
-        if self.port_changes.has_changed().unwrap_or(false) {
-            let port = self.port_changes.borrow_and_update();
-            (self.limits, self.max_head_bytes) = (port.limits, port.max_head_bytes);
-            self.is_outdated = !port.has_settings_of(accepted_under);
+    fn update_limits(&mut self, initial_settings: &PortSettings) {
+        if self.settings_changes.has_changed().unwrap_or(false) {
+            let settings = self.settings_changes.borrow_and_update();
+            (self.timeouts, self.max_head_bytes) = (settings.timeouts, settings.max_head_bytes);
+            self.is_outdated = !settings.is_equivalent_to(initial_settings);
         }
     }
 
     /// Waits for a head as long as there is time.
-    fn poll_late_head<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
-        if !self.read.is_empty() {
+    fn poll_head_timeout<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if !self.read_buffer.is_empty() {
             self.activity.touch();
-            self.began.get_or_insert_with(Instant::now);
+            self.request_started.get_or_insert_with(Instant::now);
         }
-        let limit = self.limits.head.unwrap_or(HEAD_WITHIN);
-        let until = self.began.map(|began| began + limit);
-        match self.is_late(until, cx) {
-            true => Poll::Ready(Err(late("the client took too long to send a request"))),
+        let timeout = self.timeouts.head.unwrap_or(DEFAULT_HEAD_TIMEOUT);
+        let deadline = self
+            .request_started
+            .map(|request_started| request_started + timeout);
+        match self.has_expired(deadline, cx) {
+            true => Poll::Ready(Err(timeout_error(
+                "the client took too long to send a request",
+            ))),
             false => Poll::Pending,
         }
     }
 
     /// True when another request may follow.
-    async fn answer<H: Handler>(
+    async fn serve_request<H: RequestHandler>(
         &mut self,
-        client: &Client<H>,
+        client: &ClientConnection<H>,
         head: RequestHead,
     ) -> io::Result<bool> {
-        let answer_until = self.limits.answer.map(|limit| Instant::now() + limit);
-        let began = self.began.take();
-        let request_until = self.limits.request;
-        let request_until = request_until.map(|limit| began.unwrap_or_else(Instant::now) + limit);
-        let body_deadlines = BodyDeadlines::new(request_until, client.send_timeout);
-        let (mut receiving, body) = Receiving::new(&head, body_deadlines);
+        let write_deadline = self
+            .timeouts
+            .response
+            .map(|timeout| Instant::now() + timeout);
+        let request_started = self.request_started.take();
+        let read_deadline = self.timeouts.request;
+        let read_deadline =
+            read_deadline.map(|timeout| request_started.unwrap_or_else(Instant::now) + timeout);
+        let body_deadlines = BodyDeadlines::new(read_deadline, client.send_timeout);
+        let (mut body_reader, body) = RequestBodyReader::new(&head, body_deadlines);
         let (method, version) = (head.parts.method.clone(), head.parts.version);
-        let mut answering = pin!(client.answer(Request::from_parts(head.parts, body)));
+        let mut handling = pin!(client.handle(Request::from_parts(head.parts, body)));
         let mut probe = HalfCloseProbe::default();
-        let answer = poll_fn(|cx| {
+        let response = poll_fn(|cx| {
             loop {
-                if let Poll::Ready(answer) = answering.as_mut().poll(cx) {
-                    return Poll::Ready(io::Result::Ok(answer));
+                if let Poll::Ready(response) = handling.as_mut().poll(cx) {
+                    return Poll::Ready(io::Result::Ok(response));
                 }
                 // The answer may wait for it.
-                match receiving.poll(self, cx) {
+                match body_reader.poll(self, cx) {
                     Poll::Pending if self.is_read_closed => ready!(probe.poll(self, cx))?,
                     received => ready!(received)?,
                 }
             }
         });
-        let answer = answer.await??;
-        let is_read = receiving.has_little_left(&mut self.read);
-        self.is_cut = !is_read;
-        let mut is_kept = head.is_kept && is_read && !self.is_outdated && !client.is_ending();
-        let (mut parts, body) = answer.into_parts();
-        let (size, out) = (body.size_hint().exact(), self.out.small());
+        let response = response.await??;
+        let can_discard_rest = body_reader.can_discard_rest(&mut self.read_buffer);
+        self.has_unread_request = !can_discard_rest;
+        let mut keep_alive = head.keep_alive
+            && can_discard_rest
+            && !self.is_outdated
+            && !client.closes_after_response();
+        let (mut parts, body) = response.into_parts();
+        let (size, out) = (body.size_hint().exact(), self.write_buffer.inline_mut());
         let upgrade = parts.extensions.remove::<OnUpgrade>();
-        is_kept &= upgrade.is_none();
-        let is_endless = is_endless(&method, &parts.headers, size);
+        keep_alive &= upgrade.is_none();
+        let is_endless = is_endless_stream(&method, &parts.headers, size);
         let start = out.len();
-        let sizing = http1::write_answer(&mut parts, size, (&method, version), &mut is_kept, out);
-        if probe.sent > 0 {
-            out.drain(start..start + probe.sent);
+        let framing =
+            http1::write_response_head(&mut parts, size, (&method, version), &mut keep_alive, out);
+        if probe.sent_bytes > 0 {
+            out.drain(start..start + probe.sent_bytes);
         }
-        if answer_until.is_some_and(|until| Instant::now() >= until) {
-            return Err(late(LATE_ANSWER));
+        if write_deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err(timeout_error(WRITE_TIMEOUT_MESSAGE));
         }
-        self.set_reset_on_close(sizing == Some(Sizing::ToEnd))?;
-        let mut sending = Sending::new(body, sizing);
+        self.set_reset_on_close(framing == Some(BodyFraming::UntilClose))?;
+        let mut body_writer = BodyWriter::new(body, framing);
         let mut deadlines = SendDeadlines {
-            write_deadline: answer_until,
+            write_deadline,
             send_timeout: client.send_timeout,
             stalled: None,
         };
         let sent = poll_fn(|cx| {
-            if is_endless && client.is_over() {
-                sending.end_early();
+            if is_endless && client.is_closing() {
+                body_writer.end_early();
             }
-            self.poll_send::<H>(&mut sending, &mut receiving, &mut deadlines, cx)
+            self.poll_send::<H>(&mut body_writer, &mut body_reader, &mut deadlines, cx)
         });
         sent.await?;
         self.set_reset_on_close(false)?;
         self.upgrade = upgrade.and_then(OnUpgrade::into_task);
-        if is_kept {
-            poll_fn(|cx| receiving.poll_skip(self, cx)).await?;
+        if keep_alive {
+            poll_fn(|cx| body_reader.poll_discard(self, cx)).await?;
         }
-        Ok(is_kept)
+        Ok(keep_alive)
     }
 
     fn set_reset_on_close(&mut self, resets: bool) -> io::Result<()> {
@@ -290,32 +310,32 @@ impl<S: ClientStream> Session<S> {
     }
 
     /// Sends a response, and meanwhile receives the rest of its request.
-    fn poll_send<H: Handler>(
+    fn poll_send<H: RequestHandler>(
         &mut self,
-        sending: &mut Sending<H::Body>,
-        receiving: &mut Receiving,
+        body_writer: &mut BodyWriter<H::Body>,
+        body_reader: &mut RequestBodyReader,
         deadlines: &mut SendDeadlines,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        while sending
-            .poll(&mut self.out, &mut self.stream, cx)?
+        while body_writer
+            .poll(&mut self.write_buffer, &mut self.stream, cx)?
             .is_pending()
         {
             let was_open = !self.is_read_closed;
-            if receiving.poll(self, cx)?.is_ready() {
+            if body_reader.poll(self, cx)?.is_ready() {
                 // A half-close follows its request at once. This client has left a stream, and may get no write for long.
-                if was_open && self.is_read_closed && !sending.is_blocked() {
+                if was_open && self.is_read_closed && !body_writer.is_blocked() {
                     return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
                 }
                 continue;
             }
             let mut next = [deadlines.write_deadline, None, None];
-            if sending.is_blocked() {
-                next[1] = Some(deadlines.stall_deadline(self.out.total_written()));
-                next[2] = sending.body().and_then(H::deadline);
+            if body_writer.is_blocked() {
+                next[1] = Some(deadlines.stall_deadline(self.write_buffer.total_written()));
+                next[2] = body_writer.body().and_then(H::deadline);
             }
-            if self.is_late(next.into_iter().flatten().min(), cx) {
-                return Poll::Ready(Err(late("a response was not sent in time")));
+            if self.has_expired(next.into_iter().flatten().min(), cx) {
+                return Poll::Ready(Err(timeout_error("a response was not sent in time")));
             }
             return Poll::Pending;
         }
@@ -323,21 +343,21 @@ impl<S: ClientStream> Session<S> {
     }
 
     /// Says what is wrong, as Go's server does, and ends.
-    async fn refuse(&mut self, flaw: Flaw) -> io::Result<()> {
-        let text = match flaw {
-            Flaw::Encoding => "Unsupported transfer encoding".to_owned(),
-            flaw => flaw.to_string(),
+    async fn reject(&mut self, error: RequestParseError) -> io::Result<()> {
+        let text = match error {
+            RequestParseError::UnsupportedEncoding => "Unsupported transfer encoding".to_owned(),
+            error => error.to_string(),
         };
-        let answer = match flaw {
-            Flaw::Expectation => {
-                format!("HTTP/1.1 {flaw}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+        let response = match error {
+            RequestParseError::UnsupportedExpectation => {
+                format!("HTTP/1.1 {error}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
             }
             _ => format!(
-                "HTTP/1.1 {flaw}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n{text}"
+                "HTTP/1.1 {error}\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n{text}"
             ),
         };
-        self.is_cut = true;
-        self.stream.write_all(answer.as_bytes()).await
+        self.has_unread_request = true;
+        self.stream.write_all(response.as_bytes()).await
     }
 
     /// Ends a connection. A client that still sends would lose the last answer with it, so it gets a moment to see it, as from Go's
@@ -346,19 +366,19 @@ impl<S: ClientStream> Session<S> {
         if self.resets_on_close {
             return;
         }
-        let ending = async {
+        let closing = async {
             // Over TLS that is a message, which a client that reads nothing does not take.
-            if self.stream.shutdown().await.is_ok() && self.is_cut {
-                let mut nobody = tokio::io::sink();
-                let _ = tokio::io::copy(&mut self.stream, &mut nobody).await;
+            if self.stream.shutdown().await.is_ok() && self.has_unread_request {
+                let mut sink = tokio::io::sink();
+                let _ = tokio::io::copy(&mut self.stream, &mut sink).await;
             }
         };
-        let _ = tokio::time::timeout(SEES_ANSWER_WITHIN, ending).await;
+        let _ = tokio::time::timeout(CLOSE_LINGER_TIMEOUT, closing).await;
     }
 }
 
-const LATE_ANSWER: &str = "an answer took longer than write_timeout";
+const WRITE_TIMEOUT_MESSAGE: &str = "an answer took longer than write_timeout";
 
-fn late(what: &str) -> io::Error {
-    io::Error::new(ErrorKind::TimedOut, what)
+fn timeout_error(message: &str) -> io::Error {
+    io::Error::new(ErrorKind::TimedOut, message)
 }

@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait DuplexIo: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> DuplexIo for S {}
 
-pub type UpgradedStream = Box<dyn Duplex>;
+pub type UpgradedStream = Box<dyn DuplexIo>;
 
 /// A connection that speaks HTTP no more.
 pub struct UpgradedConnection {

@@ -9,7 +9,7 @@ mod table;
 mod tests;
 
 pub use request_recorder::RequestRecorder;
-pub(crate) use series::{BackendSeries, EndpointSeries, Outcome};
+pub(crate) use series::{BackendCallOutcome, BackendSeries, EndpointSeries};
 pub use snapshot::{BackendStatistics, EndpointStatistics, StatisticsSnapshot, new_sketch};
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use crate::engine::RouteTable;
-use table::Table;
+use table::SeriesTable;
 
 /// Where requests are counted that no endpoint answers.
 pub const NO_ROUTE: &str = "(no route)";
@@ -32,28 +32,28 @@ const METHODS: [&str; 9] = [
 
 /// What a gateway counts. Shared by everything that serves requests.
 #[derive(Debug, Default)]
-pub struct Statistics {
-    endpoints: Table<EndpointStatistics>,
-    backends: Table<BackendStatistics>,
+pub struct GatewayStatistics {
+    endpoints: SeriesTable<EndpointStatistics>,
+    backends: SeriesTable<BackendStatistics>,
     connections: AtomicU64,
-    open: AtomicU64,
+    open_connections: AtomicU64,
     /// Connections already given out by [`Statistics::take_interval`]; its lock also makes takes follow one another.
     taken_connections: Mutex<u64>,
     /// Endpoints that earlier configurations had and this one has not.
-    former: RwLock<Option<RouteTable>>,
+    former_routes: RwLock<Option<RouteTable>>,
 }
 
 /// One open connection of a client.
 #[derive(Debug)]
-pub struct OpenConnection(Arc<Statistics>);
+pub struct OpenConnectionGuard(Arc<GatewayStatistics>);
 
-impl Drop for OpenConnection {
+impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
+        self.0.open_connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Statistics {
+impl GatewayStatistics {
     /// Empty statistics.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
@@ -61,15 +61,23 @@ impl Statistics {
 
     /// Another configuration serves: requests for what only the one before had are counted under its endpoints.
     pub fn replace_routes(&self, old: &RouteTable, new: &RouteTable) {
-        let mut former = self.former.write().unwrap_or_else(PoisonError::into_inner);
-        *former = old.replaced_by(new, former.as_ref());
+        let mut former_routes = self
+            .former_routes
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        *former_routes = old.removed_endpoints(new, former_routes.as_ref());
     }
 
     /// Where a request is counted that no endpoint answers: the endpoint that an earlier configuration had for it, or [`NO_ROUTE`].
     /// Never its path, of which clients make up as many as they like.
-    pub fn unrouted(&self, method: &str, path: &str) -> String {
-        let former = self.former.read().unwrap_or_else(PoisonError::into_inner);
-        let endpoint = former.as_ref().and_then(|it| it.endpoint_of(method, path));
+    pub fn unrouted_label(&self, method: &str, path: &str) -> String {
+        let former_routes = self
+            .former_routes
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let endpoint = former_routes
+            .as_ref()
+            .and_then(|it| it.endpoint_of(method, path));
         endpoint.unwrap_or(NO_ROUTE).to_owned()
     }
 
@@ -101,25 +109,25 @@ impl Statistics {
         latency: Duration,
     ) {
         let outcome = match (error, timeout) {
-            (_, true) => Outcome::Timeout,
-            (true, false) => Outcome::Error,
-            (false, false) => Outcome::Answered,
+            (_, true) => BackendCallOutcome::Timeout,
+            (true, false) => BackendCallOutcome::Error,
+            (false, false) => BackendCallOutcome::Success,
         };
         self.backend(host, url_pattern).record(outcome, latency);
     }
 
     /// Counts one accepted client connection, open until the answer is dropped.
-    pub fn record_connection(self: &Arc<Self>) -> OpenConnection {
+    pub fn record_connection(self: &Arc<Self>) -> OpenConnectionGuard {
         self.connections.fetch_add(1, Ordering::Relaxed);
-        self.open.fetch_add(1, Ordering::Relaxed);
-        OpenConnection(self.clone())
+        self.open_connections.fetch_add(1, Ordering::Relaxed);
+        OpenConnectionGuard(self.clone())
     }
 
     /// What the next [`Statistics::take_interval`] would give.
     pub fn snapshot(&self) -> StatisticsSnapshot {
         let taken = self.lock_taken();
-        let now = self.connections.load(Ordering::Relaxed);
-        self.told(self.endpoints.peek(), self.backends.peek(), now - *taken)
+        let total = self.connections.load(Ordering::Relaxed);
+        self.build_snapshot(self.endpoints.peek(), self.backends.peek(), total - *taken)
     }
 
     /// What came since the previous call (or the start), sorted by endpoint and by host; series without news are left out.
@@ -127,9 +135,9 @@ impl Statistics {
     pub fn take_interval(&self) -> StatisticsSnapshot {
         let mut taken = self.lock_taken();
         let (endpoints, backends) = (self.endpoints.take(), self.backends.take());
-        let now = self.connections.load(Ordering::Relaxed);
-        let connections = now - std::mem::replace(&mut *taken, now);
-        self.told(endpoints, backends, connections)
+        let total = self.connections.load(Ordering::Relaxed);
+        let connections = total - std::mem::replace(&mut *taken, total);
+        self.build_snapshot(endpoints, backends, connections)
     }
 
     fn lock_taken(&self) -> MutexGuard<'_, u64> {
@@ -137,7 +145,7 @@ impl Statistics {
         taken.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn told(
+    fn build_snapshot(
         &self,
         endpoints: Vec<EndpointStatistics>,
         backends: Vec<BackendStatistics>,
@@ -147,7 +155,7 @@ impl Statistics {
             endpoints,
             backends,
             connections,
-            open_connections: self.open.load(Ordering::Relaxed),
+            open_connections: self.open_connections.load(Ordering::Relaxed),
         }
         .sorted()
     }

@@ -6,72 +6,81 @@ use std::time::Duration;
 use super::snapshot::{BackendStatistics, EndpointStatistics, new_sketch};
 
 /// The requests of one endpoint and method.
-pub type EndpointSeries = Series<EndpointStatistics>;
+pub type EndpointSeries = MetricSeries<EndpointStatistics>;
 /// The calls of one backend.
-pub type BackendSeries = Series<BackendStatistics>;
+pub type BackendSeries = MetricSeries<BackendStatistics>;
 
 /// What is counted under two names.
-pub trait Row: Sized {
-    fn new(first: &str, second: &str) -> Self;
-    fn names(&self) -> (&str, &str);
+pub trait StatisticsRow: Sized {
+    fn new(first_label: &str, second_label: &str) -> Self;
+    fn labels(&self) -> (&str, &str);
     fn is_empty(&self) -> bool;
 }
 
 /// Whoever counts holds one, for as long as there may be something to count.
 #[derive(Debug)]
-pub struct Series<R>(Mutex<Counted<R>>);
+pub struct MetricSeries<R>(Mutex<SeriesStorage<R>>);
 
 #[derive(Debug)]
-enum Counted<R> {
-    Here {
+enum SeriesStorage<R> {
+    Dedicated {
         row: R,
         /// How often in a row there was nothing to take.
-        quiet: u32,
+        idle_intervals: u32,
     },
     /// There is no place for it: it is counted as `(other)`.
-    With(Arc<Series<R>>),
+    Overflow(Arc<MetricSeries<R>>),
 }
 
 /// How a backend's call ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Answered,
+pub enum BackendCallOutcome {
+    Success,
     /// The client went away first, which is not the backend's fault.
     Abandoned,
     Error,
     Timeout,
 }
 
-impl<R: Row> Series<R> {
-    pub fn new(first: &str, second: &str) -> Self {
-        Self(Mutex::new(Counted::of(first, second)))
+impl<R: StatisticsRow> MetricSeries<R> {
+    pub fn new(first_label: &str, second_label: &str) -> Self {
+        Self(Mutex::new(SeriesStorage::dedicated(
+            first_label,
+            second_label,
+        )))
     }
 
-    pub fn counted_with(other: &Arc<Self>) -> Self {
-        Self(Mutex::new(Counted::With(other.clone())))
+    pub fn overflowing_into(other: &Arc<Self>) -> Self {
+        Self(Mutex::new(SeriesStorage::Overflow(other.clone())))
     }
 
-    fn add(&self, count: impl FnOnce(&mut R)) {
+    fn add(&self, update: impl FnOnce(&mut R)) {
         match &mut *self.lock() {
-            Counted::Here { row, .. } => count(row),
-            Counted::With(other) => other.add(count),
+            SeriesStorage::Dedicated { row, .. } => update(row),
+            SeriesStorage::Overflow(other) => other.add(update),
         }
     }
 
     /// What was counted since the last time.
     pub fn take(&self) -> Option<R> {
         match &mut *self.lock() {
-            Counted::Here { row, quiet } if row.is_empty() => {
-                *quiet += 1;
+            SeriesStorage::Dedicated {
+                row,
+                idle_intervals,
+            } if row.is_empty() => {
+                *idle_intervals += 1;
                 None
             }
-            Counted::Here { row, quiet } => {
-                *quiet = 0;
-                let (first, second) = row.names();
-                let empty = R::new(first, second);
+            SeriesStorage::Dedicated {
+                row,
+                idle_intervals,
+            } => {
+                *idle_intervals = 0;
+                let (first_label, second_label) = row.labels();
+                let empty = R::new(first_label, second_label);
                 Some(std::mem::replace(row, empty))
             }
-            Counted::With(_) => None,
+            SeriesStorage::Overflow(_) => None,
         }
     }
 
@@ -81,39 +90,42 @@ impl<R: Row> Series<R> {
         R: Clone,
     {
         match &*self.lock() {
-            Counted::Here { row, .. } if !row.is_empty() => Some(row.clone()),
+            SeriesStorage::Dedicated { row, .. } if !row.is_empty() => Some(row.clone()),
             _ => None,
         }
     }
 
-    pub fn has_place(&self) -> bool {
-        matches!(*self.lock(), Counted::Here { .. })
+    pub fn has_slot(&self) -> bool {
+        matches!(*self.lock(), SeriesStorage::Dedicated { .. })
     }
 
     /// From now on it is counted under its own names.
-    pub fn give_place(&self, first: &str, second: &str) {
-        *self.lock() = Counted::of(first, second);
+    pub fn assign_slot(&self, first_label: &str, second_label: &str) {
+        *self.lock() = SeriesStorage::dedicated(first_label, second_label);
     }
 
     /// Whether nothing is lost with it, and there was nothing to take so often.
-    pub fn is_idle(&self, takes: u32) -> bool {
+    pub fn is_idle(&self, min_intervals: u32) -> bool {
         match &*self.lock() {
-            Counted::Here { row, quiet } => row.is_empty() && *quiet >= takes,
-            Counted::With(_) => true,
+            SeriesStorage::Dedicated {
+                row,
+                idle_intervals,
+            } => row.is_empty() && *idle_intervals >= min_intervals,
+            SeriesStorage::Overflow(_) => true,
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Counted<R>> {
+    fn lock(&self) -> MutexGuard<'_, SeriesStorage<R>> {
         // A panic between two additions leaves numbers, not broken structures.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<R: Row> Counted<R> {
-    fn of(first: &str, second: &str) -> Self {
-        Self::Here {
-            row: R::new(first, second),
-            quiet: 0,
+impl<R: StatisticsRow> SeriesStorage<R> {
+    fn dedicated(first_label: &str, second_label: &str) -> Self {
+        Self::Dedicated {
+            row: R::new(first_label, second_label),
+            idle_intervals: 0,
         }
     }
 }
@@ -134,17 +146,20 @@ impl EndpointSeries {
 }
 
 impl BackendSeries {
-    pub fn record(&self, outcome: Outcome, latency: Duration) {
+    pub fn record(&self, outcome: BackendCallOutcome, latency: Duration) {
         self.add(|row| {
             row.calls += 1;
-            row.errors += u64::from(matches!(outcome, Outcome::Error | Outcome::Timeout));
-            row.timeouts += u64::from(outcome == Outcome::Timeout);
+            row.errors += u64::from(matches!(
+                outcome,
+                BackendCallOutcome::Error | BackendCallOutcome::Timeout
+            ));
+            row.timeouts += u64::from(outcome == BackendCallOutcome::Timeout);
             row.latency.add(millis(latency));
         });
     }
 }
 
-impl Row for EndpointStatistics {
+impl StatisticsRow for EndpointStatistics {
     fn new(endpoint: &str, method: &str) -> Self {
         Self {
             endpoint: endpoint.to_owned(),
@@ -155,7 +170,7 @@ impl Row for EndpointStatistics {
         }
     }
 
-    fn names(&self) -> (&str, &str) {
+    fn labels(&self) -> (&str, &str) {
         (&self.endpoint, &self.method)
     }
 
@@ -164,7 +179,7 @@ impl Row for EndpointStatistics {
     }
 }
 
-impl Row for BackendStatistics {
+impl StatisticsRow for BackendStatistics {
     fn new(host: &str, url_pattern: &str) -> Self {
         Self {
             host: host.to_owned(),
@@ -176,7 +191,7 @@ impl Row for BackendStatistics {
         }
     }
 
-    fn names(&self) -> (&str, &str) {
+    fn labels(&self) -> (&str, &str) {
         (&self.host, &self.url_pattern)
     }
 

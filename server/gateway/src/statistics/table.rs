@@ -3,57 +3,57 @@
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use super::series::{Row, Series};
+use super::series::{MetricSeries, StatisticsRow};
 use super::{MAX_SERIES, OTHER};
 
 /// A series that nobody holds gives up its place when there was nothing to take so often in a row: a minute, as nodes take samples.
-pub const QUIET_TAKES: u32 = 6;
+pub const MAX_IDLE_INTERVALS: u32 = 6;
 
-type Key = (String, String);
+type SeriesLabels = (String, String);
 
 /// See the module.
 #[derive(Debug)]
-pub struct Table<R> {
-    named: RwLock<Named<R>>,
-    other: Arc<Series<R>>,
+pub struct SeriesTable<R> {
+    map: RwLock<SeriesMap<R>>,
+    other: Arc<MetricSeries<R>>,
 }
 
 #[derive(Debug)]
-struct Named<R> {
-    series: HashMap<Key, Arc<Series<R>>>,
+struct SeriesMap<R> {
+    series: HashMap<SeriesLabels, Arc<MetricSeries<R>>>,
     /// How many of them have a place.
-    places: usize,
+    used_slots: usize,
 }
 
-impl<R: Row> Default for Table<R> {
+impl<R: StatisticsRow> Default for SeriesTable<R> {
     fn default() -> Self {
-        let named = Named {
+        let map = SeriesMap {
             series: HashMap::new(),
-            places: 0,
+            used_slots: 0,
         };
         Self {
-            named: RwLock::new(named),
-            other: Arc::new(Series::new(OTHER, OTHER)),
+            map: RwLock::new(map),
+            other: Arc::new(MetricSeries::new(OTHER, OTHER)),
         }
     }
 }
 
-impl<R: Row> Table<R> {
-    pub fn series(&self, first: &str, second: &str) -> Arc<Series<R>> {
-        let key = (first.to_owned(), second.to_owned());
-        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(series) = named.series.get(&key) {
+impl<R: StatisticsRow> SeriesTable<R> {
+    pub fn series(&self, first_label: &str, second_label: &str) -> Arc<MetricSeries<R>> {
+        let key = (first_label.to_owned(), second_label.to_owned());
+        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(series) = map.series.get(&key) {
             return series.clone();
         }
-        drop(named);
-        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
-        let Named { series, places } = &mut *named;
+        drop(map);
+        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let SeriesMap { series, used_slots } = &mut *map;
         let new = || {
-            let has_place = has_room(*places);
-            *places += usize::from(has_place);
-            Arc::new(match has_place {
-                true => Series::new(first, second),
-                false => Series::counted_with(&self.other),
+            let has_slot = has_free_slot(*used_slots);
+            *used_slots += usize::from(has_slot);
+            Arc::new(match has_slot {
+                true => MetricSeries::new(first_label, second_label),
+                false => MetricSeries::overflowing_into(&self.other),
             })
         };
         series.entry(key).or_insert_with(new).clone()
@@ -62,7 +62,7 @@ impl<R: Row> Table<R> {
     /// What was counted since the last time, series by series.
     pub fn take(&self) -> Vec<R> {
         let taken = self.all().iter().filter_map(|it| it.take()).collect();
-        self.pass_places_on();
+        self.reassign_slots();
         taken
     }
 
@@ -74,35 +74,36 @@ impl<R: Row> Table<R> {
         self.all().iter().filter_map(|it| it.peek()).collect()
     }
 
-    fn all(&self) -> Vec<Arc<Series<R>>> {
-        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
-        let all = named.series.values().chain([&self.other]);
+    fn all(&self) -> Vec<Arc<MetricSeries<R>>> {
+        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        let all = map.series.values().chain([&self.other]);
         all.cloned().collect()
     }
 
-    fn pass_places_on(&self) {
-        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
-        let Named { series, places } = &mut *named;
+    fn reassign_slots(&self) {
+        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let SeriesMap { series, used_slots } = &mut *map;
         series.retain(|_, series| {
             // Routes and requests in flight hold theirs, and nobody else can get one while this table is locked.
-            let is_over = Arc::get_mut(series).is_some_and(|it| it.is_idle(QUIET_TAKES));
-            *places -= usize::from(is_over && series.has_place());
-            !is_over
+            let is_expired = Arc::get_mut(series).is_some_and(|it| it.is_idle(MAX_IDLE_INTERVALS));
+            *used_slots -= usize::from(is_expired && series.has_slot());
+            !is_expired
         });
-        if series.len() == *places {
+        if series.len() == *used_slots {
             return;
         }
-        for ((first, second), series) in series.iter().filter(|(_, it)| !it.has_place()) {
-            if !has_room(*places) {
+        for ((first_label, second_label), series) in series.iter().filter(|(_, it)| !it.has_slot())
+        {
+            if !has_free_slot(*used_slots) {
                 return;
             }
-            series.give_place(first, second);
-            *places += 1;
+            series.assign_slot(first_label, second_label);
+            *used_slots += 1;
         }
     }
 }
 
 /// The last place is kept for the rest.
-fn has_room(places: usize) -> bool {
-    places + 1 < MAX_SERIES
+fn has_free_slot(used_slots: usize) -> bool {
+    used_slots + 1 < MAX_SERIES
 }

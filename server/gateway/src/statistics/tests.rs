@@ -1,4 +1,4 @@
-use super::table::QUIET_TAKES;
+use super::table::MAX_IDLE_INTERVALS;
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
@@ -15,15 +15,15 @@ fn calls(interval: &StatisticsSnapshot, host: &str) -> u64 {
 
 #[test]
 fn everything_is_taken_once() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     let mut open = Vec::new();
     for round in 1..=5_u16 {
         for i in 0..round {
             statistics.record_request("/a/{id}", "GET", 200 + i, 3 * MS, 10);
             open.push(statistics.record_connection());
         }
-        let (seen, taken) = (statistics.snapshot(), statistics.take_interval());
-        for interval in [seen, taken] {
+        let (peeked, taken) = (statistics.snapshot(), statistics.take_interval());
+        for interval in [peeked, taken] {
             let row = &interval.endpoints[0];
             let counted = (row.requests(), row.latency.count() as u64);
             assert_eq!(counted, (u64::from(round), u64::from(round)));
@@ -40,7 +40,7 @@ fn everything_is_taken_once() {
 
 #[test]
 fn a_timeout_counts_as_an_error_and_latencies_are_milliseconds() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     statistics.record_backend("http://h", "/x", true, true, 100 * MS);
     statistics.record_backend("http://h", "/x", true, false, 100 * MS);
     statistics.record_backend("http://h", "/x", false, false, 100 * MS);
@@ -52,7 +52,7 @@ fn a_timeout_counts_as_an_error_and_latencies_are_milliseconds() {
 
 #[test]
 fn series_are_bounded_and_nothing_is_lost_beyond_the_bound() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     for i in 0..1_500 {
         statistics.record_request(&format!("/e{i}"), "GET", 200, MS, 0);
     }
@@ -76,7 +76,7 @@ fn series_are_bounded_and_nothing_is_lost_beyond_the_bound() {
 
 #[test]
 fn a_made_up_method_does_not_become_a_series() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     for method in ["FOO", "BAR"] {
         statistics.record_request(NO_ROUTE, method, 404, MS, 0);
     }
@@ -87,38 +87,38 @@ fn a_made_up_method_does_not_become_a_series() {
 
 #[test]
 fn backends_of_former_configurations_make_room_for_new_ones() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     for publication in 0..30 {
-        let host = |at| format!("http://10.0.{publication}.{at}");
+        let host = |index| format!("http://10.0.{publication}.{index}");
         let serving: Vec<_> = (0..50)
-            .map(|at| statistics.backend(&host(at), "/"))
+            .map(|index| statistics.backend(&host(index), "/"))
             .collect();
-        for _ in 0..=QUIET_TAKES {
+        for _ in 0..=MAX_IDLE_INTERVALS {
             for series in &serving {
-                series.record(Outcome::Answered, MS);
+                series.record(BackendCallOutcome::Success, MS);
             }
             let interval = statistics.take_interval();
-            assert!((0..50).all(|at| calls(&interval, &host(at)) == 1));
+            assert!((0..50).all(|index| calls(&interval, &host(index)) == 1));
             assert_eq!(interval.backends.len(), 50);
         }
     }
 }
 
 #[test]
-fn whoever_found_no_place_gets_one_without_asking_again() {
-    let statistics = Statistics::new();
+fn an_overflow_series_gets_a_freed_slot_without_another_lookup() {
+    let statistics = GatewayStatistics::new();
     let hold = |name: &str| -> Vec<_> {
-        let names = (0..MAX_SERIES - 1).map(|at| format!("{name}{at}"));
+        let names = (0..MAX_SERIES - 1).map(|index| format!("{name}{index}"));
         names.map(|host| statistics.backend(&host, "/")).collect()
     };
     let former = hold("former");
     let serving = hold("serving");
     let count = || {
-        serving[0].record(Outcome::Answered, MS);
+        serving[0].record(BackendCallOutcome::Success, MS);
         let interval = statistics.take_interval();
         (calls(&interval, "serving0"), calls(&interval, OTHER))
     };
-    for _ in 0..2 * QUIET_TAKES {
+    for _ in 0..2 * MAX_IDLE_INTERVALS {
         assert_eq!(count(), (0, 1), "a held series keeps its place");
     }
     drop(former);
@@ -128,9 +128,9 @@ fn whoever_found_no_place_gets_one_without_asking_again() {
 
 #[test]
 fn a_request_that_outlives_its_configuration_is_counted() {
-    let statistics = Statistics::new();
+    let statistics = GatewayStatistics::new();
     let in_flight = statistics.endpoint("/slow", "GET");
-    for _ in 0..3 * QUIET_TAKES {
+    for _ in 0..3 * MAX_IDLE_INTERVALS {
         assert!(statistics.take_interval().endpoints.is_empty());
     }
     in_flight.record(200, MS, 0);
@@ -140,22 +140,24 @@ fn a_request_that_outlives_its_configuration_is_counted() {
 
 #[test]
 fn nothing_is_lost_or_doubled_while_series_come_and_go() {
-    const EACH: u64 = 20_000;
-    let statistics = Statistics::new();
+    const REQUESTS_PER_THREAD: u64 = 20_000;
+    let statistics = GatewayStatistics::new();
     let count = |thread: u64| {
-        for at in 0..EACH {
+        for index in 0..REQUESTS_PER_THREAD {
             // Too many names, and each is quiet for a while.
-            let name = format!("/{thread}/{}", at / 10);
+            let name = format!("/{thread}/{}", index / 10);
             statistics.record_request(&name, "GET", 200, MS, 0);
         }
     };
     let mut taken = 0;
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..3).map(|at| scope.spawn(move || count(at))).collect();
+        let threads: Vec<_> = (0..3)
+            .map(|index| scope.spawn(move || count(index)))
+            .collect();
         while threads.iter().any(|thread| !thread.is_finished()) {
             taken += requests(&statistics.take_interval());
         }
     });
     taken += requests(&statistics.take_interval());
-    assert_eq!(taken, 3 * EACH);
+    assert_eq!(taken, 3 * REQUESTS_PER_THREAD);
 }

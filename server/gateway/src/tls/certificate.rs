@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 /// The side of a connection that a certificate authenticates.
 #[derive(Clone, Copy)]
-pub enum Usage {
+pub enum CertificateUsage {
     Client,
     Server,
 }
@@ -74,17 +74,17 @@ pub fn verify_tls13_signature(
     verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signed, algorithms)
 }
 
-fn is_current(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
+fn is_valid_at(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
     let validity = certificate.validity();
     let period = validity.not_before.timestamp()..=validity.not_after.timestamp();
     i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now))
 }
 
-fn allows(certificate: &X509Certificate<'_>, usage: Usage) -> bool {
+fn allows(certificate: &X509Certificate<'_>, usage: CertificateUsage) -> bool {
     certificate.extended_key_usage().is_ok_and(|usages| {
         usages.is_none_or(|it| match usage {
-            Usage::Client => it.value.any || it.value.client_auth,
-            Usage::Server => it.value.any || it.value.server_auth,
+            CertificateUsage::Client => it.value.any || it.value.client_auth,
+            CertificateUsage::Server => it.value.any || it.value.server_auth,
         })
     })
 }
@@ -93,11 +93,11 @@ fn allows(certificate: &X509Certificate<'_>, usage: Usage) -> bool {
 pub fn is_trust_anchor(
     certificate: &CertificateDer<'_>,
     trusted: &[CertificateDer<'_>],
-    usage: Usage,
+    usage: CertificateUsage,
     now: UnixTime,
 ) -> bool {
     trusted.contains(certificate)
-        && parse(certificate).is_some_and(|it| is_current(&it, now) && allows(&it, usage))
+        && parse(certificate).is_some_and(|it| is_valid_at(&it, now) && allows(&it, usage))
 }
 
 /// Whether this is a current version 1 certificate that a trusted authority signed directly.
@@ -113,19 +113,19 @@ pub fn is_trusted_v1_client(
     };
     let is_sha1 =
         [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(&leaf.signature_algorithm.algorithm);
-    let is_issuer = |authority: X509Certificate<'_>| {
-        authority.subject().as_raw() == leaf.issuer().as_raw()
-            && may_sign_any_client(&authority)
-            && is_current(&authority, now)
-            && leaf.verify_signature(Some(authority.public_key())).is_ok()
+    let is_issuer = |ca: X509Certificate<'_>| {
+        ca.subject().as_raw() == leaf.issuer().as_raw()
+            && may_sign_any_client(&ca)
+            && is_valid_at(&ca, now)
+            && leaf.verify_signature(Some(ca.public_key())).is_ok()
     };
-    !is_sha1 && is_current(&leaf, now) && trusted.iter().filter_map(parse).any(is_issuer)
+    !is_sha1 && is_valid_at(&leaf, now) && trusted.iter().filter_map(parse).any(is_issuer)
 }
 
-fn may_sign_any_client(authority: &X509Certificate<'_>) -> bool {
-    let key_usage = authority.key_usage();
-    (authority.is_ca() || authority.version() == X509Version::V1)
+fn may_sign_any_client(ca: &X509Certificate<'_>) -> bool {
+    let key_usage = ca.key_usage();
+    (ca.is_ca() || ca.version() == X509Version::V1)
         && key_usage.is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()))
-        && matches!(authority.name_constraints(), Ok(None))
-        && allows(authority, Usage::Client)
+        && matches!(ca.name_constraints(), Ok(None))
+        && allows(ca, CertificateUsage::Client)
 }

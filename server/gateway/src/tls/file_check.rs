@@ -9,42 +9,46 @@ use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::certificate::certified_key;
-use crate::layers::{Notes, ReadFile, Weight};
+use crate::layers::{DiagnosticSeverity, Diagnostics, ReadFileFn};
 
-struct PemFiles<'f> {
+struct PemFileChecker<'f> {
     /// The document as KrakenD's parser reads it.
     root: &'f Value,
-    read: ReadFile<'f>,
-    notes: &'f mut Notes,
+    read: ReadFileFn<'f>,
+    diagnostics: &'f mut Diagnostics,
 }
 
 /// Notes missing and broken files. Pointers are relative to the document.
-pub fn check_files(root: &Value, read: ReadFile<'_>, notes: &mut Notes) {
-    let mut files = PemFiles { root, read, notes };
+pub fn check_files(root: &Value, read: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
+    let mut files = PemFileChecker {
+        root,
+        read,
+        diagnostics,
+    };
     if root["tls"]["disabled"] != true {
         for pair in files
             .items("/tls/keys")
             .into_iter()
             .chain(["/tls".to_owned()])
         {
-            files.check_pair(&pair, "public_key", Weight::Broken);
+            files.check_pair(&pair, "public_key", DiagnosticSeverity::Fatal);
         }
         if root["tls"]["enable_mtls"] == true {
             for pointer in files.items("/tls/ca_certs") {
                 // KrakenD starts without this authority; the embedded gateway does not.
-                files.certificates(&pointer, Weight::Error);
+                files.certificates(&pointer, DiagnosticSeverity::Error);
             }
         }
     }
     for pair in files.items("/client_tls/client_certs") {
-        files.check_pair(&pair, "certificate", Weight::Doubt);
+        files.check_pair(&pair, "certificate", DiagnosticSeverity::Suspicious);
     }
     for pointer in files.items("/client_tls/ca_certs") {
-        files.certificates(&pointer, Weight::Doubt);
+        files.certificates(&pointer, DiagnosticSeverity::Suspicious);
     }
 }
 
-impl<'f> PemFiles<'f> {
+impl<'f> PemFileChecker<'f> {
     /// The pointers of a list's items.
     fn items(&self, pointer: &str) -> Vec<String> {
         let count = self
@@ -67,15 +71,15 @@ impl<'f> PemFiles<'f> {
     fn certificates(
         &mut self,
         pointer: &str,
-        weight: Weight,
+        severity: DiagnosticSeverity,
     ) -> Option<Vec<CertificateDer<'static>>> {
         let path = self.path(pointer)?;
-        let pem = self.notes.read_file(pointer, path, self.read)?;
+        let pem = self.diagnostics.read_file(pointer, path, self.read)?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         if chain.is_none() {
-            self.notes.note(
-                weight,
+            self.diagnostics.push(
+                severity,
                 pointer.to_owned(),
                 format!("{path} contains no valid PEM certificate"),
             );
@@ -83,26 +87,32 @@ impl<'f> PemFiles<'f> {
         chain
     }
 
-    fn check_pair(&mut self, pair: &str, certificate_key: &str, weight: Weight) -> Option<()> {
-        let chain = self.certificates(&format!("{pair}/{certificate_key}"), weight);
+    fn check_pair(
+        &mut self,
+        pair: &str,
+        certificate_key: &str,
+        severity: DiagnosticSeverity,
+    ) -> Option<()> {
+        let chain = self.certificates(&format!("{pair}/{certificate_key}"), severity);
         let pointer = format!("{pair}/private_key");
         let path = self.path(&pointer)?;
-        let pem = Zeroizing::new(self.notes.read_file(&pointer, path, self.read)?);
-        let (weight, problem) = match PrivateKeyDer::from_pem_slice(&pem) {
-            Err(_) => (weight, "contains no PEM private key".to_owned()),
+        let pem = Zeroizing::new(self.diagnostics.read_file(&pointer, path, self.read)?);
+        let (severity, problem) = match PrivateKeyDer::from_pem_slice(&pem) {
+            Err(_) => (severity, "contains no PEM private key".to_owned()),
             Ok(key) => match certified_key(chain?, key, &default_provider()).err()? {
                 rustls::Error::InconsistentKeys(_) => {
-                    (weight, "is not the key of its certificate".to_owned())
+                    (severity, "is not the key of its certificate".to_owned())
                 }
                 // Go supports more kinds of keys.
-                error if weight == Weight::Broken => {
-                    (Weight::Error, format!("cannot be used: {error}"))
-                }
+                error if severity == DiagnosticSeverity::Fatal => (
+                    DiagnosticSeverity::Error,
+                    format!("cannot be used: {error}"),
+                ),
                 _ => return None,
             },
         };
-        self.notes
-            .note(weight, pointer, format!("{path} {problem}"));
+        self.diagnostics
+            .push(severity, pointer, format!("{path} {problem}"));
         Some(())
     }
 }

@@ -16,10 +16,10 @@ use super::certificate::certified_key;
 
 /// What changes when a file is renewed, also where a link leads to another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamps(Vec<Option<(SystemTime, u64, u64)>>);
+pub struct FileChangeStamps(Vec<Option<(SystemTime, u64, u64)>>);
 
-impl Stamps {
-    pub fn of<'p>(files: impl Iterator<Item = &'p PathBuf>) -> Self {
+impl FileChangeStamps {
+    pub fn read<'p>(files: impl Iterator<Item = &'p PathBuf>) -> Self {
         let stamp = |it: Metadata| Some((it.modified().ok()?, it.len(), it.ino()));
         let stamps = files.map(|path| std::fs::metadata(path).ok().and_then(stamp));
         Self(stamps.collect())
@@ -27,40 +27,43 @@ impl Stamps {
 }
 
 /// A certificate with its key. Each file comes with its key in the configuration, for the error.
-pub fn certified(
-    (certificate, certificate_at): (&Path, &str),
-    (key, key_at): (&Path, &str),
+pub fn load_certified_key(
+    (certificate, certificate_setting): (&Path, &str),
+    (key, key_setting): (&Path, &str),
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
-    let chain = certificates(certificate, certificate_at)?;
-    let wrong = |reason: String| TlsError::new(key_at, named(key, &reason));
-    let pem = std::fs::read(key).map_err(|error| wrong(error.to_string()))?;
+    let chain = load_certificates(certificate, certificate_setting)?;
+    let invalid = |reason: String| TlsError::new(key_setting, message_with_path(key, &reason));
+    let pem = std::fs::read(key).map_err(|error| invalid(error.to_string()))?;
     let pem = zeroize::Zeroizing::new(pem);
     let key = PrivateKeyDer::from_pem_slice(&pem);
-    let key = key.map_err(|error| wrong(format!("it contains no PEM private key: {error}")))?;
+    let key = key.map_err(|error| invalid(format!("it contains no PEM private key: {error}")))?;
     let certified = certified_key(chain, key, provider).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             let certificate = certificate.display();
-            wrong(format!(
+            invalid(format!(
                 "it is not the key of the certificate {certificate}"
             ))
         }
-        error => wrong(error.to_string()),
+        error => invalid(error.to_string()),
     })?;
     Ok(Arc::new(certified))
 }
 
-pub fn certificates(path: &Path, at: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let wrong = |reason: &str| TlsError::new(at, named(path, reason));
-    let pem = std::fs::read(path).map_err(|error| wrong(&error.to_string()))?;
+pub fn load_certificates(
+    path: &Path,
+    setting: &str,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let invalid = |reason: &str| TlsError::new(setting, message_with_path(path, reason));
+    let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let found = found.map_err(|error| wrong(&error.to_string()))?;
+    let found = found.map_err(|error| invalid(&error.to_string()))?;
     match found.is_empty() {
-        true => Err(wrong("it contains no PEM certificate")),
+        true => Err(invalid("it contains no PEM certificate")),
         false => Ok(found),
     }
 }
 
-pub fn named(path: &Path, reason: &str) -> String {
+pub fn message_with_path(path: &Path, reason: &str) -> String {
     format!("{}: {reason}", path.display())
 }

@@ -3,10 +3,10 @@
 pub mod certificate;
 mod file_check;
 mod files;
-mod spoken;
+mod protocols;
 
 pub use file_check::check_files;
-pub use files::{Stamps, certificates, certified, named};
+pub use files::{FileChangeStamps, load_certificates, load_certified_key, message_with_path};
 #[cfg(test)]
-pub use spoken::Version;
-pub use spoken::{Side, Spoken, TlsError, is_true, texts};
+pub use protocols::TlsVersion;
+pub use protocols::{TlsConfigSection, TlsError, TlsProtocols, is_true, strings};

@@ -28,10 +28,10 @@ use prost::Message;
 use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 
-pub type Attributes = BTreeMap<String, String>;
+pub type OtlpAttributes = BTreeMap<String, String>;
 
 #[derive(Clone, Debug)]
-pub struct Span {
+pub struct CollectedSpan {
     pub name: String,
     pub trace: String,
     pub id: String,
@@ -40,11 +40,11 @@ pub struct Span {
     pub kind: i32,
     pub status: i32,
     pub events: Vec<String>,
-    pub attributes: Attributes,
-    pub resource: Attributes,
+    pub attributes: OtlpAttributes,
+    pub resource: OtlpAttributes,
 }
 
-impl Span {
+impl CollectedSpan {
     pub fn stage(&self) -> &str {
         self.attributes.get("krakend.stage").map_or("", |it| it)
     }
@@ -52,24 +52,24 @@ impl Span {
 
 /// What one set of attributes has of a metric.
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
-pub struct Series {
+pub struct MetricSeries {
     pub metric: String,
     pub unit: String,
-    pub attributes: Attributes,
+    pub attributes: OtlpAttributes,
     /// Measurements of a histogram, or the sum.
     pub count: f64,
 }
 
 #[derive(Clone, Default)]
-pub struct Collector {
-    spans: Arc<Mutex<Vec<Span>>>,
+pub struct OtlpCollector {
+    spans: Arc<Mutex<Vec<CollectedSpan>>>,
     /// Of the last delivery: they are sums since the beginning.
-    metrics: Arc<Mutex<Vec<Series>>>,
+    metrics: Arc<Mutex<Vec<MetricSeries>>>,
 }
 
-impl Collector {
-    pub async fn over_grpc() -> (Collector, SocketAddr) {
-        let collector = Collector::default();
+impl OtlpCollector {
+    pub async fn over_grpc() -> (OtlpCollector, SocketAddr) {
+        let collector = OtlpCollector::default();
         let (listener, address) = listen().await;
         let server = tonic::transport::Server::builder()
             .add_service(TraceServiceServer::new(collector.clone()))
@@ -79,15 +79,15 @@ impl Collector {
         (collector, address)
     }
 
-    pub async fn over_http() -> (Collector, SocketAddr) {
-        let collector = Collector::default();
+    pub async fn over_http() -> (OtlpCollector, SocketAddr) {
+        let collector = OtlpCollector::default();
         let (listener, address) = listen().await;
-        let taking = collector.clone();
+        let handler = collector.clone();
         tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                let taking = taking.clone();
-                let service = service_fn(move |request| taking.clone().answer(request));
+                let handler = handler.clone();
+                let service = service_fn(move |request| handler.clone().handle_http(request));
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new()
                         .serve_connection(TokioIo::new(stream), service),
@@ -97,35 +97,35 @@ impl Collector {
         (collector, address)
     }
 
-    pub fn spans(&self) -> Vec<Span> {
+    pub fn spans(&self) -> Vec<CollectedSpan> {
         self.spans.lock().unwrap().clone()
     }
 
-    pub fn metrics(&self) -> Vec<Series> {
+    pub fn metrics(&self) -> Vec<MetricSeries> {
         self.metrics.lock().unwrap().clone()
     }
 
-    async fn answer(
+    async fn handle_http(
         self,
         request: hyper::Request<Incoming>,
     ) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
         let path = request.uri().path().to_owned();
         let body = request.into_body().collect().await.unwrap().to_bytes();
         match path.as_str() {
-            "/v1/traces" => self.take_spans(Message::decode(body).unwrap()),
-            "/v1/metrics" => self.take_metrics(Message::decode(body).unwrap()),
+            "/v1/traces" => self.record_spans(Message::decode(body).unwrap()),
+            "/v1/metrics" => self.record_metrics(Message::decode(body).unwrap()),
             other => panic!("nobody asks for {other}"),
         }
         Ok(hyper::Response::new(Full::default()))
     }
 
-    fn take_spans(&self, request: ExportTraceServiceRequest) {
+    fn record_spans(&self, request: ExportTraceServiceRequest) {
         let mut spans = self.spans.lock().unwrap();
-        for of_resource in request.resource_spans {
-            let resource = of_resource.resource.map(|it| attributes(&it.attributes));
+        for resource_spans in request.resource_spans {
+            let resource = resource_spans.resource.map(|it| attributes(&it.attributes));
             let resource = resource.unwrap_or_default();
-            let own = of_resource.scope_spans.into_iter();
-            spans.extend(own.flat_map(|it| it.spans).map(|span| Span {
+            let scopes = resource_spans.scope_spans.into_iter();
+            spans.extend(scopes.flat_map(|it| it.spans).map(|span| CollectedSpan {
                 name: span.name,
                 trace: hex(&span.trace_id),
                 id: hex(&span.span_id),
@@ -139,10 +139,10 @@ impl Collector {
         }
     }
 
-    fn take_metrics(&self, request: ExportMetricsServiceRequest) {
+    fn record_metrics(&self, request: ExportMetricsServiceRequest) {
         let scopes = request.resource_metrics.into_iter();
         let scopes = scopes.flat_map(|it| it.scope_metrics);
-        let mut all = Vec::new();
+        let mut series = Vec::new();
         for metric in scopes.flat_map(|it| it.metrics) {
             let points: Vec<_> = match metric.data {
                 Some(Data::Histogram(histogram)) => {
@@ -161,35 +161,39 @@ impl Collector {
                 }
                 other => panic!("no such metric: {other:?}"),
             };
-            all.extend(points.into_iter().map(|(own, count)| Series {
-                metric: metric.name.clone(),
-                unit: metric.unit.clone(),
-                attributes: attributes(&own),
-                count,
-            }));
+            series.extend(
+                points
+                    .into_iter()
+                    .map(|(point_attributes, count)| MetricSeries {
+                        metric: metric.name.clone(),
+                        unit: metric.unit.clone(),
+                        attributes: attributes(&point_attributes),
+                        count,
+                    }),
+            );
         }
-        *self.metrics.lock().unwrap() = all;
+        *self.metrics.lock().unwrap() = series;
     }
 }
 
 #[tonic::async_trait]
-impl TraceService for Collector {
+impl TraceService for OtlpCollector {
     async fn export(
         &self,
         request: tonic::Request<ExportTraceServiceRequest>,
     ) -> Result<tonic::Response<ExportTraceServiceResponse>, tonic::Status> {
-        self.take_spans(request.into_inner());
+        self.record_spans(request.into_inner());
         Ok(tonic::Response::new(Default::default()))
     }
 }
 
 #[tonic::async_trait]
-impl MetricsService for Collector {
+impl MetricsService for OtlpCollector {
     async fn export(
         &self,
         request: tonic::Request<ExportMetricsServiceRequest>,
     ) -> Result<tonic::Response<ExportMetricsServiceResponse>, tonic::Status> {
-        self.take_metrics(request.into_inner());
+        self.record_metrics(request.into_inner());
         Ok(tonic::Response::new(Default::default()))
     }
 }
@@ -204,7 +208,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn attributes(attributes: &[KeyValue]) -> Attributes {
+fn attributes(attributes: &[KeyValue]) -> OtlpAttributes {
     let text = |value: &Value| match value {
         Value::StringValue(text) => text.clone(),
         Value::BoolValue(flag) => flag.to_string(),

@@ -12,95 +12,99 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
-use crate::content::{Answer, Content};
+use crate::responses::{MockResponse, ResponseGenerator};
 use crate::tokens;
 
 /// One request, as the backend got it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Asked {
+pub struct RecordedRequest {
     pub method: String,
     pub target: String,
     /// In lower case and sorted.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
     /// What it was told; for whoever reads of a difference.
-    pub answer: String,
+    pub response: String,
 }
 
 /// One of the backend's two doors: each gateway has its own, so that nobody's request is taken for the other's.
 #[derive(Clone)]
-pub struct Door {
+pub struct BackendListener {
     pub address: SocketAddr,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
-impl Door {
+impl BackendListener {
     /// What came since this was last called.
-    pub fn take(&self) -> Vec<Asked> {
-        std::mem::take(&mut *self.asked.lock().unwrap())
+    pub fn take(&self) -> Vec<RecordedRequest> {
+        std::mem::take(&mut *self.requests.lock().unwrap())
     }
 
     pub fn len(&self) -> usize {
-        self.asked.lock().unwrap().len()
+        self.requests.lock().unwrap().len()
     }
 }
 
 /// The backend.
-pub struct Backend {
-    pub ours: Door,
-    pub theirs: Door,
+pub struct RecordingBackend {
+    pub ours: BackendListener,
+    pub theirs: BackendListener,
     /// Which of its answers a path gets.
     pub round: Arc<AtomicU64>,
 }
 
 /// Answers a request in a round.
-type Answers = dyn Fn(&Asked, u64) -> Answer + Send + Sync;
+type ResponderFn = dyn Fn(&RecordedRequest, u64) -> MockResponse + Send + Sync;
 
-impl Backend {
+impl RecordingBackend {
     /// One with answers of all kinds; `words` are the names that they use.
-    pub async fn start(words: Vec<String>) -> Backend {
-        let content = Content { words };
-        let answer =
-            move |asked: &Asked, round| match asked.target.split('?').next().unwrap_or_default() {
-                tokens::PATH => Answer::json(tokens::keys()),
-                path => content.answer(path, round),
-            };
-        Backend::answering(Arc::new(answer)).await
+    pub async fn start(field_names: Vec<String>) -> RecordingBackend {
+        let generator = ResponseGenerator { field_names };
+        let responder = move |request: &RecordedRequest, round| match request
+            .target
+            .split('?')
+            .next()
+            .unwrap_or_default()
+        {
+            tokens::JWKS_PATH => MockResponse::json(tokens::jwks()),
+            path => generator.generate(path, round),
+        };
+        RecordingBackend::with_responder(Arc::new(responder)).await
     }
 
-    pub async fn answering(content: Arc<Answers>) -> Backend {
+    pub async fn with_responder(responder: Arc<ResponderFn>) -> RecordingBackend {
         let round = Arc::new(AtomicU64::new(0));
-        Backend {
-            ours: open(round.clone(), content.clone()).await,
-            theirs: open(round.clone(), content).await,
+        RecordingBackend {
+            ours: start_listener(round.clone(), responder.clone()).await,
+            theirs: start_listener(round.clone(), responder).await,
             round,
         }
     }
 }
 
-async fn open(round: Arc<AtomicU64>, content: Arc<Answers>) -> Door {
+async fn start_listener(round: Arc<AtomicU64>, responder: Arc<ResponderFn>) -> BackendListener {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let door = Door {
+    let backend_listener = BackendListener {
         address: listener.local_addr().unwrap(),
-        asked: Arc::default(),
+        requests: Arc::default(),
     };
-    let asked = door.asked.clone();
+    let requests = backend_listener.requests.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (asked, round, content) = (asked.clone(), round.clone(), content.clone());
+            let (requests, round, responder) = (requests.clone(), round.clone(), responder.clone());
             let service = service_fn(move |request| {
-                let (asked, content) = (asked.clone(), content.clone());
+                let (requests, responder) = (requests.clone(), responder.clone());
                 let round = round.load(Ordering::SeqCst);
                 async move {
-                    let mut request = read(request).await;
-                    let answer = content(&request, round);
-                    request.answer = answer.to_string();
+                    let mut request = read_request(request).await;
+                    let response = responder(&request, round);
+                    request.response = response.to_string();
                     // Who caches keys for how long is no difference that anybody sees.
-                    if request.target != tokens::PATH {
-                        asked.lock().unwrap().push(request);
+                    if request.target != tokens::JWKS_PATH {
+                        requests.lock().unwrap().push(request);
                     }
-                    tokio::time::sleep(answer.delay).await;
-                    Ok::<_, Infallible>(answer.response())
+                    tokio::time::sleep(response.delay).await;
+                    Ok::<_, Infallible>(response.response())
                 }
             });
             let connection = hyper::server::conn::http1::Builder::new()
@@ -108,10 +112,10 @@ async fn open(round: Arc<AtomicU64>, content: Arc<Answers>) -> Door {
             tokio::spawn(connection);
         }
     });
-    door
+    backend_listener
 }
 
-async fn read(request: Request<Incoming>) -> Asked {
+async fn read_request(request: Request<Incoming>) -> RecordedRequest {
     let (parts, body) = request.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes());
     let text = |value: &[u8]| value.iter().map(|byte| char::from(*byte)).collect();
@@ -120,11 +124,11 @@ async fn read(request: Request<Incoming>) -> Asked {
         .map(|(name, value)| (name.to_string(), text(value.as_bytes())))
         .collect();
     headers.sort();
-    Asked {
+    RecordedRequest {
         method: parts.method.to_string(),
         target: parts.uri.to_string(),
         headers,
         body: body.unwrap_or_default().to_vec(),
-        answer: String::new(),
+        response: String::new(),
     }
 }

@@ -6,41 +6,56 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::backend::Asked;
-use crate::meant;
-use crate::wire::{Sent, Told};
+use crate::backend::RecordedRequest;
+use crate::intended_differences;
+use crate::wire::{RawRequest, RawResponse};
 
 /// All that one gateway did with a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcome {
-    pub told: Told,
+pub struct RequestOutcome {
+    pub response: RawResponse,
     /// Sorted: backends are asked side by side.
-    pub asked: Vec<Asked>,
+    pub backend_requests: Vec<RecordedRequest>,
 }
 
-impl Outcome {
+impl RequestOutcome {
     /// Without what differs from one run to the next, and what is never compared.
-    pub fn new(mut told: Told, mut asked: Vec<Asked>, backend: SocketAddr) -> Outcome {
+    pub fn new(
+        mut response: RawResponse,
+        mut backend_requests: Vec<RecordedRequest>,
+        backend: SocketAddr,
+    ) -> RequestOutcome {
         // Each gateway has its own door to the backend, and some answers name it.
-        let door = backend.to_string();
-        let text: String = told.body.iter().map(|byte| char::from(*byte)).collect();
-        if text.contains(&door) {
-            told.body = text.replace(&door, "backend").into_bytes();
+        let backend_address = backend.to_string();
+        let text: String = response.body.iter().map(|byte| char::from(*byte)).collect();
+        if text.contains(&backend_address) {
+            response.body = text.replace(&backend_address, "backend").into_bytes();
         }
-        let headers = asked.iter_mut().flat_map(|asked| &mut asked.headers);
-        for (_, value) in headers.chain(&mut told.headers) {
-            *value = value.replace(&door, "backend");
+        let headers = backend_requests
+            .iter_mut()
+            .flat_map(|backend_requests| &mut backend_requests.headers);
+        for (_, value) in headers.chain(&mut response.headers) {
+            *value = value.replace(&backend_address, "backend");
         }
-        tidy(&mut told.headers, &meant::ANSWER_HEADERS);
-        for asked in &mut asked {
-            tidy(&mut asked.headers, &meant::ASKED_HEADERS);
+        normalize_headers(
+            &mut response.headers,
+            &intended_differences::IGNORED_RESPONSE_HEADERS,
+        );
+        for backend_requests in &mut backend_requests {
+            normalize_headers(
+                &mut backend_requests.headers,
+                &intended_differences::IGNORED_REQUEST_HEADERS,
+            );
         }
-        asked.sort();
-        Outcome { told, asked }
+        backend_requests.sort();
+        RequestOutcome {
+            response,
+            backend_requests,
+        }
     }
 }
 
-fn tidy(headers: &mut Vec<(String, String)>, ignored: &[(&str, &str)]) {
+fn normalize_headers(headers: &mut Vec<(String, String)>, ignored: &[(&str, &str)]) {
     headers.retain(|(name, _)| !ignored.iter().any(|(ignored, _)| ignored == name));
     for (_, value) in headers {
         // Both name their own version.
@@ -52,94 +67,99 @@ fn tidy(headers: &mut Vec<(String, String)>, ignored: &[(&str, &str)]) {
 }
 
 /// A request on which the two differ.
-pub struct Difference {
-    pub sent: Sent,
+pub struct OutcomeDiff {
+    pub request: RawRequest,
     pub endpoint: Value,
-    pub ours: Outcome,
-    pub theirs: Outcome,
+    pub ours: RequestOutcome,
+    pub theirs: RequestOutcome,
 }
 
-impl Difference {
+impl OutcomeDiff {
     /// Where they differ, less what is meant.
-    pub fn places(&self) -> BTreeSet<String> {
+    pub fn mismatches(&self) -> BTreeSet<String> {
         let (mut ours, mut theirs) = (self.ours.clone(), self.theirs.clone());
         if self.endpoint.get("concurrent_calls").is_some() {
             // How many of the same are under way when the first answer comes is chance.
-            ours.asked.dedup();
-            theirs.asked.dedup();
+            ours.backend_requests.dedup();
+            theirs.backend_requests.dedup();
         }
-        let mut places = BTreeSet::new();
-        if ours.told.status != theirs.told.status {
-            let (ours, theirs) = (ours.told.status, theirs.told.status);
-            places.insert(format!("status {ours} for {theirs}"));
+        let mut mismatches = BTreeSet::new();
+        if ours.response.status != theirs.response.status {
+            let (ours, theirs) = (ours.response.status, theirs.response.status);
+            mismatches.insert(format!("status {ours} for {theirs}"));
         }
         headers(
             "header",
-            &ours.told.headers,
-            &theirs.told.headers,
-            &mut places,
+            &ours.response.headers,
+            &theirs.response.headers,
+            &mut mismatches,
         );
-        if ours.told.body != theirs.told.body {
-            places.insert("body".to_owned());
+        if ours.response.body != theirs.response.body {
+            mismatches.insert("body".to_owned());
         }
-        if ours.asked.len() != theirs.asked.len() {
-            places.insert("asked times".to_owned());
+        if ours.backend_requests.len() != theirs.backend_requests.len() {
+            mismatches.insert("asked times".to_owned());
         }
-        for (ours, theirs) in ours.asked.iter().zip(&theirs.asked) {
+        for (ours, theirs) in ours.backend_requests.iter().zip(&theirs.backend_requests) {
             if ours.method != theirs.method {
-                places.insert("asked method".to_owned());
+                mismatches.insert("asked method".to_owned());
             }
             if ours.target != theirs.target {
-                places.insert("asked target".to_owned());
+                mismatches.insert("asked target".to_owned());
             }
             if ours.body != theirs.body {
-                places.insert("asked body".to_owned());
+                mismatches.insert("asked body".to_owned());
             }
-            headers("asked header", &ours.headers, &theirs.headers, &mut places);
+            headers(
+                "asked header",
+                &ours.headers,
+                &theirs.headers,
+                &mut mismatches,
+            );
         }
-        places.retain(|place| meant::why(place, self).is_none());
-        places
+        mismatches.retain(|mismatch| intended_differences::find_reason(mismatch, self).is_none());
+        mismatches
     }
 }
 
 fn headers(
-    what: &str,
+    label: &str,
     ours: &[(String, String)],
     theirs: &[(String, String)],
-    places: &mut BTreeSet<String>,
+    mismatches: &mut BTreeSet<String>,
 ) {
-    let of = |headers: &[(String, String)], name: &str| {
+    let values_of = |headers: &[(String, String)], name: &str| {
         let same = headers.iter().filter(|(other, _)| other == name);
         same.map(|(_, value)| value.clone()).collect::<Vec<_>>()
     };
     for (name, _) in ours.iter().chain(theirs) {
-        if of(ours, name) != of(theirs, name) {
-            places.insert(format!("{what} {name}"));
+        if values_of(ours, name) != values_of(theirs, name) {
+            mismatches.insert(format!("{label} {name}"));
         }
     }
 }
 
-impl std::fmt::Display for Difference {
+impl std::fmt::Display for OutcomeDiff {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(
             out,
             "  endpoint {}\n  sent     {}",
-            self.endpoint, self.sent
+            self.endpoint, self.request
         )?;
-        for (who, outcome) in [("ours", &self.ours), ("theirs", &self.theirs)] {
-            writeln!(out, "  {who:<8} {}", brief(outcome))?;
+        for (side, outcome) in [("ours", &self.ours), ("theirs", &self.theirs)] {
+            writeln!(out, "  {side:<8} {}", format_outcome(outcome))?;
         }
         Ok(())
     }
 }
 
-fn brief(outcome: &Outcome) -> String {
-    let told = &outcome.told;
-    let cut = |body: &[u8]| {
+fn format_outcome(outcome: &RequestOutcome) -> String {
+    let response = &outcome.response;
+    let truncate = |body: &[u8]| {
         let body = body.escape_ascii().to_string().replace("\\\"", "\"");
         body.chars().take(400).collect::<String>()
     };
-    let list = |headers: &[(String, String)]| {
+    let format_headers = |headers: &[(String, String)]| {
         let headers = headers
             .iter()
             .map(|(name, value)| format!("{name}={value}"));
@@ -147,18 +167,18 @@ fn brief(outcome: &Outcome) -> String {
     };
     let mut text = format!(
         "{} [{}] {}",
-        told.status,
-        list(&told.headers),
-        cut(&told.body)
+        response.status,
+        format_headers(&response.headers),
+        truncate(&response.body)
     );
-    for asked in &outcome.asked {
-        let headers = list(&asked.headers);
-        let (method, target) = (&asked.method, &asked.target);
+    for request in &outcome.backend_requests {
+        let headers = format_headers(&request.headers);
+        let (method, target) = (&request.method, &request.target);
         let _ = write!(
             text,
             "\n           asked {method} {target} [{headers}] {}\n           given {}",
-            cut(&asked.body),
-            asked.answer
+            truncate(&request.body),
+            request.response
         );
     }
     text

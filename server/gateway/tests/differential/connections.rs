@@ -11,9 +11,9 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::sides::{self, BACKEND, Ours, Theirs};
+use crate::gateways::{self, BACKEND, EmbeddedGateway, KrakendProcess};
 
-const CONVERSATIONS: u64 = 150;
+const CONNECTION_COUNT: u64 = 150;
 
 /// Each path, the backend's raw response to it, and whether the backend then closes the connection.
 const BACKEND_RESPONSES: [(&str, &str, bool); 13] = [
@@ -84,9 +84,9 @@ const FRAMINGS: [&str; 12] = [
     "Connection: close\r\nContent-Length: 7\r\n\r\n{\"a\":1}",
 ];
 
-type Connection = BufReader<TcpStream>;
+type BufferedConnection = BufReader<TcpStream>;
 
-async fn read_line(connection: &mut Connection) -> Option<String> {
+async fn read_line(connection: &mut BufferedConnection) -> Option<String> {
     let mut line = String::new();
     connection
         .read_line(&mut line)
@@ -96,7 +96,11 @@ async fn read_line(connection: &mut Connection) -> Option<String> {
     Some(line.trim_end().to_owned())
 }
 
-async fn read_bytes(connection: &mut Connection, length: u64, into: &mut String) -> Option<()> {
+async fn read_bytes(
+    connection: &mut BufferedConnection,
+    length: u64,
+    into: &mut String,
+) -> Option<()> {
     connection
         .take(length)
         .read_to_string(into)
@@ -106,8 +110,8 @@ async fn read_bytes(connection: &mut Connection, length: u64, into: &mut String)
 }
 
 /// The second word of a message's first line, and its body.
-async fn read_message(connection: &mut Connection) -> Option<(String, String)> {
-    let word = read_line(connection).await?.split(' ').nth(1)?.to_owned();
+async fn read_message(connection: &mut BufferedConnection) -> Option<(String, String)> {
+    let target_or_status = read_line(connection).await?.split(' ').nth(1)?.to_owned();
     let (mut length, mut is_chunked, mut body) = (None, false, String::new());
     while let Some(line) = read_line(connection).await.filter(|it| !it.is_empty()) {
         let line = line.to_lowercase();
@@ -115,7 +119,9 @@ async fn read_message(connection: &mut Connection) -> Option<(String, String)> {
             .strip_prefix("content-length: ")
             .and_then(|it| it.parse().ok())
             .or(length);
-        if line == "connection: close" && word.starts_with(|it: char| it.is_ascii_digit()) {
+        if line == "connection: close"
+            && target_or_status.starts_with(|it: char| it.is_ascii_digit())
+        {
             length = length.or(Some(u64::MAX));
         }
         is_chunked |= line == "transfer-encoding: chunked";
@@ -127,7 +133,7 @@ async fn read_message(connection: &mut Connection) -> Option<(String, String)> {
         is_chunked = size > 0;
     }
     read_bytes(connection, length.unwrap_or(0), &mut body).await?;
-    Some((word, body))
+    Some((target_or_status, body))
 }
 
 async fn misbehaving_backend() -> SocketAddr {
@@ -152,7 +158,7 @@ async fn misbehaving_backend() -> SocketAddr {
     address
 }
 
-fn conversation(rng: &mut StdRng) -> Vec<String> {
+fn random_requests(rng: &mut StdRng) -> Vec<String> {
     let count = rng.random_range(2..8);
     let requests = (0..count).map(|_| {
         let (path, endpoint) = (
@@ -172,7 +178,7 @@ fn conversation(rng: &mut StdRng) -> Vec<String> {
 }
 
 /// The status and the body of each response, until the connection ends.
-async fn converse(
+async fn send_requests(
     address: SocketAddr,
     requests: &[String],
     is_pipelined: bool,
@@ -201,7 +207,7 @@ async fn converse(
     responses
 }
 
-async fn start(program: &Path) -> (Ours, Theirs) {
+async fn start(binary: &Path) -> (EmbeddedGateway, KrakendProcess) {
     let backend = json!([{"url_pattern": "/{name}"}]);
     let endpoints = json!([
         {"endpoint": "/json/{name}", "backend": backend},
@@ -213,25 +219,27 @@ async fn start(program: &Path) -> (Ours, Theirs) {
             .to_string();
     let address = misbehaving_backend().await;
     (
-        Ours::start(&document, address).unwrap(),
-        Theirs::start(program, &document, address).await.unwrap(),
+        EmbeddedGateway::start(&document, address).unwrap(),
+        KrakendProcess::start(binary, &document, address)
+            .await
+            .unwrap(),
     )
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_respond_alike_on_kept_and_pipelined_connections_whatever_the_backend_does() {
-    let Some(program) = sides::krakend() else {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
-    let (ours, theirs) = start(&program).await;
-    for seed in 0..CONVERSATIONS {
+    let (ours, theirs) = start(&binary).await;
+    for seed in 0..CONNECTION_COUNT {
         let (requests, is_pipelined) = (
-            conversation(&mut StdRng::seed_from_u64(seed)),
+            random_requests(&mut StdRng::seed_from_u64(seed)),
             seed % 2 == 0,
         );
-        let expected = converse(theirs.address, &requests, is_pipelined).await;
+        let expected = send_requests(theirs.address, &requests, is_pipelined).await;
         assert_eq!(
-            converse(ours.address(), &requests, is_pipelined).await,
+            send_requests(ours.address(), &requests, is_pipelined).await,
             expected,
             "seed {seed}: {requests:#?}"
         );

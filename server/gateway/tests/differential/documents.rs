@@ -5,13 +5,13 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 
-use crate::sides::BACKEND;
+use crate::gateways::BACKEND;
 use crate::{options, tokens};
 
 /// A configuration of somebody's, with everything that it would call pointed at the recording backend.
-pub fn located(document: &Value) -> Value {
+pub fn with_mock_backend(document: &Value) -> Value {
     let mut document = document.clone();
-    locate(&mut document, "");
+    rewrite_urls(&mut document, "");
     document
 }
 
@@ -50,7 +50,7 @@ pub fn for_reference(mut value: Value) -> Value {
     value
 }
 
-fn locate(value: &mut Value, key: &str) {
+fn rewrite_urls(value: &mut Value, key: &str) {
     match value {
         Value::String(text) => {
             let url = text.strip_prefix("http://");
@@ -58,19 +58,19 @@ fn locate(value: &mut Value, key: &str) {
             if key == "host" {
                 *text = BACKEND.to_owned();
             } else if let Some(rest) = url.filter(|_| key != "allow_origins") {
-                let path = rest.find('/').map_or("", |at| &rest[at..]);
+                let path = rest.find('/').map_or("", |index| &rest[index..]);
                 *text = format!("{BACKEND}{path}");
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|item| locate(item, key)),
+        Value::Array(items) => items.iter_mut().for_each(|item| rewrite_urls(item, key)),
         Value::Object(members) => {
             // Scripts that are not there.
             members.retain(|_, value| value.get("sources").is_none());
             if members.contains_key("jwk_url") || members.contains_key("jwk_local_path") {
-                tokens::locate(members);
+                tokens::use_mock_keys(members);
             }
             for (key, value) in members {
-                locate(value, key);
+                rewrite_urls(value, key);
             }
         }
         _ => {}
@@ -78,36 +78,38 @@ fn locate(value: &mut Value, key: &str) {
 }
 
 /// All names that the document's backends pick from what they get.
-pub fn words(document: &Value) -> Vec<String> {
-    fn gather(value: &Value, key: &str, words: &mut Vec<String>) {
-        let named = ["allow", "deny", "target", "mapping", "args"].contains(&key);
+pub fn field_names(document: &Value) -> Vec<String> {
+    fn collect(value: &Value, key: &str, field_names: &mut Vec<String>) {
+        let holds_field_names = ["allow", "deny", "target", "mapping", "args"].contains(&key);
         match value {
-            Value::String(text) if named => {
-                words.extend(text.split('.').map(str::to_owned));
+            Value::String(text) if holds_field_names => {
+                field_names.extend(text.split('.').map(str::to_owned));
             }
-            Value::Array(items) => items.iter().for_each(|item| gather(item, key, words)),
+            Value::Array(items) => items
+                .iter()
+                .for_each(|item| collect(item, key, field_names)),
             Value::Object(members) => {
                 for (name, value) in members {
                     if key == "mapping" {
-                        words.extend(name.split('.').map(str::to_owned));
+                        field_names.extend(name.split('.').map(str::to_owned));
                     }
-                    gather(value, name, words);
+                    collect(value, name, field_names);
                 }
             }
             _ => {}
         }
     }
-    let mut words = ["id", "name", "a", "b"].map(str::to_owned).to_vec();
-    gather(document, "", &mut words);
-    words.retain(|word| !word.is_empty() && word != "*");
-    words.sort();
-    words.dedup();
-    words.truncate(16);
-    words
+    let mut field_names = ["id", "name", "a", "b"].map(str::to_owned).to_vec();
+    collect(document, "", &mut field_names);
+    field_names.retain(|word| !word.is_empty() && word != "*");
+    field_names.sort();
+    field_names.dedup();
+    field_names.truncate(16);
+    field_names
 }
 
 /// The configuration of a seed.
-pub fn made(seed: u64) -> Value {
+pub fn generate(seed: u64) -> Value {
     let rng = &mut StdRng::seed_from_u64(seed);
     let endpoints: Vec<_> = (0..12).map(|number| endpoint(rng, number)).collect();
     let mut service =
@@ -151,7 +153,7 @@ fn endpoint(rng: &mut StdRng, number: usize) -> Value {
         .collect();
     let is_chained = backends.len() > 1 && rng.random_bool(0.25);
     if is_chained {
-        chain(rng, &mut backends);
+        chain_backends(rng, &mut backends);
     }
     let mut endpoint =
         json!({"endpoint": format!("/e{number}{path}"), "method": method, "backend": backends});
@@ -159,8 +161,8 @@ fn endpoint(rng: &mut StdRng, number: usize) -> Value {
     if !encoding.is_empty() {
         members.insert("output_encoding".to_owned(), json!(encoding));
     }
-    some_of(rng, options::ENDPOINT_KEYS, 0.4, members);
-    some_of(rng, options::RARE_ENDPOINT_KEYS, 0.05, members);
+    add_random_options(rng, options::ENDPOINT_KEYS, 0.4, members);
+    add_random_options(rng, options::RARE_ENDPOINT_KEYS, 0.05, members);
     if members.contains_key("timeout") {
         for backend in members["backend"].as_array_mut().unwrap() {
             let pattern = backend["url_pattern"].as_str().unwrap();
@@ -169,7 +171,7 @@ fn endpoint(rng: &mut StdRng, number: usize) -> Value {
     }
     endpoint["extra_config"] = extra(rng, options::ENDPOINT, 0.1);
     if is_chained {
-        let propagated: Value = serde_json::from_str(options::PROPAGATED).unwrap();
+        let propagated: Value = serde_json::from_str(options::PROPAGATED_PARAMS).unwrap();
         let options = &mut endpoint["extra_config"]["proxy"];
         options["sequential"] = json!(true);
         if rng.random_bool(0.3) {
@@ -180,34 +182,39 @@ fn endpoint(rng: &mut StdRng, number: usize) -> Value {
 }
 
 /// Lets later backends be asked for what earlier ones answered.
-fn chain(rng: &mut StdRng, backends: &mut [Value]) {
+fn chain_backends(rng: &mut StdRng, backends: &mut [Value]) {
     for backend in &mut backends[1..] {
         let pattern = backend["url_pattern"].as_str().unwrap();
         let pattern = pattern.split('?').next().unwrap();
-        let from = options::CHAINED.choose(rng).unwrap();
-        backend["url_pattern"] = json!(format!("{pattern}{from}"));
+        let suffix = options::CHAINED_URL_SUFFIXES.choose(rng).unwrap();
+        backend["url_pattern"] = json!(format!("{pattern}{suffix}"));
     }
 }
 
-fn backend(rng: &mut StdRng, path: &str, index: usize, passes_through: bool) -> Value {
+fn backend(rng: &mut StdRng, path: &str, index: usize, is_no_op: bool) -> Value {
     let query = ["", "", "", "?fixed=1", "?b=%20x&a=1"].choose(rng).unwrap();
     let mut backend = json!({"url_pattern": format!("/b{index}{path}{query}")});
     let members = backend.as_object_mut().unwrap();
-    if !passes_through {
-        some_of(rng, options::BACKEND_KEYS, 0.12, members);
+    if !is_no_op {
+        add_random_options(rng, options::BACKEND_KEYS, 0.12, members);
     }
-    some_of(rng, options::ANY_BACKEND_KEYS, 0.12, members);
-    if let Some(kind @ ("xml" | "rss")) = members.get("encoding").and_then(Value::as_str) {
-        let pattern = format!("/{kind}{index}{path}{query}");
+    add_random_options(rng, options::ANY_BACKEND_KEYS, 0.12, members);
+    if let Some(encoding @ ("xml" | "rss")) = members.get("encoding").and_then(Value::as_str) {
+        let pattern = format!("/{encoding}{index}{path}{query}");
         members.insert("url_pattern".to_owned(), json!(pattern));
     }
     backend["extra_config"] = extra(rng, options::BACKEND, 0.06);
     backend
 }
 
-fn some_of(rng: &mut StdRng, table: options::Table, chance: f64, into: &mut Map<String, Value>) {
+fn add_random_options(
+    rng: &mut StdRng,
+    table: options::OptionTable,
+    probability: f64,
+    into: &mut Map<String, Value>,
+) {
     for (name, values) in table {
-        if rng.random_bool(chance) {
+        if rng.random_bool(probability) {
             let value = values.choose(rng).unwrap();
             let value =
                 serde_json::from_str(value).unwrap_or_else(|error| panic!("{value}: {error}"));
@@ -216,8 +223,8 @@ fn some_of(rng: &mut StdRng, table: options::Table, chance: f64, into: &mut Map<
     }
 }
 
-fn extra(rng: &mut StdRng, table: options::Table, chance: f64) -> Value {
+fn extra(rng: &mut StdRng, table: options::OptionTable, probability: f64) -> Value {
     let mut extra = Map::new();
-    some_of(rng, table, chance, &mut extra);
+    add_random_options(rng, table, probability, &mut extra);
     Value::Object(extra)
 }

@@ -48,7 +48,7 @@ async fn with_get_only_the_engine_puts_the_operation_into_the_url() {
         json!({"type": "query", "method": "get", "query": "{ a }", "variables": {"id": "{id}"}});
     let document = json!({"endpoints": [endpoint("POST", "/{id}", options)]});
     for (ours, theirs) in outcomes(document, &[request("POST", "/7?query=own", "x")]).await {
-        let (ours, theirs) = (&ours.asked[0], &theirs.asked[0]);
+        let (ours, theirs) = (&ours.backend_requests[0], &theirs.backend_requests[0]);
         assert_eq!(
             ours.target,
             "/graphql?query=%7B+a+%7D&variables=%7B%22id%22%3A%227%22%7D"

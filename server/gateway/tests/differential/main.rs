@@ -11,21 +11,21 @@ mod cases;
 mod collector;
 mod compare;
 mod connections;
-mod content;
 mod documents;
+mod gateways;
 mod graphql;
 mod integration;
+mod intended_differences;
 mod markup;
-mod meant;
 mod mistakes;
 mod options;
 #[path = "../port/mod.rs"]
 mod port;
 mod requests;
+mod responses;
 mod route_conflicts;
 mod run;
 mod scripted;
-mod sides;
 mod skeletons;
 mod tokens;
 mod traces;
@@ -33,46 +33,46 @@ mod wire;
 
 use std::time::{Duration, Instant};
 
-use run::Findings;
+use run::DifferenceReport;
 
 /// Configurations in a run of the normal tests.
-const SEEDS: u64 = 12;
+const DEFAULT_SEED_COUNT: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_answer_made_configurations_alike() {
-    let Some(program) = sides::krakend() else {
+async fn both_respond_alike_with_generated_configurations() {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
-    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
-    let time = number("DIFFERENTIAL_S").map(Duration::from_secs);
-    let one = number("DIFFERENTIAL_SEED");
-    let first = one.unwrap_or_else(|| {
-        if time.is_some() {
+    let env_number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
+    let duration = env_number("DIFFERENTIAL_S").map(Duration::from_secs);
+    let only_seed = env_number("DIFFERENTIAL_SEED");
+    let first = only_seed.unwrap_or_else(|| {
+        if duration.is_some() {
             rand::random_range(1000..u64::MAX / 2)
         } else {
             1
         }
     });
-    let (started, mut findings) = (Instant::now(), Findings::default());
+    let (started, mut report) = (Instant::now(), DifferenceReport::default());
     for seed in first.. {
-        let is_over = match time {
-            _ if one.is_some() => seed > first,
-            Some(time) => started.elapsed() > time,
-            None => seed >= first + SEEDS,
+        let is_done = match duration {
+            _ if only_seed.is_some() => seed > first,
+            Some(duration) => started.elapsed() > duration,
+            None => seed >= first + DEFAULT_SEED_COUNT,
         };
-        if is_over {
+        if is_done {
             break;
         }
-        let document = documents::made(seed);
+        let document = documents::generate(seed);
         run::compare(
-            &program,
+            &binary,
             &format!("DIFFERENTIAL_SEED={seed}"),
             &document,
             seed,
             60,
-            &mut findings,
+            &mut report,
         )
         .await;
     }
-    findings.judge();
+    report.assert_no_differences();
 }

@@ -25,7 +25,7 @@ const ATTRIBUTES: [&str; 5] = [
     " id=\"7\"",
     " xmlns:x=\"urn:x\" x:kind='a &quot;b&quot;'",
 ];
-const ODD: [&str; 6] = [
+const ODD_DOCUMENTS: [&str; 6] = [
     "",
     "<a>",
     "<a><b></a></b>",
@@ -35,9 +35,9 @@ const ODD: [&str; 6] = [
 ];
 
 /// An XML document whose elements have these names.
-pub fn document(rng: &mut StdRng, words: &[String]) -> String {
+pub fn document(rng: &mut StdRng, field_names: &[String]) -> String {
     if rng.random_bool(0.1) {
-        return (*ODD.choose(rng).unwrap()).to_owned();
+        return (*ODD_DOCUMENTS.choose(rng).unwrap()).to_owned();
     }
     let declaration = [
         "",
@@ -45,13 +45,13 @@ pub fn document(rng: &mut StdRng, words: &[String]) -> String {
         "<!DOCTYPE a>\n",
     ];
     let declaration = declaration.choose(rng).unwrap();
-    format!("{declaration}{}", element(rng, words, 0))
+    format!("{declaration}{}", element(rng, field_names, 0))
 }
 
-fn element(rng: &mut StdRng, words: &[String], depth: usize) -> String {
+fn element(rng: &mut StdRng, field_names: &[String], depth: usize) -> String {
     let usable = |word: &&String| word.starts_with(|c: char| c.is_ascii_alphabetic());
-    let words_of_xml: Vec<_> = words.iter().filter(usable).collect();
-    let name = match words_of_xml.choose(rng) {
+    let element_names: Vec<_> = field_names.iter().filter(usable).collect();
+    let name = match element_names.choose(rng) {
         Some(name) if depth > 0 => name.as_str(),
         _ => "a",
     };
@@ -61,12 +61,12 @@ fn element(rng: &mut StdRng, words: &[String], depth: usize) -> String {
         return format!("<{name}{attributes}>{text}</{name}>");
     }
     let inner: Vec<_> = (0..rng.random_range(0..5))
-        .map(|_| element(rng, words, depth + 1))
+        .map(|_| element(rng, field_names, depth + 1))
         .collect();
-    let between = ["", "\n  "].choose(rng).unwrap();
+    let separator = ["", "\n  "].choose(rng).unwrap();
     format!(
-        "<{name}{attributes}>{between}{}{between}</{name}>",
-        inner.join(between)
+        "<{name}{attributes}>{separator}{}{separator}</{name}>",
+        inner.join(separator)
     )
 }
 

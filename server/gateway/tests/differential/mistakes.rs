@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
+use crate::gateways::BACKEND;
 use crate::scripted::{assert_alike, request};
-use crate::sides::BACKEND;
-use crate::wire::Sent;
+use crate::wire::RawRequest;
 
 fn endpoint(path: &str) -> Value {
     json!({"endpoint": path, "backend": [{"url_pattern": "/b"}]})
 }
 
-fn gets(targets: &[&str]) -> Vec<Sent> {
+fn get_requests(targets: &[&str]) -> Vec<RawRequest> {
     targets
         .iter()
         .map(|target| request("GET", target, ""))
@@ -18,17 +18,17 @@ fn gets(targets: &[&str]) -> Vec<Sent> {
 }
 
 /// Serves each entry's members as an endpoint of its own, and calls it twice.
-async fn assert_endpoints_alike(all: Vec<Value>) {
+async fn assert_endpoints_alike(overrides: Vec<Value>) {
     let (mut endpoints, mut requests) = (Vec::new(), Vec::new());
-    for (at, members) in all.into_iter().enumerate() {
-        let path = format!("/{at}");
+    for (index, members) in overrides.into_iter().enumerate() {
+        let path = format!("/{index}");
         let mut endpoint = endpoint(&path);
         endpoint
             .as_object_mut()
             .unwrap()
             .extend(members.as_object().unwrap().clone());
         endpoints.push(endpoint);
-        requests.extend(gets(&[&path, &path]));
+        requests.extend(get_requests(&[&path, &path]));
     }
     assert_alike(json!({"endpoints": endpoints}), &requests).await;
 }
@@ -58,7 +58,7 @@ async fn odd_paths_and_skipped_methods_are_routed_alike() {
         endpoints
             .push(json!({"endpoint": path, "method": method, "backend": [{"url_pattern": "/b"}]}));
     }
-    let mut requests = gets(&[
+    let mut requests = get_requests(&[
         "/",
         "/colon/7",
         "/inside/x7",
@@ -142,7 +142,7 @@ async fn mistakes_in_options_of_endpoints_are_served_alike() {
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_in_the_service_are_served_alike() {
     let folder = tempfile::tempdir().unwrap();
-    let mut requests = gets(&["/a", "/a/", "/nowhere"]);
+    let mut requests = get_requests(&["/a", "/a/", "/nowhere"]);
     requests.push(request("OPTIONS", "/a", ""));
     for extra in [
         json!({"acme/health-page": {}, "security/cors": []}),

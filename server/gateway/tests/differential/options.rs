@@ -1,8 +1,8 @@
 //! What made configurations use: names, and values to choose from, as JSON.
 
-pub type Table = &'static [(&'static str, &'static [&'static str])];
+pub type OptionTable = &'static [(&'static str, &'static [&'static str])];
 
-pub const ENDPOINT_KEYS: Table = &[
+pub const ENDPOINT_KEYS: OptionTable = &[
     (
         "input_query_strings",
         &[r#"["*"]"#, r#"["q", "a"]"#, r#"["page", "n"]"#],
@@ -23,14 +23,14 @@ pub const ENDPOINT_KEYS: Table = &[
 ];
 
 /// Few endpoints have them.
-pub const RARE_ENDPOINT_KEYS: Table = &[
+pub const RARE_ENDPOINT_KEYS: OptionTable = &[
     ("concurrent_calls", &["2", "3"]),
     // Against backends that answer after two seconds, or at once.
     ("timeout", &[r#""1s""#]),
 ];
 
 /// For backends whose answer is read.
-pub const BACKEND_KEYS: Table = &[
+pub const BACKEND_KEYS: OptionTable = &[
     (
         "encoding",
         &[
@@ -75,7 +75,7 @@ pub const BACKEND_KEYS: Table = &[
     ("group", &[r#""one""#, r#""two""#]),
 ];
 
-pub const ANY_BACKEND_KEYS: Table = &[
+pub const ANY_BACKEND_KEYS: OptionTable = &[
     (
         "method",
         &[
@@ -97,7 +97,7 @@ pub const ANY_BACKEND_KEYS: Table = &[
     ("input_query_strings", &[r#"["q"]"#, r#"["*"]"#]),
 ];
 
-pub const SERVICE: Table = &[
+pub const SERVICE: OptionTable = &[
     (
         "router",
         &[
@@ -135,7 +135,7 @@ pub const SERVICE: Table = &[
     ),
 ];
 
-pub const ENDPOINT: Table = &[
+pub const ENDPOINT: OptionTable = &[
     (
         "proxy",
         &[
@@ -183,7 +183,7 @@ pub const ENDPOINT: Table = &[
     ),
 ];
 
-pub const BACKEND: Table = &[
+pub const BACKEND: OptionTable = &[
     (
         "backend/http",
         &[
@@ -218,7 +218,7 @@ pub const BACKEND: Table = &[
 ];
 
 /// Addresses of later backends, which name what earlier ones answered.
-pub const CHAINED: &[&str] = &[
+pub const CHAINED_URL_SUFFIXES: &[&str] = &[
     "/{resp0_id}",
     "/{resp0_a.b}",
     "/{resp0_name}/x",
@@ -227,4 +227,4 @@ pub const CHAINED: &[&str] = &[
     "/{resp0_collection}",
 ];
 /// `sequential_propagated_params` for backends whose address names nothing.
-pub const PROPAGATED: &str = r#"["resp0_id", "resp0_a.b"]"#;
+pub const PROPAGATED_PARAMS: &str = r#"["resp0_id", "resp0_a.b"]"#;

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::Value;
 
 use crate::tokens;
-use crate::wire::{self, Sent};
+use crate::wire::{self, RawRequest};
 
 const SEGMENTS: [&str; 16] = [
     "7",
@@ -95,15 +95,15 @@ const BODIES: [(&str, &str); 7] = [
 ];
 
 /// One request to an endpoint, or just beside it.
-pub fn request(rng: &mut StdRng, endpoint: &Value) -> Sent {
+pub fn random_request(rng: &mut StdRng, endpoint: &Value) -> RawRequest {
     let text = |key: &str| endpoint[key].as_str().unwrap_or_default();
     let mut method = match text("method") {
         "" => "GET".to_owned(),
         method => method.to_uppercase(),
     };
-    let mut sent = Sent {
+    let mut request = RawRequest {
         target: path(rng, text("endpoint")),
-        ..Sent::default()
+        ..RawRequest::default()
     };
     if rng.random_bool(0.1) {
         method = (*[
@@ -114,46 +114,51 @@ pub fn request(rng: &mut StdRng, endpoint: &Value) -> Sent {
         .to_owned();
     }
     if rng.random_bool(0.5) {
-        sent.target = format!("{}?{}", sent.target, QUERIES.choose(rng).unwrap());
+        request.target = format!("{}?{}", request.target, QUERIES.choose(rng).unwrap());
     }
     for (name, value) in HEADERS {
         // Few clients send a header twice, and nobody sends two of these.
         let is_single = ["User-Agent", "Origin"].contains(&name);
-        let is_there = sent.headers.iter().any(|(other, _)| other == name);
-        if rng.random_bool(0.12) && !(is_single && is_there) {
-            sent.headers.push((name.to_owned(), value.to_owned()));
+        let is_present = request.headers.iter().any(|(other, _)| other == name);
+        if rng.random_bool(0.12) && !(is_single && is_present) {
+            request.headers.push((name.to_owned(), value.to_owned()));
         }
     }
     if let Some(token) = tokens::authorization(rng, endpoint) {
-        sent.headers.retain(|(name, _)| name != "Authorization");
-        sent.headers.push(("Authorization".to_owned(), token));
+        request.headers.retain(|(name, _)| name != "Authorization");
+        request.headers.push(("Authorization".to_owned(), token));
     }
     if method == "OPTIONS" && rng.random_bool(0.7) {
-        let asked = ("Access-Control-Request-Method", text("method"));
-        sent.headers.push((asked.0.to_owned(), asked.1.to_owned()));
+        let preflight_method = ("Access-Control-Request-Method", text("method"));
+        request
+            .headers
+            .push((preflight_method.0.to_owned(), preflight_method.1.to_owned()));
         if rng.random_bool(0.5) {
-            let names = ("Access-Control-Request-Headers", "x-a");
-            sent.headers.push((names.0.to_owned(), names.1.to_owned()));
+            let preflight_headers = ("Access-Control-Request-Headers", "x-a");
+            request.headers.push((
+                preflight_headers.0.to_owned(),
+                preflight_headers.1.to_owned(),
+            ));
         }
     }
     if matches!(method.as_str(), "POST" | "PUT" | "PATCH") || rng.random_bool(0.03) {
-        let (kind, body) = BODIES.choose(rng).unwrap();
-        let kind = ("Content-Type".to_owned(), (*kind).to_owned());
-        sent.headers.retain(|(name, _)| name != "Content-Type");
-        sent.headers.push(kind);
-        sent.body = (*body).to_owned();
+        let (content_type, body) = BODIES.choose(rng).unwrap();
+        let content_type = ("Content-Type".to_owned(), (*content_type).to_owned());
+        request.headers.retain(|(name, _)| name != "Content-Type");
+        request.headers.push(content_type);
+        request.body = (*body).to_owned();
         match rng.random_range(0..20) {
-            0 => sent.headers.push(wire::chunked()),
+            0 => request.headers.push(wire::chunked_header()),
             1 => {
-                let waits = ("Expect".to_owned(), "100-continue".to_owned());
-                sent.headers.push(waits);
+                let expect_continue = ("Expect".to_owned(), "100-continue".to_owned());
+                request.headers.push(expect_continue);
             }
-            2 => sent.headers.retain(|(name, _)| name != "Content-Type"),
+            2 => request.headers.retain(|(name, _)| name != "Content-Type"),
             _ => {}
         }
     }
-    sent.method = method;
-    sent
+    request.method = method;
+    request
 }
 
 fn path(rng: &mut StdRng, pattern: &str) -> String {

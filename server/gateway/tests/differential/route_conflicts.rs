@@ -2,10 +2,10 @@
 
 use std::process::{Command, Stdio};
 
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use serde_json::json;
 
-use crate::sides;
+use crate::gateways;
 
 /// The endpoints of a document with `auto_options`. The method is GET unless there is one before the path.
 const CASES: [&[&str]; 16] = [
@@ -29,27 +29,27 @@ const CASES: [&[&str]; 16] = [
 
 #[test]
 fn route_conflicts_are_those_of_krakends_router() {
-    let Some(program) = sides::krakend() else {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
     let directory = tempfile::tempdir().unwrap();
     // All at once, because each passing check takes a second.
-    let checks = CASES.iter().enumerate().map(|(at, case)| {
+    let checks = CASES.iter().enumerate().map(|(index, case)| {
         let endpoints = case.iter().map(|endpoint| {
             let (method, path) = endpoint.split_once(' ').unwrap_or(("GET", endpoint));
             json!({"endpoint": path, "method": method, "backend": [{"host": ["http://backend.test"]}]})
         });
         let document = json!({"version": 3, "listen_ip": "127.0.0.1", "port": crate::port::free(),
             "extra_config": {"router": {"auto_options": true}}, "endpoints": endpoints.collect::<Vec<_>>()});
-        let file = directory.path().join(format!("{at}.json"));
+        let file = directory.path().join(format!("{index}.json"));
         std::fs::write(&file, document.to_string()).unwrap();
-        let mut command = Command::new(&program);
+        let mut command = Command::new(&binary);
         command.args(["check", "-t", "-c"]).arg(file).env("USAGE_DISABLE", "1");
         let output = command.stdout(Stdio::null()).stderr(Stdio::null());
         (case, document, output.spawn().unwrap())
     });
     for (case, document, mut process) in checks.collect::<Vec<_>>() {
-        let report = check(document.to_string().as_bytes(), Strictness::Strict);
+        let report = check(document.to_string().as_bytes(), CheckStrictness::Strict);
         let mut codes = report.findings.iter().map(|finding| finding.code);
         let conflicts =
             codes.any(|code| matches!(code, "duplicate-endpoint" | "parameter-name-conflict"));

@@ -5,43 +5,43 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-use crate::backend::{Backend, Door};
-use crate::compare::{Difference, Outcome};
-use crate::sides::{Ours, Theirs};
-use crate::wire::{self, Sent};
+use crate::backend::{BackendListener, RecordingBackend};
+use crate::compare::{OutcomeDiff, RequestOutcome};
+use crate::gateways::{EmbeddedGateway, KrakendProcess};
+use crate::wire::{self, RawRequest};
 use crate::{documents, requests};
 
 /// Tries until a difference is believed: which of two backends answers first is chance, in KrakenD as well.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Differences by what differs, with the first example of each.
 #[derive(Default)]
-pub struct Findings {
+pub struct DifferenceReport {
     pub requests: usize,
     kinds: BTreeMap<String, (usize, String)>,
     /// What the engine refuses, with the number of places.
-    pub refused: BTreeMap<String, usize>,
+    pub rejected: BTreeMap<String, usize>,
 }
 
-impl Findings {
+impl DifferenceReport {
     pub fn add(&mut self, kind: String, example: impl FnOnce() -> String) {
         self.kinds.entry(kind).or_insert_with(|| (0, example())).0 += 1;
     }
 
-    fn knows(&self, kind: &str) -> bool {
+    fn is_confirmed(&self, kind: &str) -> bool {
         self.kinds.get(kind).is_some_and(|(count, _)| *count > 2)
     }
 
     /// Fails when something differs.
-    pub fn judge(&self) {
-        for (what, places) in &self.refused {
-            println!("left out, {places} times: {what}");
+    pub fn assert_no_differences(&self) {
+        for (message, count) in &self.rejected {
+            println!("left out, {count} times: {message}");
         }
         println!("{} requests compared", self.requests);
         let kinds = self.kinds.iter();
@@ -53,79 +53,82 @@ impl Findings {
 
 /// Serves a configuration with both, and sends both the same requests.
 pub async fn compare(
-    program: &Path,
+    binary: &Path,
     name: &str,
     document: &Value,
     seed: u64,
     count: usize,
-    findings: &mut Findings,
+    differences: &mut DifferenceReport,
 ) {
     let document = documents::for_reference(document.clone());
-    let document = without_refused(document, findings);
-    let backend = Backend::start(documents::words(&document)).await;
+    let document = without_unsupported(document, differences);
+    let backend = RecordingBackend::start(documents::field_names(&document)).await;
     let text = document.to_string();
-    let theirs = Theirs::start(program, &text, backend.theirs.address).await;
-    let ours = Ours::start(&text, backend.ours.address);
+    let theirs = KrakendProcess::start(binary, &text, backend.theirs.address).await;
+    let ours = EmbeddedGateway::start(&text, backend.ours.address);
     let (ours, theirs) = match (ours, theirs) {
         (Ok(ours), Ok(theirs)) => (ours, theirs),
         (Err(_), Err(_)) => return,
         (ours, theirs) => {
             let (ours, theirs) = (ours.err(), theirs.err());
             let kind = format!("one of them does not serve it: ours {ours:?}, theirs {theirs:?}");
-            return findings.add(kind, || name.to_owned());
+            return differences.add(kind, || name.to_owned());
         }
     };
     let endpoints = document["endpoints"].as_array().cloned();
     let endpoints = endpoints.unwrap_or_default();
     let rng = &mut StdRng::seed_from_u64(seed);
     // Endpoints with limits, breakers or caches that have seen different things since a difference that is meant.
-    let mut apart = BTreeSet::new();
+    let mut diverged = BTreeSet::new();
     for round in 0..count as u64 {
         let Some(endpoint) = endpoints.choose(rng) else {
             return;
         };
-        let sent = requests::request(rng, endpoint);
+        let request = requests::random_request(rng, endpoint);
         let path = endpoint["endpoint"].to_string();
-        if apart.contains(&path) {
+        if diverged.contains(&path) {
             continue;
         }
         backend.round.store(round, Ordering::SeqCst);
-        findings.requests += 1;
+        differences.requests += 1;
         let (mut all_ours, mut all_theirs) = (Vec::new(), Vec::new());
-        for try_ in 1..=TRIES {
-            let (mine, its) = both(&backend, &ours, &theirs, &sent).await;
-            let is_same = mine.told.status == its.told.status && mine.asked == its.asked;
+        for attempt in 1..=MAX_ATTEMPTS {
+            let (our_outcome, their_outcome) =
+                send_to_both(&backend, &ours, &theirs, &request).await;
+            let is_same = our_outcome.response.status == their_outcome.response.status
+                && our_outcome.backend_requests == their_outcome.backend_requests;
             if !is_same && endpoint.to_string().contains("\"qos/") {
-                apart.insert(path.clone());
+                diverged.insert(path.clone());
             }
-            all_ours.push(mine);
-            all_theirs.push(its);
-            let difference = Difference {
-                sent: sent.clone(),
+            all_ours.push(our_outcome);
+            all_theirs.push(their_outcome);
+            let difference = OutcomeDiff {
+                request: request.clone(),
                 endpoint: endpoint.clone(),
                 ours: all_ours[0].clone(),
                 theirs: all_theirs[0].clone(),
             };
-            let alike = |mine: &Outcome, its: &Outcome| {
-                let (ours, theirs) = (mine.clone(), its.clone());
-                mine == its
-                    || Difference {
-                        sent: sent.clone(),
+            let alike = |our_outcome: &RequestOutcome, their_outcome: &RequestOutcome| {
+                let (ours, theirs) = (our_outcome.clone(), their_outcome.clone());
+                our_outcome == their_outcome
+                    || OutcomeDiff {
+                        request: request.clone(),
                         endpoint: endpoint.clone(),
                         ours,
                         theirs,
                     }
-                    .places()
+                    .mismatches()
                     .is_empty()
             };
-            if all_ours
-                .iter()
-                .any(|mine| all_theirs.iter().any(|its| alike(mine, its)))
-            {
+            if all_ours.iter().any(|our_outcome| {
+                all_theirs
+                    .iter()
+                    .any(|their_outcome| alike(our_outcome, their_outcome))
+            }) {
                 break;
             }
-            let kinds = kinds(difference.places());
-            if try_ == TRIES || kinds.iter().all(|kind| findings.knows(kind)) {
+            let kinds = root_causes(difference.mismatches());
+            if attempt == MAX_ATTEMPTS || kinds.iter().all(|kind| differences.is_confirmed(kind)) {
                 let example = || {
                     format!(
                         "  {name}, request {round}\n{difference}  service  {}",
@@ -133,7 +136,7 @@ pub async fn compare(
                     )
                 };
                 for kind in kinds {
-                    findings.add(kind, example);
+                    differences.add(kind, example);
                 }
                 break;
             }
@@ -142,7 +145,7 @@ pub async fn compare(
 }
 
 /// The places that tell of a cause: another status brings other headers, and another path other answers.
-fn kinds(places: BTreeSet<String>) -> Vec<String> {
+fn root_causes(mismatches: BTreeSet<String>) -> Vec<String> {
     let causes = [
         "asked times",
         "asked method",
@@ -151,41 +154,49 @@ fn kinds(places: BTreeSet<String>) -> Vec<String> {
         "body",
     ];
     let cause = causes.iter().find_map(|cause| {
-        let mut places = places.iter();
-        places.find(|place| place.starts_with(cause)).cloned()
+        let mut mismatches = mismatches.iter();
+        mismatches
+            .find(|mismatch| mismatch.starts_with(cause))
+            .cloned()
     });
     match cause {
         Some(cause) if cause == "asked times" => {
-            let status = places.iter().find(|place| place.starts_with("status"));
+            let status = mismatches
+                .iter()
+                .find(|mismatch| mismatch.starts_with("status"));
             let status = status.map_or(String::new(), |status| format!(", {status}"));
             vec![cause + &status]
         }
         Some(cause) => vec![cause],
-        None => places.into_iter().collect(),
+        None => mismatches.into_iter().collect(),
     }
 }
 
-pub async fn both(
-    backend: &Backend,
-    ours: &Ours,
-    theirs: &Theirs,
-    sent: &Sent,
-) -> (Outcome, Outcome) {
+pub async fn send_to_both(
+    backend: &RecordingBackend,
+    ours: &EmbeddedGateway,
+    theirs: &KrakendProcess,
+    request: &RawRequest,
+) -> (RequestOutcome, RequestOutcome) {
     backend.ours.take();
     backend.theirs.take();
-    let (mine, its) = tokio::join!(
-        wire::send(ours.address(), sent),
-        wire::send(theirs.address, sent)
+    let (our_response, their_response) = tokio::join!(
+        wire::send(ours.address(), request),
+        wire::send(theirs.address, request)
     );
-    same_count(&backend.ours, &backend.theirs).await;
+    wait_for_equal_counts(&backend.ours, &backend.theirs).await;
     (
-        Outcome::new(mine, backend.ours.take(), backend.ours.address),
-        Outcome::new(its, backend.theirs.take(), backend.theirs.address),
+        RequestOutcome::new(our_response, backend.ours.take(), backend.ours.address),
+        RequestOutcome::new(
+            their_response,
+            backend.theirs.take(),
+            backend.theirs.address,
+        ),
     )
 }
 
 /// Some backends are asked without waiting for them: gives those a moment.
-async fn same_count(ours: &Door, theirs: &Door) {
+async fn wait_for_equal_counts(ours: &BackendListener, theirs: &BackendListener) {
     let deadline = Instant::now() + Duration::from_millis(150);
     while ours.len() != theirs.len() && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -193,9 +204,9 @@ async fn same_count(ours: &Door, theirs: &Door) {
 }
 
 /// Takes out what the engine refuses by name, so that the rest can be compared.
-fn without_refused(mut document: Value, findings: &mut Findings) -> Value {
+fn without_unsupported(mut document: Value, differences: &mut DifferenceReport) -> Value {
     for _ in 0..1000 {
-        let report = check(document.to_string().as_bytes(), Strictness::Strict);
+        let report = check(document.to_string().as_bytes(), CheckStrictness::Strict);
         let Some(error) = report.errors().next() else {
             break;
         };
@@ -208,8 +219,8 @@ fn without_refused(mut document: Value, findings: &mut Findings) -> Value {
             Some(Value::Array(items)) => drop(items.remove(member.parse().unwrap_or(0))),
             _ => break,
         }
-        let what = error.message.chars().take(160).collect::<String>();
-        *findings.refused.entry(what).or_default() += 1;
+        let message = error.message.chars().take(160).collect::<String>();
+        *differences.rejected.entry(message).or_default() += 1;
     }
     if document.get("endpoints").is_none() {
         document["endpoints"] = json!([]);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::backend::Backend;
-use crate::compare::{Difference, Outcome};
-use crate::content::Answer;
-use crate::run::both;
-use crate::sides::{self, BACKEND, Ours, Theirs};
+use crate::backend::RecordingBackend;
+use crate::compare::{OutcomeDiff, RequestOutcome};
+use crate::gateways::{self, BACKEND, EmbeddedGateway, KrakendProcess};
+use crate::responses::MockResponse;
+use crate::run::send_to_both;
 use crate::tokens;
-use crate::wire::Sent;
+use crate::wire::RawRequest;
 
-pub fn request(method: &str, target: &str, body: &str) -> Sent {
-    Sent {
+pub fn request(method: &str, target: &str, body: &str) -> RawRequest {
+    RawRequest {
         method: method.to_owned(),
         target: target.to_owned(),
         headers: vec![
@@ -25,40 +25,45 @@ pub fn request(method: &str, target: &str, body: &str) -> Sent {
 }
 
 /// What the engine and KrakenD make of each request, or nothing without a KrakenD. Both must start.
-pub async fn outcomes(mut document: Value, requests: &[Sent]) -> Vec<(Outcome, Outcome)> {
-    let Some(program) = sides::krakend() else {
+pub async fn outcomes(
+    mut document: Value,
+    requests: &[RawRequest],
+) -> Vec<(RequestOutcome, RequestOutcome)> {
+    let Some(binary) = gateways::find_krakend() else {
         return Vec::new();
     };
     (document["version"], document["host"]) = (json!(3), json!([BACKEND]));
-    let backend = Backend::answering(Arc::new(|asked, _| match asked.target.as_str() {
-        tokens::PATH => Answer::json(tokens::keys()),
-        _ => Answer::json(r#"{"name": "Ada", "secret": "s"}"#.to_owned()),
+    let backend = RecordingBackend::with_responder(Arc::new(|backend_request, _| {
+        match backend_request.target.as_str() {
+            tokens::JWKS_PATH => MockResponse::json(tokens::jwks()),
+            _ => MockResponse::json(r#"{"name": "Ada", "secret": "s"}"#.to_owned()),
+        }
     }))
     .await;
     let text = document.to_string();
-    let ours = Ours::start(&text, backend.ours.address).unwrap();
-    let theirs = Theirs::start(&program, &text, backend.theirs.address)
+    let ours = EmbeddedGateway::start(&text, backend.ours.address).unwrap();
+    let theirs = KrakendProcess::start(&binary, &text, backend.theirs.address)
         .await
         .unwrap();
     let mut outcomes = Vec::new();
-    for sent in requests {
-        outcomes.push(both(&backend, &ours, &theirs, sent).await);
+    for request in requests {
+        outcomes.push(send_to_both(&backend, &ours, &theirs, request).await);
     }
     outcomes
 }
 
 /// Fails unless both gateways respond alike, and call their backends alike.
-pub async fn assert_alike(document: Value, requests: &[Sent]) {
+pub async fn assert_alike(document: Value, requests: &[RawRequest]) {
     let outcomes = outcomes(document, requests).await.into_iter().zip(requests);
-    let differences = outcomes.map(|((ours, theirs), sent)| Difference {
-        sent: sent.clone(),
+    let differences = outcomes.map(|((ours, theirs), request)| OutcomeDiff {
+        request: request.clone(),
         endpoint: json!({}),
         ours,
         theirs,
     });
-    let differences = differences.filter(|it| it.ours != it.theirs && !it.places().is_empty());
+    let differences = differences.filter(|it| it.ours != it.theirs && !it.mismatches().is_empty());
     let differences: Vec<_> = differences
-        .map(|it| format!("{:?}\n{it}", it.places()))
+        .map(|it| format!("{:?}\n{it}", it.mismatches()))
         .collect();
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }

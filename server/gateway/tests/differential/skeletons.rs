@@ -2,20 +2,20 @@
 
 use std::path::Path;
 
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use serde_json::Value;
 
-use crate::run::Findings;
-use crate::sides::{Ours, Theirs};
-use crate::{documents, run, sides};
+use crate::gateways::{EmbeddedGateway, KrakendProcess};
+use crate::run::DifferenceReport;
+use crate::{documents, gateways, run};
 
 /// How many of them the engine takes whole.
-const TAKEN: usize = 32;
+const MIN_ACCEPTED: usize = 32;
 
-fn all() -> Vec<(String, Value)> {
+fn skeletons() -> Vec<(String, Value)> {
     let folder = Path::new("tests/documents/skeletons");
     let files = std::fs::read_dir(folder).unwrap();
-    let mut all: Vec<_> = files
+    let mut skeletons: Vec<_> = files
         .map(|file| {
             let path = file.unwrap().path();
             let name = path.file_stem().unwrap().to_string_lossy().into_owned();
@@ -26,57 +26,60 @@ fn all() -> Vec<(String, Value)> {
             )
         })
         .collect();
-    all.sort_by(|a, b| a.0.cmp(&b.0));
-    all
+    skeletons.sort_by(|a, b| a.0.cmp(&b.0));
+    skeletons
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_answer_what_people_brought_alike() {
-    let Some(program) = sides::krakend() else {
+async fn both_respond_alike_with_real_world_configurations() {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
-    let one = std::env::var("DIFFERENTIAL_SEED").ok();
-    let mut findings = Findings::default();
-    for (name, document) in all() {
-        if one.as_ref().is_some_and(|one| *one != name) {
+    let only_name = std::env::var("DIFFERENTIAL_SEED").ok();
+    let mut report = DifferenceReport::default();
+    for (name, document) in skeletons() {
+        if only_name
+            .as_ref()
+            .is_some_and(|only_name| *only_name != name)
+        {
             continue;
         }
-        let document = documents::without_exporters(documents::located(&document));
-        run::compare(&program, &name, &document, 1, 25, &mut findings).await;
+        let document = documents::without_exporters(documents::with_mock_backend(&document));
+        run::compare(&binary, &name, &document, 1, 25, &mut report).await;
     }
-    findings.judge();
+    report.assert_no_differences();
 }
 
 /// As their authors have them, with variables that nobody has filled in.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_krakend_does_not_start_with_is_refused_here_as_well() {
-    let Some(program) = sides::krakend() else {
+async fn the_engine_rejects_configurations_that_krakend_cannot_start_with() {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
-    let nowhere = "127.0.0.1:9".parse().unwrap();
-    let (mut served, mut wrong) = (0, Vec::new());
-    for (name, document) in all() {
+    let unreachable_backend = "127.0.0.1:9".parse().unwrap();
+    let (mut served, mut failures) = (0, Vec::new());
+    for (name, document) in skeletons() {
         let document = documents::without_exporters(documents::for_reference(document));
         let text = document.to_string();
-        let ours = Ours::start(&text, nowhere);
-        let theirs = Theirs::start(&program, &text, nowhere).await;
+        let ours = EmbeddedGateway::start(&text, unreachable_backend);
+        let theirs = KrakendProcess::start(&binary, &text, unreachable_backend).await;
         match (ours, theirs) {
             (Ok(_), Ok(_)) => served += 1,
-            (Ok(_), Err(why)) => wrong.push(format!("{name}: {why}")),
+            (Ok(_), Err(error)) => failures.push(format!("{name}: {error}")),
             (Err(_), _) => {}
         }
     }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
     println!("{served} of 40 are served by both as they are");
 }
 
 #[test]
-fn most_of_what_people_brought_is_taken_whole() {
-    let mut taken = 0;
-    for (name, document) in all() {
+fn most_real_world_configurations_are_accepted_in_full() {
+    let mut accepted = 0;
+    for (name, document) in skeletons() {
         // As it runs: with its variables filled in.
-        let text = documents::located(&document).to_string();
-        let report = check(text.as_bytes(), Strictness::Strict);
+        let text = documents::with_mock_backend(&document).to_string();
+        let report = check(text.as_bytes(), CheckStrictness::Strict);
         let errors: Vec<_> = report
             .summary
             .iter()
@@ -84,10 +87,10 @@ fn most_of_what_people_brought_is_taken_whole() {
             .filter(|line| line.contains(": error: "))
             .collect();
         match errors.is_empty() {
-            true => taken += 1,
+            true => accepted += 1,
             false => println!("{name} is refused:\n  {}", errors.join("\n  ")),
         }
     }
-    assert!(taken >= TAKEN, "{taken} of 40");
-    println!("{taken} of 40 are taken");
+    assert!(accepted >= MIN_ACCEPTED, "{accepted} of 40");
+    println!("{accepted} of 40 are taken");
 }

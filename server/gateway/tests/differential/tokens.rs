@@ -8,25 +8,25 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use crate::sides::BACKEND;
+use crate::gateways::BACKEND;
 
 /// Where the backend has the keys.
-pub const PATH: &str = "/keys";
+pub const JWKS_PATH: &str = "/keys";
 const SECRET: &[u8] = b"a key of thirty-two bytes or so, for tests only";
 
 /// The keys, as a JSON Web Key Set.
-pub fn keys() -> String {
+pub fn jwks() -> String {
     let secret = URL_SAFE_NO_PAD.encode(SECRET);
     json!({"keys": [{"kty": "oct", "alg": "HS256", "kid": "one", "k": secret}]}).to_string()
 }
 
 /// Points the options of a validator or signer at those keys.
-pub fn locate(options: &mut serde_json::Map<String, Value>) {
+pub fn use_mock_keys(options: &mut serde_json::Map<String, Value>) {
     for key in ["jwk_local_path", "secret_url", "jwk_fingerprints"] {
         options.remove(key);
     }
     options.insert("alg".to_owned(), json!("HS256"));
-    options.insert("jwk_url".to_owned(), json!(format!("{BACKEND}{PATH}")));
+    options.insert("jwk_url".to_owned(), json!(format!("{BACKEND}{JWKS_PATH}")));
     options.insert("disable_jwk_security".to_owned(), json!(true));
     if options.contains_key("kid") {
         options.insert("kid".to_owned(), json!("one"));

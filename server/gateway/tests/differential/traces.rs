@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::backend::{Asked, Backend};
-use crate::collector::{Collector, Series, Span};
-use crate::content::Answer;
-use crate::sides::{self, BACKEND, Ours, Theirs};
-use crate::wire::{self, Sent};
+use crate::backend::{RecordedRequest, RecordingBackend};
+use crate::collector::{CollectedSpan, MetricSeries, OtlpCollector};
+use crate::gateways::{self, BACKEND, EmbeddedGateway, KrakendProcess};
+use crate::responses::MockResponse;
+use crate::wire::{self, RawRequest};
 
 /// How long something took.
-const TIMES: [&str; 5] = [
+const DURATION_ATTRIBUTES: [&str; 5] = [
     "response-duration",
     "get-conn-duration",
     "dns-duration",
@@ -24,7 +24,7 @@ const TIMES: [&str; 5] = [
 fn document(port: u16, use_http: bool, layers: &Value) -> String {
     let backend = |path: &str| json!({"url_pattern": path});
     let endpoint = |path: &str, backends: Value| json!({"endpoint": path, "backend": backends});
-    let passed = json!({
+    let no_op_endpoint = json!({
         "endpoint": "/passed", "method": "POST", "output_encoding": "no-op",
         "backend": [{"url_pattern": "/passed", "encoding": "no-op"}],
     });
@@ -41,61 +41,61 @@ fn document(port: u16, use_http: bool, layers: &Value) -> String {
             endpoint("/users/{userID}", json!([backend("/user/{userID}")])),
             endpoint("/broken", json!([backend("/fails")])),
             endpoint("/both", json!([backend("/one"), backend("/fails")])),
-            passed,
+            no_op_endpoint,
         ],
     });
     document.to_string()
 }
 
-fn answer(asked: &Asked, _: u64) -> Answer {
-    match asked.target.as_str() {
-        "/fails" => Answer {
+fn respond(request: &RecordedRequest, _: u64) -> MockResponse {
+    match request.target.as_str() {
+        "/fails" => MockResponse {
             status: 503,
-            ..Answer::json("{}".to_owned())
+            ..MockResponse::json("{}".to_owned())
         },
-        _ => Answer::json(json!({"a": 1}).to_string()),
+        _ => MockResponse::json(json!({"a": 1}).to_string()),
     }
 }
 
-fn requests() -> Vec<Sent> {
-    let traced = (
+fn requests() -> Vec<RawRequest> {
+    let traceparent = (
         "traceparent",
         "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
     );
-    let headers = [traced, ("user-agent", "test"), ("x-a", "1")];
+    let headers = [traceparent, ("user-agent", "test"), ("x-a", "1")];
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let sent = |method: &str, target: &str| Sent {
+    let request = |method: &str, target: &str| RawRequest {
         method: method.to_owned(),
         target: target.to_owned(),
         headers: headers.to_vec(),
         body: if method == "POST" { "{}" } else { "" }.to_owned(),
     };
     vec![
-        sent("GET", "/users/7?x=1"),
-        sent("GET", "/broken"),
-        sent("GET", "/both"),
-        sent("POST", "/passed"),
-        sent("GET", "/nowhere"),
-        sent("GET", "/__health"),
+        request("GET", "/users/7?x=1"),
+        request("GET", "/broken"),
+        request("GET", "/both"),
+        request("POST", "/passed"),
+        request("GET", "/nowhere"),
+        request("GET", "/__health"),
     ]
 }
 
 /// Spans as lines, each with those above it, without what differs from run to run.
-fn spans(collector: &Collector, backend: &str) -> Vec<String> {
+fn spans(collector: &OtlpCollector, backend: &str) -> Vec<String> {
     let spans = collector.spans();
     let by_id: BTreeMap<_, _> = spans.iter().map(|span| (&span.id, span)).collect();
-    let line = |span: &Span| {
+    let line = |span: &CollectedSpan| {
         let mut path = vec![span.name.as_str()];
-        let mut above = &span.parent;
-        while let Some(parent) = by_id.get(above) {
+        let mut parent_id = &span.parent;
+        while let Some(parent) = by_id.get(parent_id) {
             path.insert(0, &parent.name);
-            above = &parent.parent;
+            parent_id = &parent.parent;
         }
         let attributes = span.attributes.iter();
         let attributes = attributes.filter(|(name, _)| !name.ends_with(".header.date"));
         let attributes = attributes.map(|(name, value)| {
             let value = match name.as_str() {
-                name if TIMES.contains(&name) => "time",
+                name if DURATION_ATTRIBUTES.contains(&name) => "time",
                 // Without the port that the client happened to have.
                 "client.address" => value.split(':').next().unwrap_or_default(),
                 _ => value,
@@ -104,9 +104,9 @@ fn spans(collector: &Collector, backend: &str) -> Vec<String> {
         });
         let attributes: String = attributes.collect();
         let (kind, status, events) = (span.kind, span.status, &span.events);
-        let of = &span.resource;
+        let resource = &span.resource;
         format!(
-            "{} kind {kind} status {status} {events:?} below {above} of {of:?}{attributes}",
+            "{} kind {kind} status {status} {events:?} below {parent_id} of {resource:?}{attributes}",
             path.join(" > ")
         )
     };
@@ -115,8 +115,8 @@ fn spans(collector: &Collector, backend: &str) -> Vec<String> {
     lines
 }
 
-fn metrics(collector: &Collector) -> Vec<String> {
-    let line = |it: &Series| {
+fn metrics(collector: &OtlpCollector) -> Vec<String> {
+    let line = |it: &MetricSeries| {
         let value = match it.metric.as_str() {
             "http.client.response.read.time" => 0.0,
             _ => it.count,
@@ -128,54 +128,54 @@ fn metrics(collector: &Collector) -> Vec<String> {
     lines
 }
 
-fn compare(what: &str, ours: &[String], theirs: &[String]) {
+fn compare(label: &str, ours: &[String], theirs: &[String]) {
     let only = |these: &[String], others: &[String]| {
-        let own = these.iter().filter(|line| !others.contains(line));
-        own.cloned().collect::<Vec<_>>().join("\n")
+        let unique = these.iter().filter(|line| !others.contains(line));
+        unique.cloned().collect::<Vec<_>>().join("\n")
     };
-    let (mine, its) = (only(ours, theirs), only(theirs, ours));
+    let (only_ours, only_theirs) = (only(ours, theirs), only(theirs, ours));
     assert!(
-        mine.is_empty() && its.is_empty() && ours.len() == theirs.len(),
-        "{what}\nOURS ALONE\n{mine}\nTHEIRS ALONE\n{its}"
+        only_ours.is_empty() && only_theirs.is_empty() && ours.len() == theirs.len(),
+        "{label}\nOURS ALONE\n{only_ours}\nTHEIRS ALONE\n{only_theirs}"
     );
 }
 
-async fn both_tell_alike(use_http: bool, layers: Value) {
-    let Some(program) = sides::krakend() else {
+async fn assert_same_telemetry(use_http: bool, layers: Value) {
+    let Some(binary) = gateways::find_krakend() else {
         return;
     };
-    let backend = Backend::answering(Arc::new(answer)).await;
+    let backend = RecordingBackend::with_responder(Arc::new(respond)).await;
     let collector = async || match use_http {
-        true => Collector::over_http().await,
-        false => Collector::over_grpc().await,
+        true => OtlpCollector::over_http().await,
+        false => OtlpCollector::over_grpc().await,
     };
-    let (mine, my_address) = collector().await;
-    let (its, its_address) = collector().await;
-    let ours = document(my_address.port(), use_http, &layers);
-    let ours = Ours::start(&ours, backend.ours.address).unwrap();
-    let theirs = document(its_address.port(), use_http, &layers);
-    let theirs = Theirs::start(&program, &theirs, backend.theirs.address).await;
+    let (our_side, our_address) = collector().await;
+    let (their_side, their_address) = collector().await;
+    let ours = document(our_address.port(), use_http, &layers);
+    let ours = EmbeddedGateway::start(&ours, backend.ours.address).unwrap();
+    let theirs = document(their_address.port(), use_http, &layers);
+    let theirs = KrakendProcess::start(&binary, &theirs, backend.theirs.address).await;
     let theirs = theirs.unwrap();
-    for sent in requests() {
-        let (mine, its) = (
-            wire::send(ours.address(), &sent).await,
-            wire::send(theirs.address, &sent).await,
+    for request in requests() {
+        let (our_side, their_side) = (
+            wire::send(ours.address(), &request).await,
+            wire::send(theirs.address, &request).await,
         );
-        assert_eq!(mine.status, its.status, "{sent}");
+        assert_eq!(our_side.status, their_side.status, "{request}");
     }
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let mine_told = spans(&mine, &backend.ours.address.to_string());
-        let its_told = spans(&its, &backend.theirs.address.to_string());
-        let (my_metrics, its_metrics) = (metrics(&mine), metrics(&its));
-        let is_there = !mine_told.is_empty() && !my_metrics.is_empty();
-        if is_there && mine_told == its_told && my_metrics == its_metrics {
+        let our_spans = spans(&our_side, &backend.ours.address.to_string());
+        let their_spans = spans(&their_side, &backend.theirs.address.to_string());
+        let (our_metrics, their_metrics) = (metrics(&our_side), metrics(&their_side));
+        let has_data = !our_spans.is_empty() && !our_metrics.is_empty();
+        if has_data && our_spans == their_spans && our_metrics == their_metrics {
             return;
         }
         // Spans go out every few seconds.
         if Instant::now() > deadline {
-            compare("spans", &mine_told, &its_told);
-            compare("metrics", &my_metrics, &its_metrics);
+            compare("spans", &our_spans, &their_spans);
+            compare("metrics", &our_metrics, &their_metrics);
             panic!("nobody told anything");
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -183,12 +183,12 @@ async fn both_tell_alike(use_http: bool, layers: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_tell_a_collector_the_same() {
-    both_tell_alike(true, json!({})).await;
+async fn both_export_the_same_telemetry() {
+    assert_same_telemetry(true, json!({})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_tell_a_collector_what_is_asked_for_and_no_more() {
+async fn both_export_only_the_configured_telemetry() {
     let traces = json!({
         "round_trip": true, "report_headers": true, "skip_headers": ["X-Forwarded-For"],
         "static_attributes": [{"key": "own", "value": "b"}],
@@ -201,7 +201,7 @@ async fn both_tell_a_collector_what_is_asked_for_and_no_more() {
     });
     let metrics = json!({"round_trip": true, "disable_stage": true});
     let backend = json!({"metrics": metrics, "traces": traces});
-    both_tell_alike(
+    assert_same_telemetry(
         false,
         json!({"global": stage, "proxy": stage, "backend": backend}),
     )

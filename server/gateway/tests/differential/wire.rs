@@ -8,14 +8,14 @@ use tokio::net::TcpStream;
 
 /// A request as it goes over the wire.
 #[derive(Clone, Debug, Default)]
-pub struct Sent {
+pub struct RawRequest {
     pub method: String,
     pub target: String,
     pub headers: Vec<(String, String)>,
     pub body: String,
 }
 
-impl std::fmt::Display for Sent {
+impl std::fmt::Display for RawRequest {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{} {}", self.method, self.target)?;
         for (name, value) in &self.headers {
@@ -30,7 +30,7 @@ impl std::fmt::Display for Sent {
 
 /// An answer, as a client reads it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct RawResponse {
     /// 0 where the connection ended without an answer.
     pub status: u16,
     /// In lower case and sorted.
@@ -39,12 +39,12 @@ pub struct Told {
 }
 
 /// Says that a request's body comes in chunks.
-pub fn chunked() -> (String, String) {
+pub fn chunked_header() -> (String, String) {
     ("Transfer-Encoding".to_owned(), "chunked".to_owned())
 }
 
 /// Sends a request on a connection of its own. No answer within 10 s counts as none.
-pub async fn send(address: SocketAddr, request: &Sent) -> Told {
+pub async fn send(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut text = format!(
         "{} {} HTTP/1.1\r\nHost: gateway.test\r\nConnection: close\r\n",
         request.method, request.target
@@ -52,7 +52,7 @@ pub async fn send(address: SocketAddr, request: &Sent) -> Told {
     for (name, value) in &request.headers {
         text.push_str(&format!("{name}: {value}\r\n"));
     }
-    let is_chunked = request.headers.contains(&chunked());
+    let is_chunked = request.headers.contains(&chunked_header());
     let has_body =
         !request.body.is_empty() || matches!(request.method.as_str(), "POST" | "PUT" | "PATCH");
     if has_body && !is_chunked {
@@ -67,25 +67,28 @@ pub async fn send(address: SocketAddr, request: &Sent) -> Told {
         }
         false => text.push_str(&request.body),
     }
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(text.as_bytes()).await?;
-        stream.read_to_end(&mut answer).await
+        stream.read_to_end(&mut response).await
     };
     // What came until then is the answer, whatever ended it.
     let _ = tokio::time::timeout(Duration::from_secs(10), exchange).await;
-    read(&answer).unwrap_or_default()
+    parse_response(&response).unwrap_or_default()
 }
 
-fn read(answer: &[u8]) -> Option<Told> {
+fn parse_response(response: &[u8]) -> Option<RawResponse> {
     // What a client hears that asked whether it may send its body.
-    let answer = answer
+    let response = response
         .strip_prefix(b"HTTP/1.1 100 Continue\r\n\r\n")
-        .unwrap_or(answer);
-    let end = answer.windows(4).position(|part| part == b"\r\n\r\n")?;
+        .unwrap_or(response);
+    let end = response.windows(4).position(|part| part == b"\r\n\r\n")?;
     // Byte by byte, as ISO 8859-1 reads them: nothing gets lost.
-    let head: String = answer[..end].iter().map(|byte| char::from(*byte)).collect();
+    let head: String = response[..end]
+        .iter()
+        .map(|byte| char::from(*byte))
+        .collect();
     let mut lines = head.split("\r\n");
     let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
     let headers = lines.filter_map(|line| line.split_once(": "));
@@ -93,19 +96,19 @@ fn read(answer: &[u8]) -> Option<Told> {
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
         .collect();
     headers.sort();
-    let body = &answer[end + 4..];
+    let body = &response[end + 4..];
     let is_chunked = headers.iter().any(|(name, _)| name == "transfer-encoding");
-    Some(Told {
+    Some(RawResponse {
         status,
         body: match is_chunked {
-            true => unchunked(body),
+            true => decode_chunked(body),
             false => body.to_vec(),
         },
         headers,
     })
 }
 
-fn unchunked(mut rest: &[u8]) -> Vec<u8> {
+fn decode_chunked(mut rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     while let Some(end) = rest.windows(2).position(|part| part == b"\r\n") {
         let size = std::str::from_utf8(&rest[..end]).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use krakend_gateway::Port;
+use krakend_gateway::PortSettings;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, PublicKeyData as _, SigningKey as _,
@@ -15,12 +15,16 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::support::*;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type CertificateAuthority = CertifiedIssuer<'static, KeyPair>;
 
 const FAR_FUTURE: &str = "20990101000000Z";
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
-fn self_signed(name: &str, is_ca: IsCa, usages: &[ExtendedKeyUsagePurpose]) -> Authority {
+fn self_signed(
+    name: &str,
+    is_ca: IsCa,
+    usages: &[ExtendedKeyUsagePurpose],
+) -> CertificateAuthority {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = is_ca;
@@ -40,13 +44,13 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The PEM files of a certificate and its key.
-struct Identity {
+struct CertificateFiles {
     certificate: PathBuf,
     key: PathBuf,
     _directory: TempDir,
 }
 
-impl Identity {
+impl CertificateFiles {
     fn new(certificate: &[u8], key: &KeyPair) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let identity = Self {
@@ -61,12 +65,12 @@ impl Identity {
         identity
     }
 
-    fn of(authority: &Authority) -> Self {
-        Self::new(authority.der(), authority.key())
+    fn of(ca: &CertificateAuthority) -> Self {
+        Self::new(ca.der(), ca.key())
     }
 
     /// A version 1 certificate, which rcgen cannot write.
-    fn v1(issuer: &Authority, not_after: &str) -> Self {
+    fn v1(issuer: &CertificateAuthority, not_after: &str) -> Self {
         const ECDSA_WITH_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
         let key = KeyPair::generate().unwrap();
         let (_, parsed) = X509Certificate::from_der(issuer.der()).unwrap();
@@ -87,62 +91,67 @@ impl Identity {
 }
 
 /// The status of a request through a gateway whose backend is `server`.
-async fn call(server: &Gateway, client: &Identity, version: &str) -> u16 {
-    let own = json!({"certificate": client.certificate, "private_key": client.key});
+async fn request_status(server: &TestGateway, client: &CertificateFiles, version: &str) -> u16 {
+    let client_cert = json!({"certificate": client.certificate, "private_key": client.key});
     let host = format!("https://{}", server.server.local_addr());
     let document = json!({
         "version": 3,
         "client_tls": {
-            "allow_insecure_connections": true, "client_certs": [own],
+            "allow_insecure_connections": true, "client_certs": [client_cert],
             "min_version": version, "max_version": version,
         },
         "endpoints": [{"endpoint": "/", "timeout": "20s", "backend": [{"host": [host], "url_pattern": "/user"}]}],
     });
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(&document.to_string());
     gateway.get("/").await.status
 }
 
-fn port(tls: &Value) -> Result<Port, String> {
-    Port::load(json!({ "tls": tls }).as_object().unwrap()).map_err(|error| error.to_string())
+fn port(tls: &Value) -> Result<PortSettings, String> {
+    PortSettings::load(json!({ "tls": tls }).as_object().unwrap())
+        .map_err(|error| error.to_string())
 }
 
 #[tokio::test]
 async fn version_1_and_self_signed_certificates_are_accepted_only_if_they_are_trusted() {
-    let authority = self_signed("authority", CA, &[]);
+    let ca = self_signed("authority", CA, &[]);
     let listed = self_signed("client", CA, &[]);
     let for_servers = self_signed("servers", CA, &[ExtendedKeyUsagePurpose::ServerAuth]);
-    let no_authority = self_signed("leaf", IsCa::ExplicitNoCa, &[]);
+    let non_ca = self_signed("leaf", IsCa::ExplicitNoCa, &[]);
     let same_name = self_signed("authority", CA, &[]);
-    let trusted = [&authority, &listed, &for_servers, &no_authority].map(Identity::of);
-    let own = Identity::v1(&authority, FAR_FUTURE);
+    let trusted = [&ca, &listed, &for_servers, &non_ca].map(CertificateFiles::of);
+    let identity = CertificateFiles::v1(&ca, FAR_FUTURE);
 
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/user", "backend": [{"url_pattern": "/user"}]}"#;
-    let server = Gateway::start(&backend, endpoint);
+    let server = TestGateway::start(&backend, endpoint);
     let tls = json!({
-        "public_key": own.certificate, "private_key": own.key, "min_version": "TLS12",
+        "public_key": identity.certificate, "private_key": identity.key, "min_version": "TLS12",
         "enable_mtls": true, "disable_system_ca_pool": true,
         "ca_certs": trusted.each_ref().map(|it| &it.certificate),
     });
-    server.server.set_port(port(&tls).unwrap());
+    server.server.set_port_settings(port(&tls).unwrap());
 
     for (case, client, expected) in [
-        ("version 1", Identity::v1(&authority, FAR_FUTURE), 200),
-        ("self-signed and listed", Identity::of(&listed), 200),
-        ("expired", Identity::v1(&authority, "20010101000000Z"), 500),
-        ("other key", Identity::v1(&same_name, FAR_FUTURE), 500),
-        ("not listed", Identity::of(&same_name), 500),
-        ("for servers", Identity::of(&for_servers), 500),
+        ("version 1", CertificateFiles::v1(&ca, FAR_FUTURE), 200),
+        ("self-signed and listed", CertificateFiles::of(&listed), 200),
+        ("expired", CertificateFiles::v1(&ca, "20010101000000Z"), 500),
         (
-            "CA for servers",
-            Identity::v1(&for_servers, FAR_FUTURE),
+            "other key",
+            CertificateFiles::v1(&same_name, FAR_FUTURE),
             500,
         ),
-        ("no CA", Identity::v1(&no_authority, FAR_FUTURE), 500),
+        ("not listed", CertificateFiles::of(&same_name), 500),
+        ("for servers", CertificateFiles::of(&for_servers), 500),
+        (
+            "CA for servers",
+            CertificateFiles::v1(&for_servers, FAR_FUTURE),
+            500,
+        ),
+        ("no CA", CertificateFiles::v1(&non_ca, FAR_FUTURE), 500),
     ] {
         for version in ["TLS12", "TLS13"] {
-            let status = call(&server, &client, version).await;
+            let status = request_status(&server, &client, version).await;
             assert_eq!(status, expected, "{case}, {version}");
         }
     }
@@ -150,9 +159,9 @@ async fn version_1_and_self_signed_certificates_are_accepted_only_if_they_are_tr
 
 #[test]
 fn a_version_1_certificate_needs_its_own_key() {
-    let authority = self_signed("authority", CA, &[]);
-    let [own, other] = [(); 2].map(|()| Identity::v1(&authority, FAR_FUTURE));
-    let tls = json!({"public_key": own.certificate, "private_key": other.key});
+    let ca = self_signed("authority", CA, &[]);
+    let [identity, other] = [(); 2].map(|()| CertificateFiles::v1(&ca, FAR_FUTURE));
+    let tls = json!({"public_key": identity.certificate, "private_key": other.key});
     let error = port(&tls).err().unwrap();
     assert!(error.contains("is not the key of"), "{error}");
 }

@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::raw::{self, PATIENCE, read_head, read_to_end};
+use crate::raw::{self, TEST_TIMEOUT, read_head, read_to_end};
 use crate::support::*;
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
@@ -43,10 +43,11 @@ async fn either_timeout_ends_a_download_to_a_stalled_client_over_both_protocols(
             ..ConnectionLimits::DEFAULT
         };
         let endpoint = json!({"output_encoding": "no-op", "timeout": endpoint_timeout});
-        let gateway = Gateway::with_limits(limits, &json!({"use_h2c": true}), backend, endpoint);
+        let gateway =
+            TestGateway::with_limits(limits, &json!({"use_h2c": true}), backend, endpoint);
 
         let _stalled = gateway.write(GET).await;
-        let ended = timeout(PATIENCE, hung_up.recv()).await;
+        let ended = timeout(TEST_TIMEOUT, hung_up.recv()).await;
         assert!(ended.is_ok(), "HTTP/1, timeout {endpoint_timeout}");
 
         let io = TokioIo::new(gateway.write("").await);
@@ -55,7 +56,7 @@ async fn either_timeout_ends_a_download_to_a_stalled_client_over_both_protocols(
         tokio::spawn(connection);
         let request = Request::get("http://x/a").body(Empty::<Bytes>::new());
         let stalled = sender.send_request(request.unwrap()).await.unwrap();
-        let ended = timeout(PATIENCE, hung_up.recv()).await;
+        let ended = timeout(TEST_TIMEOUT, hung_up.recv()).await;
         assert!(ended.is_ok(), "HTTP/2, timeout {endpoint_timeout}");
         assert!(stalled.into_body().collect().await.is_err());
     }
@@ -69,7 +70,7 @@ async fn a_client_that_keeps_reading_slowly_outlasts_the_send_timeout() {
         ..ConnectionLimits::DEFAULT
     };
     let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
-    let gateway = Gateway::with_limits(limits, &json!({}), backend, endpoint);
+    let gateway = TestGateway::with_limits(limits, &json!({}), backend, endpoint);
     let mut client = gateway.write(GET).await;
     raw::read_slowly(&mut client, Duration::from_secs(7)).await;
     assert!(hung_up.try_recv().is_err());
@@ -77,9 +78,9 @@ async fn a_client_that_keeps_reading_slowly_outlasts_the_send_timeout() {
 
 #[tokio::test]
 async fn a_response_to_head_has_no_body_over_http2() {
-    let (backend, root) = (Backend::start().await, json!({"use_h2c": true}));
+    let (backend, root) = (MockBackend::start().await, json!({"use_h2c": true}));
     let gateway =
-        Gateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.address, json!({}));
+        TestGateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.address, json!({}));
     let io = TokioIo::new(gateway.write("").await);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
     let (mut sender, connection) = handshake.await.unwrap();
@@ -103,14 +104,17 @@ async fn a_response_to_head_has_no_body_over_http2() {
 
 #[tokio::test]
 async fn a_half_closed_client_gets_its_responses_and_one_that_left_frees_the_backend() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let endpoint = json!({"timeout": "1h", "backend": [{"url_pattern": "/held"}]});
-    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    let gateway = TestGateway::with_endpoint(backend.address, endpoint);
 
     let mut client = gateway.write(&GET.repeat(2)).await;
     client.shutdown().await.unwrap();
     for request in 1..=2 {
-        eventually("the backend has the request", || backend.asked() == request).await;
+        eventually("the backend has the request", || {
+            backend.request_count() == request
+        })
+        .await;
         backend.release.notify_one();
     }
     let responses = read_to_end(&mut client).await;
@@ -118,20 +122,23 @@ async fn a_half_closed_client_gets_its_responses_and_one_that_left_frees_the_bac
     assert!(responses.contains("}HTTP/1.1 200 OK\r\n"), "{responses}");
 
     let leaving = gateway.write(GET).await;
-    eventually("the backend has the request", || backend.asked() == 3).await;
+    eventually("the backend has the request", || {
+        backend.request_count() == 3
+    })
+    .await;
     drop(leaving);
     let open_connections = || gateway.statistics.snapshot().open_connections;
     eventually("the request is abandoned", || open_connections() == 0).await;
 }
 
 #[tokio::test]
-async fn with_h2c_a_client_that_says_next_to_nothing_is_not_kept() {
-    let backend = Backend::start().await;
+async fn with_h2c_a_client_that_sends_an_incomplete_preface_is_disconnected() {
+    let backend = MockBackend::start().await;
     let root = json!({"use_h2c": true, "read_timeout": "300ms"});
     let limits = ConnectionLimits::DEFAULT;
-    let gateway = Gateway::with_limits(limits, &root, backend.address, json!({}));
-    for (beginning, closes) in [("", false), ("P", false), ("PR", true)] {
-        let mut client = gateway.write(beginning).await;
+    let gateway = TestGateway::with_limits(limits, &root, backend.address, json!({}));
+    for (prefix, closes) in [("", false), ("P", false), ("PR", true)] {
+        let mut client = gateway.write(prefix).await;
         if closes {
             client.shutdown().await.unwrap();
         }
@@ -141,15 +148,15 @@ async fn with_h2c_a_client_that_says_next_to_nothing_is_not_kept() {
 
 #[tokio::test]
 async fn beyond_the_connection_limit_health_is_served_and_requests_are_rejected() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let limits = ConnectionLimits {
         max_connections: 2,
         ..ConnectionLimits::DEFAULT
     };
     let endpoint = json!({"timeout": "1h", "backend": [{"url_pattern": "/held"}]});
-    let gateway = Gateway::with_limits(limits, &json!({}), backend.address, endpoint);
+    let gateway = TestGateway::with_limits(limits, &json!({}), backend.address, endpoint);
     let mut held = vec![gateway.write(GET).await, gateway.write(GET).await];
-    eventually("both are served", || backend.asked() == 2).await;
+    eventually("both are served", || backend.request_count() == 2).await;
     for _ in 0..2 * limits.max_excess_connections() {
         held.push(gateway.write("G").await);
     }
@@ -173,9 +180,9 @@ async fn an_http_1_0_client_gets_a_reset_only_if_a_response_without_a_length_is_
     for (last_chunk, error) in [("0\r\n\r\n", None), ("", Some(ErrorKind::ConnectionReset))] {
         let backend = raw::backend(move |mut stream| async move {
             read_head(&mut stream).await;
-            let beginning = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n100000\r\n";
+            let prefix = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n100000\r\n";
             let response = [
-                &beginning[..],
+                &prefix[..],
                 &vec![0; 1 << 20],
                 b"\r\n",
                 last_chunk.as_bytes(),
@@ -183,7 +190,7 @@ async fn an_http_1_0_client_gets_a_reset_only_if_a_response_without_a_length_is_
             stream.write_all(&response.concat()).await.unwrap();
         });
         let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
-        let gateway = Gateway::with_endpoint(backend.await, endpoint);
+        let gateway = TestGateway::with_endpoint(backend.await, endpoint);
         let mut client = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
         let read = tokio::io::copy(&mut client, &mut tokio::io::sink()).await;
         assert_eq!(read.err().map(|it| it.kind()), error);

@@ -5,20 +5,20 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-async fn gateway(extra_config: Value, timeout: &str) -> (Gateway, Backend) {
-    let (gateway, backend) = (Gateway::unconfigured(), Backend::start().await);
+async fn gateway(extra_config: Value, timeout: &str) -> (TestGateway, MockBackend) {
+    let (gateway, backend) = (TestGateway::unconfigured(), MockBackend::start().await);
     let endpoint = json!({
         "endpoint": "/a", "method": "POST", "timeout": timeout, "input_query_strings": ["*"],
         "extra_config": extra_config, "backend": [{"url_pattern": "/data", "method": "GET"}],
     });
     let data = json!({"n": vec![0; 2_000]}).to_string();
-    backend.says("/data", 200, "application/json", &data);
+    backend.stub("/data", 200, "application/json", &data);
     let service = r#""router": {"return_error_msg": true}"#;
     gateway.apply_service(&backend, service, &endpoint.to_string());
     (gateway, backend)
 }
 
-async fn post(gateway: &Gateway, target: &str, body: &Value) -> Answer {
+async fn post(gateway: &TestGateway, target: &str, body: &Value) -> TestResponse {
     send_body(
         &client(),
         Request::post(gateway.url(target)),
@@ -72,6 +72,6 @@ async fn a_backtracking_pattern_frees_its_thread_at_the_timeout() {
     let costly = (0..64).map(|_| post(&gateway, "/a", &body));
     futures::future::join_all(costly).await;
     let recovery = async { while post(&gateway, "/a", &json!("@")).await.status != 200 {} };
-    let recovered = tokio::time::timeout(crate::raw::PATIENCE, recovery).await;
+    let recovered = tokio::time::timeout(crate::raw::TEST_TIMEOUT, recovery).await;
     assert!(recovered.is_ok(), "the script's threads are still matching");
 }

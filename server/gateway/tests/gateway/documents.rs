@@ -4,41 +4,41 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use krakend_gateway::{Report, Strictness, check, parse};
+use krakend_gateway::{CheckStrictness, ConfigReport, check, parse};
 
-use crate::peer::krakend;
-use crate::support::{Backend, Gateway};
+use crate::reference::find_krakend;
+use crate::support::{MockBackend, TestGateway};
 
 /// What is said of a document.
-enum Answer {
+enum ExpectedCheckResult {
     /// Nothing.
-    Taken,
+    Accepted,
     /// Taken, with these words.
     Warned(&'static str),
     /// Refused, with these words.
-    Refused(&'static str),
+    Rejected(&'static str),
 }
-use Answer::{Refused, Taken, Warned};
+use ExpectedCheckResult::{Accepted, Rejected, Warned};
 
-const COMMENTS: Answer = Refused("comments are not JSON");
+const COMMENTS: ExpectedCheckResult = Rejected("comments are not JSON");
 const EDITION: &str = "of the Enterprise edition";
-const PORT: Answer = Refused("an unsubstituted variable: `$PORT`");
+const PORT: ExpectedCheckResult = Rejected("an unsubstituted variable: `$PORT`");
 
 /// A file, the answer of a fleet of KrakenDs, and that of a fleet of embedded gateways.
-const CASES: [(&str, Answer, Answer); 26] = [
-    ("client-address.json", Taken, Taken),
+const CASES: [(&str, ExpectedCheckResult, ExpectedCheckResult); 26] = [
+    ("client-address.json", Accepted, Accepted),
     ("comment-hash.json", COMMENTS, COMMENTS),
     ("comment-slashes.json", COMMENTS, COMMENTS),
-    ("dns-discovery.json", Taken, Taken),
+    ("dns-discovery.json", Accepted, Accepted),
     (
         "enterprise-api-keys.json",
         Warned(EDITION),
-        Refused(EDITION),
+        Rejected(EDITION),
     ),
-    ("enterprise-grpc.json", Warned(EDITION), Refused(EDITION)),
-    ("exporter-1.json", Taken, Taken),
-    ("exporter-2.json", Taken, Taken),
-    ("host-as-text.json", Taken, Taken),
+    ("enterprise-grpc.json", Warned(EDITION), Rejected(EDITION)),
+    ("exporter-1.json", Accepted, Accepted),
+    ("exporter-2.json", Accepted, Accepted),
+    ("host-as-text.json", Accepted, Accepted),
     (
         "long-name-token-check.json",
         Warned("every request with 401"),
@@ -61,8 +61,8 @@ const CASES: [(&str, Answer, Answer); 26] = [
     ),
     (
         "not-json.yml",
-        Refused("this is YAML"),
-        Refused("this is YAML"),
+        Rejected("this is YAML"),
+        Rejected("this is YAML"),
     ),
     (
         "old-name-allow.json",
@@ -84,10 +84,10 @@ const CASES: [(&str, Answer, Answer); 26] = [
         Warned("skips this endpoint"),
         Warned("skips this endpoint"),
     ),
-    ("parameter-in-file-name.json", Taken, Taken),
-    ("plugin-unused.json", Taken, Warned("has no effect")),
-    ("port-as-text.json", Taken, Taken),
-    ("tls.json", Taken, Taken),
+    ("parameter-in-file-name.json", Accepted, Accepted),
+    ("plugin-unused.json", Accepted, Warned("has no effect")),
+    ("port-as-text.json", Accepted, Accepted),
+    ("tls.json", Accepted, Accepted),
     (
         "unrendered-env.json",
         Warned("FC_ENABLE=1"),
@@ -99,7 +99,7 @@ const CASES: [(&str, Answer, Answer); 26] = [
         Warned("an unsubstituted variable: `$B_HOST`"),
     ),
     ("variable-port.json", PORT, PORT),
-    ("version-as-text.json", Taken, Taken),
+    ("version-as-text.json", Accepted, Accepted),
 ];
 
 fn documents(kind: &str) -> PathBuf {
@@ -115,50 +115,50 @@ fn files(kind: &str) -> Vec<PathBuf> {
     files
 }
 
-fn judge(file: &Path, strictness: Strictness) -> Report {
+fn check_file(file: &Path, strictness: CheckStrictness) -> ConfigReport {
     check(&std::fs::read(file).expect("a document"), strictness)
 }
 
 #[test]
-fn every_input_that_went_wrong_gets_its_right_answer() {
+fn every_problematic_document_gets_its_expected_findings() {
     assert_eq!(files("cases").len(), CASES.len());
     for (name, krakends, embedded) in CASES {
-        for (strictness, answer) in [
-            (Strictness::Lenient, krakends),
-            (Strictness::Strict, embedded),
+        for (strictness, expected) in [
+            (CheckStrictness::Lenient, krakends),
+            (CheckStrictness::Strict, embedded),
         ] {
-            let report = judge(&documents("cases").join(name), strictness);
-            let (refused, words) = match answer {
-                Taken => (false, ""),
-                Warned(words) => (false, words),
-                Refused(words) => (true, words),
+            let report = check_file(&documents("cases").join(name), strictness);
+            let (is_rejected, message) = match expected {
+                Accepted => (false, ""),
+                Warned(message) => (false, message),
+                Rejected(message) => (true, message),
             };
-            let said = report.to_string();
-            let told = format!("{name}, {strictness:?}: {said}");
-            assert_eq!(report.has_errors(), refused, "{told}");
-            assert_eq!(said.is_empty(), words.is_empty(), "{told}");
-            assert!(said.contains(words), "{told}");
+            let output = report.to_string();
+            let context = format!("{name}, {strictness:?}: {output}");
+            assert_eq!(report.has_errors(), is_rejected, "{context}");
+            assert_eq!(output.is_empty(), message.is_empty(), "{context}");
+            assert!(output.contains(message), "{context}");
         }
     }
 }
 
 /// Runs through both what people really use, and what went wrong.
 #[test]
-fn a_fleet_of_krakends_takes_what_krakend_takes_and_refuses_what_it_refuses() {
-    let Some(program) = krakend() else { return };
+fn the_lenient_check_accepts_the_same_documents_as_krakend() {
+    let Some(binary) = find_krakend() else { return };
     let directory = tempfile::tempdir().expect("a directory");
     // Nodes write it under this name; by another one KrakenD would take YAML.
     let copy = directory.path().join("krakend.json");
     let mut differences = Vec::new();
     for file in files("skeletons").into_iter().chain(files("cases")) {
         std::fs::copy(&file, &copy).expect("a copy");
-        let run = Command::new(&program)
+        let run = Command::new(&binary)
             .args(["check", "-c"])
             .arg(&copy)
             .env("USAGE_DISABLE", "1")
             .output()
             .expect("KrakenD runs");
-        let ours = judge(&file, Strictness::Lenient);
+        let ours = check_file(&file, CheckStrictness::Lenient);
         if run.status.success() == ours.has_errors() {
             let theirs = String::from_utf8_lossy(&run.stderr).into_owned();
             differences.push(format!(
@@ -172,22 +172,22 @@ fn a_fleet_of_krakends_takes_what_krakend_takes_and_refuses_what_it_refuses() {
 
 #[tokio::test]
 async fn the_engine_serves_a_document_as_krakends_parser_reads_it() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let document = format!(
         r#"{{"version": "3", "host": "http://{}", "disable_rest": "true", "endpoints": {{"endpoint": "/file.{{ext}}",
             "input_query_strings": "*", "backend": {{"url_pattern": "/data/{{ext}}"}}}}}}"#,
         backend.address
     );
-    let gateway = Gateway::unconfigured();
-    let (config, _) = parse(document.as_bytes(), Strictness::Strict).expect("a good document");
+    let gateway = TestGateway::unconfigured();
+    let (config, _) = parse(document.as_bytes(), CheckStrictness::Strict).expect("a good document");
     gateway.engine.apply(Arc::new(config)).expect("it serves");
     assert_eq!(gateway.get("/file.pdf?page=2").await.status, 200);
-    assert_eq!(backend.last().uri, "/data/pdf?page=2");
+    assert_eq!(backend.last_request().uri, "/data/pdf?page=2");
 }
 
 #[tokio::test]
-async fn a_host_that_leads_nowhere_costs_its_own_endpoint_alone() {
-    let backend = Backend::start().await;
+async fn an_invalid_host_breaks_only_its_own_endpoint() {
+    let backend = MockBackend::start().await;
     let endpoint = |path: &str, host: &str| {
         format!(r#"{{"endpoint": "{path}", "backend": [{{"url_pattern": "/data", {host}}}]}}"#)
     };
@@ -209,8 +209,8 @@ async fn a_host_that_leads_nowhere_costs_its_own_endpoint_alone() {
         r#"{{"version": 3, "endpoints": [{}]}}"#,
         endpoints.join(", ")
     );
-    let gateway = Gateway::unconfigured();
-    let (config, _) = parse(document.as_bytes(), Strictness::Strict).expect("KrakenD starts");
+    let gateway = TestGateway::unconfigured();
+    let (config, _) = parse(document.as_bytes(), CheckStrictness::Strict).expect("KrakenD starts");
     gateway.engine.apply(Arc::new(config)).expect("it serves");
     assert_eq!(gateway.get("/good").await.status, 200);
     for path in ["/none", "/port", "/variable", "/other"] {

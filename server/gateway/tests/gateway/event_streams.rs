@@ -11,8 +11,8 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Notify;
 
-use crate::raw::{self, PATIENCE, read_head};
-use crate::support::Gateway;
+use crate::raw::{self, TEST_TIMEOUT, read_head};
+use crate::support::TestGateway;
 
 #[tokio::test]
 async fn an_open_stream_is_counted_outlives_its_version_and_ends_properly_at_shutdown() {
@@ -34,7 +34,7 @@ async fn an_open_stream_is_counted_outlives_its_version_and_ends_properly_at_shu
             }
         });
         let endpoint = json!({"output_encoding": "no-op", "timeout": "1h"});
-        let gateway = Gateway::with_limits(
+        let gateway = TestGateway::with_limits(
             ConnectionLimits::DEFAULT,
             &json!({"use_h2c": true}),
             backend.await,
@@ -54,7 +54,7 @@ async fn an_open_stream_is_counted_outlives_its_version_and_ends_properly_at_shu
             "data: 1\n\n"
         );
 
-        let (drained, rest) = tokio::join!(gateway.server.shutdown(PATIENCE), body.collect());
+        let (drained, rest) = tokio::join!(gateway.server.shutdown(TEST_TIMEOUT), body.collect());
         assert!(drained.unfinished == 0 && rest.is_ok(), "{rest:?}");
     }
 }
@@ -72,7 +72,7 @@ async fn a_compressed_event_is_passed_on_before_the_next_one() {
         std::future::pending::<()>().await;
     });
     let endpoint = json!({"output_encoding": "no-op", "timeout": "30s"});
-    let gateway = Gateway::with_endpoint(backend.await, endpoint);
+    let gateway = TestGateway::with_endpoint(backend.await, endpoint);
     let mut stream = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
     read_head(&mut stream).await;
     assert_eq!(

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpSocket;
 
 use crate::raw::{self, read_head};
-use crate::support::{Backend, Gateway, client, eventually, send_body};
+use crate::support::{MockBackend, TestGateway, client, eventually, send_body};
 
 /// GET and POST `/a`, and the no-op GET `/raw`, all to `/user`.
 fn document(hosts: &[SocketAddr], options: &Value) -> String {
@@ -25,8 +25,8 @@ fn document(hosts: &[SocketAddr], options: &Value) -> String {
     json!({"version": 3, "timeout": "60s", "host": hosts, "extra_config": {"krakend-node/failover": options}, "endpoints": endpoints}).to_string()
 }
 
-fn start(hosts: &[SocketAddr], options: &Value) -> Gateway {
-    let gateway = Gateway::unconfigured();
+fn start(hosts: &[SocketAddr], options: &Value) -> TestGateway {
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(&document(hosts, options));
     gateway
 }
@@ -54,20 +54,20 @@ async fn scripted_host(response: String) -> (SocketAddr, Arc<AtomicUsize>) {
     (address.await, requests)
 }
 
-async fn post(gateway: &Gateway, body: &'static str) -> u16 {
+async fn post(gateway: &TestGateway, body: &'static str) -> u16 {
     send_body(&client(), Request::post(gateway.url("/a")), body)
         .await
         .status
 }
 
-fn ejected(gateway: &Gateway) -> Vec<String> {
+fn ejected(gateway: &TestGateway) -> Vec<String> {
     let hosts = gateway.engine.ejected_hosts().into_iter();
     hosts.map(|it| it.host).collect()
 }
 
 #[tokio::test]
 async fn no_get_fails_while_one_of_three_hosts_is_dead_in_any_way() {
-    let (first, second) = (Backend::start().await, Backend::start().await);
+    let (first, second) = (MockBackend::start().await, MockBackend::start().await);
     let (_socket, refusing) = closed_port();
     let unavailable = "HTTP/1.1 503 -\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     let cut_short = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{";
@@ -93,17 +93,17 @@ async fn no_get_fails_while_one_of_three_hosts_is_dead_in_any_way() {
             "also after a new version"
         );
     }
-    assert!(first.asked().abs_diff(second.asked()) < first.asked() / 4);
+    assert!(first.request_count().abs_diff(second.request_count()) < first.request_count() / 4);
 }
 
 #[tokio::test]
 async fn a_post_goes_to_another_host_only_if_nothing_of_it_was_sent() {
-    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    let (good, (_socket, refusing)) = (MockBackend::start().await, closed_port());
     assert_eq!(
         post(&start(&[refusing, good.address], &json!({})), "order").await,
         200
     );
-    assert_eq!(good.last().body, "order");
+    assert_eq!(good.last_request().body, "order");
     let redirect =
         format!("HTTP/1.1 303 -\r\nLocation: http://{refusing}/\r\nContent-Length: 0\r\n\r\n");
     for response in [String::new(), "HTTP/1.1 503 -\r\n\r\n".into(), redirect] {
@@ -112,13 +112,13 @@ async fn a_post_goes_to_another_host_only_if_nothing_of_it_was_sent() {
             post(&start(&[failing, good.address], &json!({})), "").await,
             500
         );
-        assert_eq!(good.asked(), 1);
+        assert_eq!(good.request_count(), 1);
     }
 }
 
 #[tokio::test]
 async fn a_post_that_a_layer_of_the_backend_has_read_goes_to_another_host_too() {
-    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    let (good, (_socket, refusing)) = (MockBackend::start().await, closed_port());
     let script = "local r = request.load(); r:body(r:body() .. '!')";
     for (layer, expected) in [
         (
@@ -137,10 +137,10 @@ async fn a_post_that_a_layer_of_the_backend_has_read_goes_to_another_host_too() 
         let hosts = [refusing, good.address];
         let mut config: Value = serde_json::from_str(&document(&hosts, &json!({}))).unwrap();
         config["endpoints"][1]["backend"][0]["extra_config"] = layer.clone();
-        let gateway = Gateway::unconfigured();
+        let gateway = TestGateway::unconfigured();
         gateway.apply_document(&config.to_string());
         assert_eq!(post(&gateway, r#"{"a":1}"#).await, 200, "{layer}");
-        assert_eq!(good.last().body, expected);
+        assert_eq!(good.last_request().body, expected);
     }
 }
 
@@ -162,7 +162,7 @@ async fn a_request_that_every_host_fails_ejects_none_and_its_retries_stay_within
 
 #[tokio::test]
 async fn a_host_that_hangs_is_given_up_after_the_attempt_timeout() {
-    let good = Backend::start().await;
+    let good = MockBackend::start().await;
     let hanging = raw::backend(|stream| async move {
         let _open = stream;
         std::future::pending::<()>().await;
@@ -178,10 +178,10 @@ async fn a_host_that_hangs_is_given_up_after_the_attempt_timeout() {
 
 #[tokio::test]
 async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
-    let (sick, good) = (Backend::start().await, Backend::start().await);
-    sick.says("/health", 500, "text/plain", "");
+    let (unhealthy, good) = (MockBackend::start().await, MockBackend::start().await);
+    unhealthy.stub("/health", 500, "text/plain", "");
     let gateway = start(
-        &[sick.address, good.address],
+        &[unhealthy.address, good.address],
         &json!({"health_path": "/health", "health_interval": "100ms", "health_timeout": "60s"}),
     );
     eventually("an ejection", || !ejected(&gateway).is_empty()).await;
@@ -189,19 +189,20 @@ async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
         assert_eq!(post(&gateway, "").await, 200);
     }
     assert!(
-        sick.seen
+        unhealthy
+            .requests
             .lock()
             .unwrap()
             .iter()
             .all(|it| it.uri == "/health")
     );
-    sick.says("/health", 204, "text/plain", "");
+    unhealthy.stub("/health", 204, "text/plain", "");
     eventually("a recovery", || ejected(&gateway).is_empty()).await;
 }
 
 #[tokio::test]
 async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is_not() {
-    let (first, second) = (Backend::start().await, Backend::start().await);
+    let (first, second) = (MockBackend::start().await, MockBackend::start().await);
     let dropping = raw::backend(|mut stream| async move {
         // The head, and the chunked body up to its empty line.
         read_head(&mut stream).await;
@@ -212,7 +213,7 @@ async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is
     assert_eq!(post(&gateway, "order").await, 500);
     assert_eq!(ejected(&gateway), [format!("http://{dropping}")]);
 
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(
         &document(&[first.address, second.address], &options).replace("60s", "200ms"),
     );
@@ -230,14 +231,14 @@ async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is
 
 #[tokio::test]
 async fn in_a_rolling_restart_the_failing_host_takes_the_place_of_the_recovered_one() {
-    let (first, second) = (Backend::start().await, Backend::start().await);
+    let (first, second) = (MockBackend::start().await, MockBackend::start().await);
     let gateway = start(
         &[first.address, second.address],
         &json!({"ejection_time": "1h"}),
     );
     for (healthy, failing) in [(&first, &second), (&second, &first)] {
-        healthy.says("/user", 200, "application/json", "{}");
-        failing.says("/user", 503, "application/json", "{}");
+        healthy.stub("/user", 200, "application/json", "{}");
+        failing.stub("/user", 503, "application/json", "{}");
         for _ in 0..12 {
             post(&gateway, "{}").await;
         }
@@ -246,17 +247,17 @@ async fn in_a_rolling_restart_the_failing_host_takes_the_place_of_the_recovered_
 }
 
 /// With this `extra_config` in the backend of `GET /a`.
-fn start_with_layer(hosts: &[SocketAddr], options: &Value, layer: Value) -> Gateway {
+fn start_with_layer(hosts: &[SocketAddr], options: &Value, layer: Value) -> TestGateway {
     let mut config: Value = serde_json::from_str(&document(hosts, options)).unwrap();
     config["endpoints"][0]["backend"][0]["extra_config"] = layer;
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(&config.to_string());
     gateway
 }
 
 #[tokio::test]
-async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
-    let good = Backend::start().await;
+async fn a_cached_response_does_not_affect_the_health_of_its_host() {
+    let good = MockBackend::start().await;
     let failing = raw::backend(|mut stream| async move {
         let is_get = read_head(&mut stream).await.unwrap().starts_with("GET");
         let status = if is_get { 200 } else { 503 };
@@ -271,7 +272,7 @@ async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
         serde_json::from_str(&document(&[failing, good.address], &json!({}))).unwrap();
     config["endpoints"][0]["backend"][0]["extra_config"] = json!({"qos/http-cache": {}});
     config["endpoints"][0]["input_headers"] = json!(["Cache-Control"]);
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(&config.to_string());
     let get_from_both = async |directive: &str| {
         for _ in 0..2 {
@@ -293,7 +294,7 @@ async fn a_response_from_the_cache_speaks_neither_for_nor_against_its_host() {
 
 #[tokio::test]
 async fn a_get_that_a_script_turns_into_a_post_is_sent_once_and_gets_all_of_its_time() {
-    let good = Backend::start().await;
+    let good = MockBackend::start().await;
     let script = json!({"modifier/lua-backend": {"pre": "request.load():method('POST')"}});
     for (status, expected) in [(504, 500), (200, 200)] {
         let slow = raw::backend(move |mut stream| async move {
@@ -305,7 +306,7 @@ async fn a_get_that_a_script_turns_into_a_post_is_sent_once_and_gets_all_of_its_
         let options = json!({"attempt_timeout": "2s"});
         let gateway = start_with_layer(&[slow.await, good.address], &options, script.clone());
         assert_eq!(
-            (gateway.get("/a").await.status, good.asked()),
+            (gateway.get("/a").await.status, good.request_count()),
             (expected, 0)
         );
     }
@@ -313,7 +314,7 @@ async fn a_get_that_a_script_turns_into_a_post_is_sent_once_and_gets_all_of_its_
 
 #[tokio::test]
 async fn a_host_that_hangs_is_ejected_although_its_clients_give_up_first() {
-    let good = Backend::start().await;
+    let good = MockBackend::start().await;
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hanging = silent.local_addr().unwrap();
     let gateway = start(&[good.address, hanging], &json!({"max_failures": 1}));
@@ -330,18 +331,18 @@ async fn a_host_that_hangs_is_ejected_although_its_clients_give_up_first() {
 
 #[tokio::test]
 async fn a_circuit_breaker_counts_only_the_failures_that_no_other_host_makes_up_for() {
-    let (good, (_socket, refusing)) = (Backend::start().await, closed_port());
+    let (good, (_socket, refusing)) = (MockBackend::start().await, closed_port());
     let (unavailable, _) = scripted_host("HTTP/1.1 503 -\r\n\r\n".into()).await;
     let breaker = json!({"qos/circuit-breaker": {"max_errors": 0, "timeout": 3_600}});
     let gateway = start_with_layer(&[refusing, unavailable, good.address], &json!({}), breaker);
     for _ in 0..3 {
         assert_eq!(gateway.get("/a").await.status, 200);
     }
-    good.says("/user", 503, "application/json", "{}");
+    good.stub("/user", 503, "application/json", "{}");
     for _ in 0..3 {
         assert_eq!(gateway.get("/a").await.status, 500);
     }
-    assert_eq!(good.asked(), 4, "the breaker is open");
+    assert_eq!(good.request_count(), 4, "the breaker is open");
 }
 
 #[tokio::test]

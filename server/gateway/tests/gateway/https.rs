@@ -19,12 +19,12 @@ use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::peer::{Peer, krakend};
+use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type CertificateAuthority = CertifiedIssuer<'static, KeyPair>;
 
-fn authority(name: &str) -> Authority {
+fn new_ca(name: &str) -> CertificateAuthority {
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params
@@ -34,13 +34,17 @@ fn authority(name: &str) -> Authority {
 }
 
 /// A chain with its key.
-type Identity = (Vec<u8>, PrivateKeyDer<'static>);
+type CertificateAndKey = (Vec<u8>, PrivateKeyDer<'static>);
 
-fn certify(name: &str, authority: &Authority, write: Option<&Path>) -> Identity {
+fn issue_certificate(
+    name: &str,
+    ca: &CertificateAuthority,
+    output_path: Option<&Path>,
+) -> CertificateAndKey {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-    let certificate = params.signed_by(&key, authority).unwrap();
-    if let Some(path) = write {
+    let certificate = params.signed_by(&key, ca).unwrap();
+    if let Some(path) = output_path {
         std::fs::write(path.with_extension("key"), key.serialize_pem()).unwrap();
         std::fs::write(path, certificate.pem()).unwrap();
     }
@@ -49,20 +53,20 @@ fn certify(name: &str, authority: &Authority, write: Option<&Path>) -> Identity 
 }
 
 /// Answers with what the handshake agreed on.
-async fn start(
-    (certificate, key): Identity,
+async fn start_tls_backend(
+    (certificate, key): CertificateAndKey,
     versions: &[&'static SupportedProtocolVersion],
-    clients: Option<&Authority>,
+    client_ca: Option<&CertificateAuthority>,
 ) -> SocketAddr {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)
         .unwrap();
-    let builder = match clients {
+    let builder = match client_ca {
         None => builder.with_no_client_auth(),
-        Some(authority) => {
+        Some(ca) => {
             let mut roots = RootCertStore::empty();
-            roots.add(authority.der().clone()).unwrap();
+            roots.add(ca.der().clone()).unwrap();
             let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
             builder.with_client_cert_verifier(verifier.build().unwrap())
         }
@@ -82,13 +86,13 @@ async fn start(
                     return;
                 };
                 let (_, session) = stream.get_ref();
-                let told = format!(
+                let handshake = format!(
                     r#"{{"version": "{:?}", "protocol": {:?}, "certificates": {}}}"#,
                     session.protocol_version().unwrap(),
                     String::from_utf8_lossy(session.alpn_protocol().unwrap_or_default()),
                     session.peer_certificates().map_or(0, <[_]>::len)
                 );
-                let service = service_fn(move |request| answer(request, told.clone()));
+                let service = service_fn(move |request| respond(request, handshake.clone()));
                 let http = hyper::server::conn::http1::Builder::new();
                 let _ = http.serve_connection(TokioIo::new(stream), service).await;
             });
@@ -98,11 +102,11 @@ async fn start(
 }
 
 /// A path after `/to/` is where the answer redirects.
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
-    told: String,
+    handshake: String,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
-    let mut response = Response::new(Full::from(told));
+    let mut response = Response::new(Full::from(handshake));
     if let Some(to) = request.uri().path().strip_prefix("/to/") {
         *response.status_mut() = http::StatusCode::FOUND;
         let to = format!("http://{to}").parse().unwrap();
@@ -119,27 +123,28 @@ fn document(address: SocketAddr, path: &str, settings: &str) -> String {
 }
 
 #[tokio::test]
-async fn backends_with_tls_are_trusted_and_spoken_to_as_krakend_does() {
+async fn tls_to_backends_is_verified_and_negotiated_as_in_krakend() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, others) = (authority("ours"), authority("others"));
+    let (ours, others) = (new_ca("ours"), new_ca("others"));
     let path = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path("ca.pem"), ours.pem()).unwrap();
-    certify("gateway", &ours, Some(&dir.path().join("own.pem")));
-    certify("stranger", &others, Some(&dir.path().join("other.pem")));
+    issue_certificate("gateway", &ours, Some(&dir.path().join("own.pem")));
+    issue_certificate("stranger", &others, Some(&dir.path().join("other.pem")));
     let both: &[_] = &[&TLS12, &TLS13];
-    let good = || certify("127.0.0.1", &ours, None);
-    let old = start(good(), &[&TLS12], None).await;
-    let new = start(good(), both, None).await;
-    let misnamed = start(certify("other.test", &ours, None), both, None).await;
-    let strict = start(good(), both, Some(&ours)).await;
-    let itself = (
+    let good = || issue_certificate("127.0.0.1", &ours, None);
+    let old = start_tls_backend(good(), &[&TLS12], None).await;
+    let new = start_tls_backend(good(), both, None).await;
+    let misnamed =
+        start_tls_backend(issue_certificate("other.test", &ours, None), both, None).await;
+    let strict = start_tls_backend(good(), both, Some(&ours)).await;
+    let self_signed = (
         ours.der().to_vec(),
         PrivateKeyDer::Pkcs8(ours.key().serialize_der().into()),
     );
-    let itself = start(itself, both, None).await;
+    let self_signed = start_tls_backend(self_signed, both, None).await;
 
-    let trusting = format!(r#""ca_certs": ["{}"]"#, path("ca.pem"));
-    let tls = |options: &str| format!(r#""client_tls": {{{trusting}, {options}}},"#);
+    let ca_certs = format!(r#""ca_certs": ["{}"]"#, path("ca.pem"));
+    let tls = |options: &str| format!(r#""client_tls": {{{ca_certs}, {options}}},"#);
     let pair = |name: &str| {
         format!(
             r#"{{"certificate": "{}", "private_key": "{}"}}"#,
@@ -186,7 +191,7 @@ async fn backends_with_tls_are_trusted_and_spoken_to_as_krakend_does() {
         ),
         (
             "a certificate is its own authority",
-            itself,
+            self_signed,
             tls(r#""min_version": "TLS12""#),
         ),
         (
@@ -214,7 +219,7 @@ async fn backends_with_tls_are_trusted_and_spoken_to_as_krakend_does() {
             tls(&format!(r#""client_certs": [{}]"#, pair("other"))),
         ),
     ];
-    let answers = [
+    let expectations = [
         None,
         Some(("TLSv1_3", 0)),
         Some(("TLSv1_3", 0)),
@@ -229,47 +234,47 @@ async fn backends_with_tls_are_trusted_and_spoken_to_as_krakend_does() {
         Some(("TLSv1_3", 1)),
         None,
     ];
-    let gateway = Gateway::unconfigured();
-    for ((what, address, settings), expected) in cases.into_iter().zip(answers) {
+    let gateway = TestGateway::unconfigured();
+    for ((description, address, settings), expected) in cases.into_iter().zip(expectations) {
         let document = document(address, "/", &settings);
         gateway.apply_document(&document);
-        let answer = gateway.get("/x").await;
-        let told = (answer.status == 200).then(|| answer.json());
-        let wanted = expected.map(|(version, certificates)| {
+        let response = gateway.get("/x").await;
+        let handshake = (response.status == 200).then(|| response.json());
+        let expected_handshake = expected.map(|(version, certificates)| {
             serde_json::json!({"version": version, "protocol": "", "certificates": certificates})
         });
-        assert_eq!(told, wanted, "{what}");
-        if let Some(program) = krakend() {
-            let peer = Peer::serving(&program, &document).await;
-            let theirs = send(&client(), Request::get(format!("{}/x", peer.base))).await;
-            let told = (theirs.status == 200).then(|| theirs.json());
-            assert_eq!(told, wanted, "KrakenD: {what}");
+        assert_eq!(handshake, expected_handshake, "{description}");
+        if let Some(binary) = find_krakend() {
+            let krakend = KrakendProcess::with_document(&binary, &document).await;
+            let theirs = send(&client(), Request::get(format!("{}/x", krakend.base_url))).await;
+            let handshake = (theirs.status == 200).then(|| theirs.json());
+            assert_eq!(handshake, expected_handshake, "KrakenD: {description}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_redirect_may_lead_out_of_tls() {
-    let plain = Backend::start().await;
-    let secure = start(
-        certify("127.0.0.1", &authority("ours"), None),
+    let plain = MockBackend::start().await;
+    let secure = start_tls_backend(
+        issue_certificate("127.0.0.1", &new_ca("ours"), None),
         &[&TLS13],
         None,
     )
     .await;
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     let path = format!("/to/{}/user", plain.address);
     let document = document(secure, &path, r#""allow_insecure_connections": true,"#);
     gateway.apply_document(&document);
     assert_eq!(gateway.get("/x").await.json()["name"], "Ada");
-    assert!(!plain.last().headers.contains_key("referer"));
+    assert!(!plain.last_request().headers.contains_key("referer"));
 }
 
 #[tokio::test]
 async fn a_body_without_a_length_may_end_without_close_notify() {
     use tokio::io::AsyncWriteExt as _;
 
-    let (certificate, key) = certify("127.0.0.1", &authority("any"), None);
+    let (certificate, key) = issue_certificate("127.0.0.1", &new_ca("any"), None);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -289,7 +294,7 @@ async fn a_body_without_a_length_may_end_without_close_notify() {
         }
     };
     let host = format!("https://{}", crate::raw::backend(serve).await);
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     let document = serde_json::json!({
         "version": 3, "host": [host], "timeout": "1m", "client_tls": {"allow_insecure_connections": true},
         "endpoints": [{"endpoint": "/{path}", "backend": [{"url_pattern": "/{path}"}]}],
@@ -301,10 +306,11 @@ async fn a_body_without_a_length_may_end_without_close_notify() {
 
 #[tokio::test]
 async fn health_checks_trust_an_authority_file_that_was_replaced_in_place() {
-    let authorities = [authority("old"), authority("new")];
+    let cas = [new_ca("old"), new_ca("new")];
     let mut hosts = Vec::new();
-    for authority in &authorities {
-        let address = start(certify("127.0.0.1", authority, None), &[&TLS13], None).await;
+    for ca in &cas {
+        let address =
+            start_tls_backend(issue_certificate("127.0.0.1", ca, None), &[&TLS13], None).await;
         hosts.push(format!("https://{address}"));
     }
     let dir = tempfile::tempdir().unwrap();
@@ -316,8 +322,8 @@ async fn health_checks_trust_an_authority_file_that_was_replaced_in_place() {
         "extra_config": {"krakend-node/failover": {"health_path": "/health", "health_interval": "100ms", "health_timeout": "60s"}},
         "endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/a"}]}],
     });
-    let gateway = Gateway::unconfigured();
-    for (trusted, untrusted_host) in authorities.iter().zip(hosts.iter().rev()) {
+    let gateway = TestGateway::unconfigured();
+    for (trusted, untrusted_host) in cas.iter().zip(hosts.iter().rev()) {
         std::fs::write(&ca_file, trusted.pem()).unwrap();
         gateway.apply_document(&document.to_string());
         eventually("the ejection of the untrusted host alone", || {

@@ -20,9 +20,9 @@ use crate::support::*;
 use crate::tokens::{endpoint, keys, token};
 
 #[tokio::test]
-async fn a_backend_gets_a_token_that_is_asked_for_once() {
-    let (backend, server) = (Backend::start().await, KeyServer::start(&[]).await);
-    let asking = |path: &str, token_path: &str| {
+async fn a_backend_gets_a_token_that_is_fetched_once() {
+    let (backend, server) = (MockBackend::start().await, KeyServer::start(&[]).await);
+    let oauth_endpoint = |path: &str, token_path: &str| {
         let options = json!({
             "client_id": "a b", "client_secret": "~*", "token_url": format!("http://{}{token_path}", server.address),
             "scopes": "read,write", "endpoint_params": {"audience": ["x&y"]},
@@ -32,34 +32,34 @@ async fn a_backend_gets_a_token_that_is_asked_for_once() {
         json!({"endpoint": path, "backend": backend, "input_headers": ["*"]}).to_string()
     };
     let endpoints = [
-        asking("/good", "/token"),
-        asking("/body", "/in-body"),
-        asking("/bad", "/none"),
+        oauth_endpoint("/good", "/token"),
+        oauth_endpoint("/body", "/in-body"),
+        oauth_endpoint("/bad", "/none"),
     ];
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
-    let crowd = (0..10).map(|_| gateway.get("/good"));
-    let crowd = futures::future::join_all(crowd).await;
-    assert!(crowd.iter().all(|answer| answer.status == 200));
-    assert_eq!(backend.last().headers["authorization"], "Bearer t1");
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
+    let responses = (0..10).map(|_| gateway.get("/good"));
+    let responses = futures::future::join_all(responses).await;
+    assert!(responses.iter().all(|response| response.status == 200));
+    assert_eq!(backend.last_request().headers["authorization"], "Bearer t1");
     let parameters = "audience=x%26y&grant_type=client_credentials&scope=read+write";
     assert_eq!(
-        server.asked(),
+        server.requests(),
         [format!("/token Basic YStiOn4lMkE= {parameters}")]
     );
 
     assert_eq!(gateway.get("/body").await.status, 200);
     // The second time, as the first was refused.
-    assert_eq!(backend.last().headers["authorization"], "Bearer t3");
+    assert_eq!(backend.last_request().headers["authorization"], "Bearer t3");
     let in_body = "audience=x%26y&client_id=a+b&client_secret=~%2A&grant_type=client_credentials&scope=read+write";
     assert_eq!(
-        server.asked().last().unwrap(),
+        server.requests().last().unwrap(),
         &format!("/in-body  {in_body}")
     );
 
-    let asked = backend.asked();
+    let count_before = backend.request_count();
     assert_eq!(
-        (gateway.get("/bad").await.status, backend.asked()),
-        (500, asked)
+        (gateway.get("/bad").await.status, backend.request_count()),
+        (500, count_before)
     );
 }
 
@@ -67,32 +67,32 @@ async fn a_backend_gets_a_token_that_is_asked_for_once() {
 struct KeyServer {
     address: std::net::SocketAddr,
     keys: Arc<Mutex<String>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    requests: Arc<Mutex<Vec<String>>>,
     fails: Arc<AtomicBool>,
 }
 
 impl KeyServer {
-    async fn start(names: &[&str]) -> Self {
+    async fn start(key_ids: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = KeyServer {
             address: listener.local_addr().unwrap(),
-            keys: Arc::new(Mutex::new(keys(names))),
-            asked: Arc::default(),
+            keys: Arc::new(Mutex::new(keys(key_ids))),
+            requests: Arc::default(),
             fails: Arc::default(),
         };
-        let (keys, asked, fails) = (
+        let (keys, requests, fails) = (
             server.keys.clone(),
-            server.asked.clone(),
+            server.requests.clone(),
             server.fails.clone(),
         );
         tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                let (keys, asked, fails) = (keys.clone(), asked.clone(), fails.clone());
+                let (keys, requests, fails) = (keys.clone(), requests.clone(), fails.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let (keys, asked) = (keys.lock().unwrap().clone(), asked.clone());
+                    let (keys, requests) = (keys.lock().unwrap().clone(), requests.clone());
                     let fails = fails.load(Ordering::SeqCst);
-                    async move { Ok::<_, Infallible>(answer(request, keys, &asked, fails).await) }
+                    async move { Ok::<_, Infallible>(respond(request, keys, &requests, fails).await) }
                 });
                 let connection = hyper::server::conn::http1::Builder::new();
                 tokio::spawn(connection.serve_connection(TokioIo::new(stream), service));
@@ -101,19 +101,19 @@ impl KeyServer {
         server
     }
 
-    fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 
     fn fetches(&self) -> usize {
-        self.asked().len()
+        self.requests().len()
     }
 }
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
     keys: String,
-    asked: &Mutex<Vec<String>>,
+    requests: &Mutex<Vec<String>>,
     fails: bool,
 ) -> Response<Full<bytes::Bytes>> {
     let (parts, body) = request.into_parts();
@@ -125,9 +125,9 @@ async fn answer(
     let (path, secret) = (parts.uri.path(), secret.unwrap_or_default());
     let line = format!("{path} {secret} {}", String::from_utf8_lossy(&body));
     let number = {
-        let mut asked = asked.lock().unwrap();
-        asked.push(line.trim_end().to_owned());
-        asked.len()
+        let mut requests = requests.lock().unwrap();
+        requests.push(line.trim_end().to_owned());
+        requests.len()
     };
     let token = json!({"access_token": format!("t{number}"), "expires_in": 3600}).to_string();
     let (status, text) = match path {
@@ -136,57 +136,61 @@ async fn answer(
         "/keys" if !fails => (200, keys),
         _ => (400, String::new()),
     };
-    let answer = Response::builder().status(status);
-    let answer = answer.header("content-type", "application/json; charset=utf-8");
-    answer.body(Full::from(text)).unwrap()
+    let response = Response::builder().status(status);
+    let response = response.header("content-type", "application/json; charset=utf-8");
+    response.body(Full::from(text)).unwrap()
 }
 
 #[tokio::test]
-async fn the_keys_of_a_server_are_fetched_once_and_again_for_a_new_name() {
-    let (backend, server) = (Backend::start().await, KeyServer::start(&["old"]).await);
+async fn a_key_set_is_fetched_once_and_again_for_an_unknown_key_id() {
+    let (backend, server) = (MockBackend::start().await, KeyServer::start(&["old"]).await);
     let url = format!("http://{}/keys", server.address);
     let endpoints = [false, true].map(|cache| {
         let path = format!("/{cache}");
         endpoint(&path, "/user", &json!({"jwk_url": url, "cache": cache}))
     });
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
     let client = client();
-    let ask = async |path: &str, kid: &str| {
+    let status_of = async |path: &str, kid: &str| {
         let request =
             Request::get(gateway.url(path)).header("authorization", token(kid, &json!({})));
         send(&client, request).await.status
     };
-    let crowd = (0..20).map(|at| ask(if at % 2 == 0 { "/true" } else { "/false" }, "old"));
-    assert_eq!(futures::future::join_all(crowd).await, [200; 20]);
+    let responses =
+        (0..20).map(|index| status_of(if index % 2 == 0 { "/true" } else { "/false" }, "old"));
+    assert_eq!(futures::future::join_all(responses).await, [200; 20]);
     assert_eq!(server.fetches(), 1);
 
     *server.keys.lock().unwrap() = keys(&["old", "new"]);
-    let crowd = ["new", "unknown", "new", "old"].map(|kid| ask("/true", kid));
-    assert_eq!(futures::future::join_all(crowd).await, [200, 401, 200, 200]);
+    let responses = ["new", "unknown", "new", "old"].map(|kid| status_of("/true", kid));
+    assert_eq!(
+        futures::future::join_all(responses).await,
+        [200, 401, 200, 200]
+    );
     // One may have begun before the last of them asked.
     assert!((2..=3).contains(&server.fetches()), "{}", server.fetches());
 
     server.fails.store(true, Ordering::SeqCst);
-    let (unknown, known) = futures::join!(ask("/true", "another"), ask("/true", "new"));
+    let (unknown, known) = futures::join!(status_of("/true", "another"), status_of("/true", "new"));
     assert_eq!((unknown, known), (401, 200));
 }
 
 /// Speaks TLS for a server that does not; gives its address, the certificate's file and the fingerprint of its key.
-async fn tls_before(
+async fn start_tls_proxy(
     server: std::net::SocketAddr,
 ) -> (std::net::SocketAddr, tempfile::NamedTempFile, String) {
-    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), own.cert.pem()).unwrap();
-    let fingerprint = Sha256::digest(own.signing_key.subject_public_key_info());
+    std::fs::write(file.path(), certified.cert.pem()).unwrap();
+    let fingerprint = Sha256::digest(certified.signing_key.subject_public_key_info());
     let fingerprint = BASE64_URL_SAFE.encode(fingerprint);
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], key)
+        .with_single_cert(vec![certified.cert.der().clone()], key)
         .unwrap();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -207,9 +211,9 @@ async fn tls_before(
 
 #[tokio::test]
 async fn a_key_server_must_be_certified_unless_that_is_switched_off() {
-    let (backend, server) = (Backend::start().await, KeyServer::start(&["k"]).await);
-    let (address, authority, fingerprint) = tls_before(server.address).await;
-    let with = |path: &str, options: Value| {
+    let (backend, server) = (MockBackend::start().await, KeyServer::start(&["k"]).await);
+    let (address, ca_file, fingerprint) = start_tls_proxy(server.address).await;
+    let endpoint_with = |path: &str, options: Value| {
         let mut validator = json!({"jwk_url": format!("https://{address}/keys")});
         let members = validator.as_object_mut().unwrap();
         members.extend(options.as_object().unwrap().clone());
@@ -217,16 +221,16 @@ async fn a_key_server_must_be_certified_unless_that_is_switched_off() {
     };
     let other = BASE64_URL_SAFE.encode([7; 32]);
     let endpoints = [
-        with("/strict", json!({"disable_jwk_security": false})),
-        with("/any", json!({})),
-        with(
+        endpoint_with("/strict", json!({"disable_jwk_security": false})),
+        endpoint_with("/any", json!({})),
+        endpoint_with(
             "/known",
-            json!({"disable_jwk_security": false, "jwk_local_ca": authority.path()}),
+            json!({"disable_jwk_security": false, "jwk_local_ca": ca_file.path()}),
         ),
-        with("/pinned", json!({"jwk_fingerprints": [other, fingerprint]})),
-        with("/pinned-otherwise", json!({"jwk_fingerprints": [other]})),
+        endpoint_with("/pinned", json!({"jwk_fingerprints": [other, fingerprint]})),
+        endpoint_with("/pinned-otherwise", json!({"jwk_fingerprints": [other]})),
     ];
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
     for (path, status) in [
         ("/strict", 401),
         ("/any", 200),

@@ -6,70 +6,73 @@ use serde_json::json;
 use crate::support::*;
 
 #[tokio::test]
-async fn two_backends_become_one_answer() {
-    let backend = Backend::start().await;
+async fn two_backends_are_merged_into_one_response() {
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/both", "backend": [
         {"url_pattern": "/user", "allow": ["name"]},
         {"url_pattern": "/orders", "is_collection": true, "mapping": {"collection": "orders"}, "group": "shop"}]}"#;
-    let answer = Gateway::start(&backend, endpoint).get("/both").await;
-    let wanted = json!({"name": "Ada", "shop": {"orders": [{"id": 1}, {"id": 2}]}});
-    assert_eq!((answer.status, answer.json()), (200, wanted));
-    assert_eq!(answer.header("x-krakend-completed"), Some("true"));
+    let response = TestGateway::start(&backend, endpoint).get("/both").await;
+    let expected = json!({"name": "Ada", "shop": {"orders": [{"id": 1}, {"id": 2}]}});
+    assert_eq!((response.status, response.json()), (200, expected));
+    assert_eq!(response.header("x-krakend-completed"), Some("true"));
 }
 
 #[tokio::test]
-async fn a_failed_part_leaves_a_partial_answer() {
-    let backend = Backend::start().await;
+async fn a_failed_backend_leaves_a_partial_response() {
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/both", "cache_ttl": "1m", "backend": [{"url_pattern": "/user"}, {"url_pattern": "/fails"}]}"#;
-    let answer = Gateway::start(&backend, endpoint).get("/both").await;
+    let response = TestGateway::start(&backend, endpoint).get("/both").await;
     assert_eq!(
-        (answer.status, &answer.json()["name"]),
+        (response.status, &response.json()["name"]),
         (200, &json!("Ada"))
     );
-    assert_eq!(answer.header("x-krakend-completed"), Some("false"));
-    assert_eq!(answer.header("cache-control"), None);
+    assert_eq!(response.header("x-krakend-completed"), Some("false"));
+    assert_eq!(response.header("cache-control"), None);
 }
 
 #[tokio::test]
-async fn a_slow_part_is_left_out_before_the_endpoint_s_timeout() {
-    let backend = Backend::start().await;
+async fn a_slow_backend_is_left_out_before_the_endpoint_s_timeout() {
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/both", "timeout": "200ms", "backend": [{"url_pattern": "/held"}, {"url_pattern": "/user"}]}"#;
-    let gateway = Gateway::start(&backend, endpoint);
-    let answer = gateway.get("/both").await;
+    let gateway = TestGateway::start(&backend, endpoint);
+    let response = gateway.get("/both").await;
     assert_eq!(
-        (answer.status, &answer.json()["name"]),
+        (response.status, &response.json()["name"]),
         (200, &json!("Ada"))
     );
-    assert_eq!(answer.header("x-krakend-completed"), Some("false"));
+    assert_eq!(response.header("x-krakend-completed"), Some("false"));
 }
 
 #[tokio::test]
-async fn when_all_parts_fail_the_answer_is_500() {
-    let backend = Backend::start().await;
+async fn when_all_backends_fail_the_response_is_500() {
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/both", "backend": [{"url_pattern": "/broken"}, {"url_pattern": "/fails"}]}"#;
     assert_eq!(
-        Gateway::start(&backend, endpoint).get("/both").await.status,
+        TestGateway::start(&backend, endpoint)
+            .get("/both")
+            .await
+            .status,
         500
     );
 }
 
 #[tokio::test]
 async fn every_backend_gets_the_client_s_body() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let endpoint = r#"{"endpoint": "/both", "method": "PUT", "backend": [{"url_pattern": "/user"}, {"url_pattern": "/x", "method": "POST"}]}"#;
-    let gateway = Gateway::start(&backend, endpoint);
-    let answer = send_body(&client(), Request::put(gateway.url("/both")), "payload").await;
-    assert_eq!(answer.status, 200);
-    let mut seen: Vec<_> = backend
-        .seen
+    let gateway = TestGateway::start(&backend, endpoint);
+    let response = send_body(&client(), Request::put(gateway.url("/both")), "payload").await;
+    assert_eq!(response.status, 200);
+    let mut received: Vec<_> = backend
+        .requests
         .lock()
         .unwrap()
         .iter()
         .map(|s| (s.method.clone(), s.body.clone()))
         .collect();
-    seen.sort();
+    received.sort();
     assert_eq!(
-        seen,
+        received,
         [
             ("POST".into(), "payload".into()),
             ("PUT".into(), "payload".into())

@@ -1,25 +1,25 @@
 //! The PROXY protocol from trusted balancers.
 
-use krakend_gateway::Port;
+use krakend_gateway::PortSettings;
 use proxy_header::{ProxiedAddress, ProxyHeader, Tlv};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::raw::{read_to_end, status};
-use crate::support::{Backend, Gateway};
+use crate::support::{MockBackend, TestGateway};
 
 const VERSION_1: &[u8] = b"PROXY TCP4 203.0.113.7 10.0.0.1 40000 80\r\n";
 const REQUEST: &[u8] = b"GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
-fn trusting(network: &str, backend: &Backend) -> Gateway {
-    let gateway = Gateway::with_endpoint(backend.address, json!({}));
-    gateway
-        .server
-        .set_port(Port::default().with_proxy_protocol_from(&[network.parse().unwrap()]));
+fn gateway_trusting(network: &str, backend: &MockBackend) -> TestGateway {
+    let gateway = TestGateway::with_endpoint(backend.address, json!({}));
+    gateway.server.set_port_settings(
+        PortSettings::default().with_proxy_protocol_from(&[network.parse().unwrap()]),
+    );
     gateway
 }
 
-async fn send(gateway: &Gateway, bytes: &[u8], piece_bytes: usize) -> u16 {
+async fn send(gateway: &TestGateway, bytes: &[u8], piece_bytes: usize) -> u16 {
     let mut stream = gateway.write("").await;
     stream.set_nodelay(true).unwrap();
     for piece in bytes.chunks(piece_bytes) {
@@ -36,8 +36,8 @@ fn version_2(header: &ProxyHeader<'_>) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_trusted_balancer_names_the_client_in_either_version() {
-    let backend = Backend::start().await;
-    let gateway = trusting("127.0.0.0/8", &backend);
+    let backend = MockBackend::start().await;
+    let gateway = gateway_trusting("127.0.0.0/8", &backend);
     let address = ProxiedAddress::stream(
         "[2001:db8::7]:4000".parse().unwrap(),
         "[::1]:80".parse().unwrap(),
@@ -54,17 +54,17 @@ async fn a_trusted_balancer_names_the_client_in_either_version() {
                 send(&gateway, &[&header, REQUEST].concat(), piece_bytes).await,
                 200
             );
-            assert_eq!(backend.last().headers["x-forwarded-for"], client);
+            assert_eq!(backend.last_request().headers["x-forwarded-for"], client);
         }
     }
 }
 
 #[tokio::test]
 async fn only_a_balancer_may_send_the_header_and_it_must_except_for_a_health_check() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let (balanced, direct) = (
-        trusting("127.0.0.1", &backend),
-        trusting("10.0.0.0/8", &backend),
+        gateway_trusting("127.0.0.1", &backend),
+        gateway_trusting("10.0.0.0/8", &backend),
     );
     assert!(
         balanced
@@ -77,6 +77,6 @@ async fn only_a_balancer_may_send_the_header_and_it_must_except_for_a_health_che
         send(&direct, &[VERSION_1, REQUEST].concat(), 10_000).await,
         400
     );
-    assert_eq!(backend.asked(), 0);
+    assert_eq!(backend.request_count(), 0);
     assert_eq!(send(&direct, REQUEST, 10_000).await, 200);
 }

@@ -3,15 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use krakend_gateway::{ConnectionLimits, Engine, Port, Server, Statistics};
+use krakend_gateway::{ConnectionLimits, Engine, GatewayStatistics, PortSettings, Server};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::support::Gateway;
+use crate::support::TestGateway;
 
 /// For anything that must happen soon, on a machine that is busy.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads up to the empty line; `None` if the connection ends before.
 pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
@@ -24,10 +24,10 @@ pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> 
 
 /// Everything until the connection ends or breaks.
 pub async fn read_to_end(stream: &mut TcpStream) -> String {
-    let mut all = Vec::new();
-    let reading = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut all));
+    let mut bytes = Vec::new();
+    let reading = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut bytes));
     let _ = reading.await.expect("the connection ends");
-    String::from_utf8_lossy(&all).into_owned()
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Runs `serve` for each connection.
@@ -45,7 +45,7 @@ pub async fn backend<F: Future<Output = ()> + Send + 'static>(
     address
 }
 
-impl Gateway {
+impl TestGateway {
     /// Serves one endpoint, `/a`, with these further members. `root` holds the settings of the port.
     pub fn with_limits(
         limits: ConnectionLimits,
@@ -53,10 +53,10 @@ impl Gateway {
         backend: SocketAddr,
         mut endpoint: Value,
     ) -> Self {
-        let statistics = Statistics::new();
+        let statistics = GatewayStatistics::new();
         let engine = Engine::new(statistics.clone());
         let listener = krakend_gateway::listen(([127, 0, 0, 1], 0).into()).unwrap();
-        let port = Port::load(root.as_object().unwrap()).unwrap();
+        let port = PortSettings::load(root.as_object().unwrap()).unwrap();
         let gateway = Self {
             server: Server::start(listener, engine.clone(), port, limits).unwrap(),
             engine,

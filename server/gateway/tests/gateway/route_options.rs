@@ -4,20 +4,20 @@ use std::io::Read as _;
 
 use flate2::read::GzDecoder;
 use hyper::Request;
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use serde_json::json;
 
 use crate::raw::{read_to_end, status};
-use crate::support::{Backend, Gateway, client, send};
+use crate::support::{MockBackend, TestGateway, client, send};
 
 #[tokio::test]
 async fn no_redirect_passes_a_redirect_on() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     for (no_redirect, expected) in [(false, 200), (true, 302)] {
         let extra = json!({"backend/http/client": {"no_redirect": no_redirect}});
         let endpoint = json!({"output_encoding": "no-op", "backend": [{"url_pattern": "/moved", "extra_config": extra}]});
         assert_eq!(
-            Gateway::with_endpoint(backend.address, endpoint)
+            TestGateway::with_endpoint(backend.address, endpoint)
                 .get("/a")
                 .await
                 .status,
@@ -28,7 +28,7 @@ async fn no_redirect_passes_a_redirect_on() {
 
 #[tokio::test]
 async fn response_headers_are_deleted_replaced_added_and_renamed_in_this_order() {
-    let (backend, gateway) = (Backend::start().await, Gateway::unconfigured());
+    let (backend, gateway) = (MockBackend::start().await, TestGateway::unconfigured());
     let changes = json!({
         "delete": ["x-krakend", "X-A"],
         "replace": {"X-Backend": ["one"]},
@@ -59,7 +59,7 @@ async fn response_headers_are_deleted_replaced_added_and_renamed_in_this_order()
 
 #[tokio::test]
 async fn max_payload_rejects_a_body_however_it_is_framed_and_blames_no_backend() {
-    let (backend, gateway) = (Backend::start().await, Gateway::unconfigured());
+    let (backend, gateway) = (MockBackend::start().await, TestGateway::unconfigured());
     let endpoint = |path, extra| {
         json!({"endpoint": path, "method": "POST", "backend": [{"url_pattern": "/user"}], "extra_config": extra}).to_string()
     };
@@ -106,11 +106,11 @@ async fn max_payload_rejects_a_body_however_it_is_framed_and_blames_no_backend()
 
 #[tokio::test]
 async fn gzip_needs_an_option_a_client_that_accepts_it_and_a_large_text() {
-    let (backend, gateway) = (Backend::start().await, Gateway::unconfigured());
+    let (backend, gateway) = (MockBackend::start().await, TestGateway::unconfigured());
     let large = json!({"numbers": (0..100_000).collect::<Vec<_>>()}).to_string();
-    backend.says("/large", 200, "application/json", &large);
-    backend.says("/image", 200, "image/png", &large);
-    backend.says("/events", 200, "text/event-stream", &large);
+    backend.stub("/large", 200, "application/json", &large);
+    backend.stub("/image", 200, "image/png", &large);
+    backend.stub("/events", 200, "text/event-stream", &large);
     let endpoints = r#"{"endpoint": "/json/{x}", "backend": [{"url_pattern": "/{x}"}]},
         {"endpoint": "/raw/{x}", "output_encoding": "no-op", "backend": [{"url_pattern": "/{x}"}]}"#;
     let on = r#"{"disable_gzip": false}"#;
@@ -166,9 +166,9 @@ fn only_a_fleet_with_a_krakend_is_warned_of_each_feature_that_needs_the_embedded
         ],
     });
     for (strictness, count) in [
-        (Strictness::Strict, 0),
-        (Strictness::Mixed, 9),
-        (Strictness::Lenient, 9),
+        (CheckStrictness::Strict, 0),
+        (CheckStrictness::Mixed, 9),
+        (CheckStrictness::Lenient, 9),
     ] {
         let report = check(document.to_string().as_bytes(), strictness);
         let warned = report

@@ -1,14 +1,14 @@
 //! JSON Schema formats and regular expressions, which must accept what a real KrakenD accepts.
 
 use hyper::Request;
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use serde_json::{Value, json};
 
-use crate::peer::{Peer, krakend};
+use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
 /// A keyword, its value, the strings that pass, and those that fail.
-type Case = (
+type SchemaKeywordCase = (
     &'static str,
     &'static str,
     &'static [&'static str],
@@ -16,7 +16,7 @@ type Case = (
 );
 
 #[rustfmt::skip]
-const CASES: &[Case] = &[
+const CASES: &[SchemaKeywordCase] = &[
     ("format", "uuid", &["123e4567-E89B-12d3-a456-426614174000"], &["x", "123e4567e89b12d3a456426614174000"]),
     ("format", "duration", &["P1D", "P1Y3DT4S", "PT1M", "P2W"], &["P", "PT", "P1DT", "P1D2Y", "P1W1D", "1D"]),
     ("format", "period", &["2020-01-01T00:00:00Z/P1D", "P1D/2020-01-01T00:00:00Z"], &["P1D/P1D", "2020-01-01"]),
@@ -49,24 +49,28 @@ fn endpoint(path: &str, extra_config: &Value) -> Value {
 
 /// Starts the engine and, if there is one, a real KrakenD, and returns their names and base URLs.
 async fn serve(
-    backend: &Backend,
+    backend: &MockBackend,
     endpoints: &[Value],
-) -> (Vec<(&'static str, String)>, Gateway, Option<Peer>) {
+) -> (
+    Vec<(&'static str, String)>,
+    TestGateway,
+    Option<KrakendProcess>,
+) {
     let members = format!(r#""endpoints": {}"#, json!(endpoints));
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_members(backend, &members);
     let mut bases = vec![("engine", gateway.url(""))];
-    let mut peer = None;
-    if let Some(program) = krakend() {
-        let started = peer.insert(Peer::start(&program, backend, &members).await);
-        bases.push(("KrakenD", started.base.clone()));
+    let mut krakend = None;
+    if let Some(binary) = find_krakend() {
+        let started = krakend.insert(KrakendProcess::start(&binary, backend, &members).await);
+        bases.push(("KrakenD", started.base_url.clone()));
     }
-    (bases, gateway, peer)
+    (bases, gateway, krakend)
 }
 
 #[tokio::test]
 async fn formats_and_patterns_accept_what_krakend_accepts() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let (mut endpoints, mut requests) = (Vec::new(), Vec::new());
     for draft in [4, 7] {
         for (index, (keyword, value, valid, invalid)) in CASES.iter().enumerate() {
@@ -83,31 +87,31 @@ async fn formats_and_patterns_accept_what_krakend_accepts() {
             }
         }
     }
-    let (bases, _gateway, _peer) = serve(&backend, &endpoints).await;
-    let mut wrong = Vec::new();
+    let (bases, _gateway, _krakend) = serve(&backend, &endpoints).await;
+    let mut failures = Vec::new();
     for (name, base) in &bases {
         for (path, value, text, expected) in &requests {
             let request = Request::post(format!("{base}{path}"));
             let body = json!({"pattern": text}).to_string();
             let status = send_body(&client(), request, body).await.status;
             if status != *expected {
-                wrong.push(format!("{name} {path} {value} {text:?}: {status}"));
+                failures.push(format!("{name} {path} {value} {text:?}: {status}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[tokio::test]
 async fn property_names_bots_and_expressions_use_go_s_regular_expressions() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let schema = json!({"patternProperties": {r"^[\w-.]+$": {"type": "number"}}});
     let bots = json!({"patterns": [r"^[\w-.]+bot$"]});
     let endpoints = [
         endpoint("/schema", &json!({"validation/json-schema": schema})),
         endpoint("/bots", &json!({"security/bot-detector": bots})),
     ];
-    let (bases, gateway, _peer) = serve(&backend, &endpoints).await;
+    let (bases, gateway, _krakend) = serve(&backend, &endpoints).await;
     for (name, base) in &bases {
         for (path, agent, body, expected) in [
             ("/schema", "a", r#"{"a.b": ""}"#, 400),
@@ -137,11 +141,11 @@ fn a_schema_that_krakend_would_skip_is_a_dropped_protection() {
         let endpoint = endpoint("/a", &json!({"validation/json-schema": schema}));
         let document = json!({"version": 3, "host": ["http://a"], "endpoints": [endpoint]});
         let document = document.to_string();
-        let report = check(document.as_bytes(), Strictness::Lenient);
+        let report = check(document.as_bytes(), CheckStrictness::Lenient);
         assert!(
             report.findings.iter().any(|it| it.drops_protection),
             "{report}"
         );
-        assert!(check(document.as_bytes(), Strictness::Strict).has_errors());
+        assert!(check(document.as_bytes(), CheckStrictness::Strict).has_errors());
     }
 }

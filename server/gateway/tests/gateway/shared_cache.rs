@@ -37,23 +37,23 @@ async fn numbering_backend(headers: fn(usize) -> &'static str) -> std::net::Sock
     raw::backend(serve).await
 }
 
-async fn cached(headers: fn(usize) -> &'static str) -> Gateway {
-    cached_behind(json!({}), headers).await
+async fn caching_gateway(headers: fn(usize) -> &'static str) -> TestGateway {
+    caching_gateway_with(json!({}), headers).await
 }
 
-async fn cached_behind(
+async fn caching_gateway_with(
     extra_config: serde_json::Value,
     headers: fn(usize) -> &'static str,
-) -> Gateway {
+) -> TestGateway {
     let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {}}});
     let endpoint = json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend], "extra_config": extra_config});
-    Gateway::with_endpoint(numbering_backend(headers).await, endpoint)
+    TestGateway::with_endpoint(numbering_backend(headers).await, endpoint)
 }
 
 #[tokio::test]
 async fn a_response_to_a_login_is_shared_only_if_it_says_so() {
-    let unmarked = cached(|_| "Cache-Control: max-age=600").await;
-    let public = cached(|_| "Cache-Control: public, max-age=600").await;
+    let unmarked = caching_gateway(|_| "Cache-Control: max-age=600").await;
+    let public = caching_gateway(|_| "Cache-Control: public, max-age=600").await;
     for (gateway, expected) in [(unmarked, "X-Number: 1"), (public, "X-Number: 0")] {
         gateway.exchange("GET /a", "Authorization: alice\r\n").await;
         let response = gateway.exchange("GET /a", "").await;
@@ -63,7 +63,7 @@ async fn a_response_to_a_login_is_shared_only_if_it_says_so() {
 
 #[tokio::test]
 async fn a_cookie_that_comes_with_a_validation_reaches_one_client() {
-    let gateway = cached(|number| match number {
+    let gateway = caching_gateway(|number| match number {
         1 => "Cache-Control: max-age=600\r\nSet-Cookie: s=alice",
         _ => "ETag: \"1\"",
     })
@@ -82,8 +82,8 @@ async fn a_response_to_propagated_claims_is_shared_only_if_it_says_so() {
         "alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true,
         "cookie_key": "t", "propagate_claims": [["sub", "x-user"]],
     }});
-    let unmarked = cached_behind(validator.clone(), |_| "Cache-Control: max-age=600").await;
-    let public = cached_behind(validator, |_| "Cache-Control: public, max-age=600").await;
+    let unmarked = caching_gateway_with(validator.clone(), |_| "Cache-Control: max-age=600").await;
+    let public = caching_gateway_with(validator, |_| "Cache-Control: public, max-age=600").await;
     for (gateway, numbers) in [(unmarked, [0, 0, 1]), (public, [0, 0, 0])] {
         for (user, number) in ["ada", "ada", "bob"].into_iter().zip(numbers) {
             let token = tokens::token("k", &json!({"sub": user}));
@@ -119,7 +119,7 @@ async fn a_decompressed_download_cannot_be_resumed_with_compressed_ranges() {
         let backend = json!({"url_pattern": "/", "extra_config": extra_config});
         let endpoint =
             json!({"output_encoding": "no-op", "input_headers": ["*"], "backend": [backend]});
-        let gateway = Gateway::with_endpoint(address, endpoint);
+        let gateway = TestGateway::with_endpoint(address, endpoint);
         let response = gateway
             .exchange("GET /a", "Accept-Encoding: gzip\r\n")
             .await;
@@ -143,7 +143,7 @@ async fn backends_share_responses_only_if_they_modify_their_requests_alike() {
         let extra = json!({"qos/http-cache": {"shared": true}, "modifier/martian": modifier});
         json!({"endpoint": path, "output_encoding": "no-op", "backend": [{"url_pattern": "/", "extra_config": extra}]})
     });
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(
         &json!({"version": 3, "host": [backend], "endpoints": endpoints}).to_string(),
     );
@@ -167,7 +167,7 @@ async fn a_hit_counts_against_the_buffer_budget_while_a_slow_client_has_it() {
     });
     let backends = json!([{"url_pattern": "/", "extra_config": {"qos/http-cache": {}}}]);
     let endpoint = json!({"output_encoding": "no-op", "timeout": "1m", "backend": backends});
-    let gateway = Gateway::with_endpoint(backend.await, endpoint);
+    let gateway = TestGateway::with_endpoint(backend.await, endpoint);
     gateway.get("/a").await;
     let mut slow = gateway.write("GET /a HTTP/1.0\r\n\r\n").await;
     assert!(read_head(&mut slow).await.unwrap().contains("Age: "));
@@ -175,7 +175,7 @@ async fn a_hit_counts_against_the_buffer_budget_while_a_slow_client_has_it() {
 }
 
 #[tokio::test]
-async fn a_response_for_one_client_or_for_none_reaches_no_other_client() {
+async fn a_response_to_an_identified_or_anonymous_client_reaches_no_other_client() {
     let (backend, keys) = (
         numbering_backend(|_| "Cache-Control: max-age=600").await,
         tokens::key_file(),
@@ -193,7 +193,7 @@ async fn a_response_for_one_client_or_for_none_reaches_no_other_client() {
         let backend = json!({"url_pattern": "/", "extra_config": {"qos/http-cache": {"shared": true}}});
         json!({"endpoint": path, "output_encoding": "no-op", "input_headers": [header], "extra_config": extra, "backend": [backend]})
     });
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(
         &json!({"version": 3, "host": [backend], "endpoints": endpoints}).to_string(),
     );

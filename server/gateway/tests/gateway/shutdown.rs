@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use krakend_gateway::{BindError, Engine, Server, Statistics};
+use krakend_gateway::{BindError, Engine, GatewayStatistics, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::*;
 
-const HELD: &str = r#"{"endpoint": "/held", "timeout": "20s", "backend": [{"url_pattern": "/held"}]},
+const ENDPOINTS: &str = r#"{"endpoint": "/held", "timeout": "20s", "backend": [{"url_pattern": "/held"}]},
     {"endpoint": "/user", "backend": [{"url_pattern": "/user"}]}"#;
-const GRACE: Duration = Duration::from_secs(20);
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 async fn read_all(mut stream: TcpStream) -> String {
     let mut text = String::new();
@@ -23,59 +23,61 @@ async fn read_all(mut stream: TcpStream) -> String {
 
 #[tokio::test]
 async fn requests_in_flight_finish_and_idle_connections_close() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, HELD);
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     let address = gateway.server.local_addr();
     let idle = TcpStream::connect(address).await.unwrap();
     let mut busy = TcpStream::connect(address).await.unwrap();
     busy.write_all(b"GET /held HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
-    eventually("the request is in flight", || backend.asked() == 1).await;
-    let stopping = tokio::spawn(gateway.server.shutdown(GRACE));
+    eventually("the request is in flight", || backend.request_count() == 1).await;
+    let shutdown = tokio::spawn(gateway.server.shutdown(GRACE_PERIOD));
     assert_eq!(read_all(idle).await, "");
     assert!(
         TcpStream::connect(address).await.is_err(),
         "the listener is closed"
     );
     backend.release.notify_one();
-    let answer = read_all(busy).await;
+    let response = read_all(busy).await;
     assert!(
-        answer.starts_with("HTTP/1.1 200") && answer.contains("Connection: close"),
-        "{answer}"
+        response.starts_with("HTTP/1.1 200") && response.contains("Connection: close"),
+        "{response}"
     );
-    assert_eq!(stopping.await.unwrap().unfinished, 0);
+    assert_eq!(shutdown.await.unwrap().unfinished, 0);
 }
 
 #[tokio::test]
-async fn a_kept_connection_is_told_to_close_by_its_next_answer() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, HELD);
-    let mut kept = TcpStream::connect(gateway.server.local_addr())
+async fn a_keep_alive_connection_gets_connection_close_with_its_next_response() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
+    let mut keep_alive = TcpStream::connect(gateway.server.local_addr())
         .await
         .unwrap();
-    kept.write_all(b"GET /user HTTP/1.1\r\nhost: x\r\n\r\n")
+    keep_alive
+        .write_all(b"GET /user HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
     let mut first = [0; 12];
-    kept.read_exact(&mut first).await.unwrap();
+    keep_alive.read_exact(&mut first).await.unwrap();
     let started = Instant::now();
-    let stopping = tokio::spawn(gateway.server.shutdown(GRACE));
+    let shutdown = tokio::spawn(gateway.server.shutdown(GRACE_PERIOD));
     tokio::task::yield_now().await;
-    kept.write_all(b"GET /user HTTP/1.1\r\nhost: x\r\n\r\n")
+    keep_alive
+        .write_all(b"GET /user HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
-    let rest = read_all(kept).await;
+    let rest = read_all(keep_alive).await;
     assert_eq!(rest.matches("HTTP/1.1 200").count(), 1, "{rest}");
     assert!(rest.contains("Connection: close"), "{rest}");
-    assert_eq!(stopping.await.unwrap().unfinished, 0);
-    assert!(started.elapsed() < GRACE);
+    assert_eq!(shutdown.await.unwrap().unfinished, 0);
+    assert!(started.elapsed() < GRACE_PERIOD);
 }
 
 #[tokio::test]
-async fn what_outlasts_the_grace_is_cut_off_and_counted() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, HELD);
+async fn a_request_that_outlasts_the_grace_period_is_aborted_and_counted() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     let statistics = gateway.statistics.clone();
     let mut busy = TcpStream::connect(gateway.server.local_addr())
         .await
@@ -83,7 +85,7 @@ async fn what_outlasts_the_grace_is_cut_off_and_counted() {
     busy.write_all(b"GET /held HTTP/1.1\r\nhost: x\r\n\r\n")
         .await
         .unwrap();
-    eventually("the request is in flight", || backend.asked() == 1).await;
+    eventually("the request is in flight", || backend.request_count() == 1).await;
     let drained = gateway.server.shutdown(Duration::from_millis(100)).await;
     assert_eq!(drained.unfinished, 1);
     assert_eq!(read_all(busy).await, "");
@@ -99,9 +101,9 @@ async fn what_outlasts_the_grace_is_cut_off_and_counted() {
 
 #[tokio::test]
 async fn a_port_in_use_says_so_and_what_to_do() {
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     let address = gateway.server.local_addr();
-    let error = Server::bind(address, Engine::new(Statistics::new())).unwrap_err();
+    let error = Server::bind(address, Engine::new(GatewayStatistics::new())).unwrap_err();
     assert!(matches!(error, BindError::InUse { .. }));
     assert!(error.to_string().contains(&address.to_string()), "{error}");
     assert!(error.to_string().contains("choose another port"), "{error}");
@@ -110,26 +112,26 @@ async fn a_port_in_use_says_so_and_what_to_do() {
 #[tokio::test]
 async fn a_listener_that_is_bound_already_is_served() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let server = Server::from_listener(listener, Engine::new(Statistics::new())).unwrap();
+    let server = Server::from_listener(listener, Engine::new(GatewayStatistics::new())).unwrap();
     let url = format!("http://{}/", server.local_addr());
     assert_eq!(send(&client(), hyper::Request::get(url)).await.status, 503);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn traffic_on_kept_connections_loses_nothing_during_a_stop() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, HELD);
+async fn keep_alive_connections_lose_no_request_during_a_shutdown() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     let address = gateway.server.local_addr();
-    let answered = Arc::new(AtomicUsize::new(0));
+    let response_count = Arc::new(AtomicUsize::new(0));
     let clients: Vec<_> = (0..8)
-        .map(|_| tokio::spawn(ask_until_told_to_close(address, answered.clone())))
+        .map(|_| tokio::spawn(send_until_connection_close(address, response_count.clone())))
         .collect();
-    eventually("traffic", || answered.load(Ordering::Relaxed) > 200).await;
-    assert_eq!(gateway.server.shutdown(GRACE).await.unfinished, 0);
+    eventually("traffic", || response_count.load(Ordering::Relaxed) > 200).await;
+    assert_eq!(gateway.server.shutdown(GRACE_PERIOD).await.unfinished, 0);
     for client in clients {
         client.await.unwrap();
     }
-    let sent = answered.load(Ordering::Relaxed) as u64;
+    let sent = response_count.load(Ordering::Relaxed) as u64;
     let snapshot = gateway.statistics.snapshot();
     let row = snapshot
         .endpoints
@@ -140,7 +142,7 @@ async fn traffic_on_kept_connections_loses_nothing_during_a_stop() {
 }
 
 /// One connection, request after request, until an answer says that it is the last.
-async fn ask_until_told_to_close(address: SocketAddr, answered: Arc<AtomicUsize>) {
+async fn send_until_connection_close(address: SocketAddr, response_count: Arc<AtomicUsize>) {
     let stream = hyper_util::rt::TokioIo::new(TcpStream::connect(address).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
     tokio::spawn(connection);
@@ -153,7 +155,7 @@ async fn ask_until_told_to_close(address: SocketAddr, answered: Arc<AtomicUsize>
         let (parts, body) = sender.send_request(request).await.unwrap().into_parts();
         http_body_util::BodyExt::collect(body).await.unwrap();
         assert_eq!(parts.status, 200);
-        answered.fetch_add(1, Ordering::Relaxed);
+        response_count.fetch_add(1, Ordering::Relaxed);
         if parts.headers.contains_key("connection") {
             return;
         }

@@ -10,8 +10,8 @@ const ENDPOINTS: &str = r#"
 
 #[tokio::test]
 async fn counts_equal_the_requests_sent() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, ENDPOINTS);
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     let client = client();
     for id in 0..30 {
         send(&client, Request::get(gateway.url(&format!("/users/{id}")))).await;
@@ -31,12 +31,12 @@ async fn counts_equal_the_requests_sent() {
             )
         })
         .collect();
-    let wanted = [
+    let expected = [
         ("(no route)", "GET", [(404, 1)].into()),
         ("/raw", "GET", [(418, 2)].into()),
         ("/users/{id}", "GET", [(200, 30)].into()),
     ];
-    assert_eq!(rows, wanted);
+    assert_eq!(rows, expected);
     let backends: Vec<_> = interval
         .backends
         .iter()
@@ -62,9 +62,9 @@ async fn counts_equal_the_requests_sent() {
 }
 
 #[tokio::test]
-async fn counters_go_on_over_a_swap() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, ENDPOINTS);
+async fn counters_survive_a_configuration_swap() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     gateway.get("/raw").await;
     gateway.apply(&backend, ENDPOINTS);
     gateway.get("/raw").await;
@@ -80,11 +80,11 @@ async fn counters_go_on_over_a_swap() {
 
 /// An operator who publishes the wrong file sees which requests it costs, and whoever asks for anything fills no table.
 #[tokio::test]
-async fn requests_for_what_only_an_earlier_configuration_had_are_counted_under_its_endpoints() {
+async fn requests_to_removed_endpoints_are_counted_under_those_endpoints() {
     const OTHER: &str = r#"{"endpoint": "/new", "backend": [{"url_pattern": "/user"}]}"#;
     const RAW: &str = r#"{"endpoint": "/raw", "output_encoding": "no-op", "backend": [{"url_pattern": "/echo"}]}"#;
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, ENDPOINTS);
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, ENDPOINTS);
     gateway.apply(&backend, OTHER);
     gateway.apply(&backend, RAW);
     let paths = ["/users/1", "/users/2", "/new", "/raw", "/.env", "/wp/1"];
@@ -96,25 +96,25 @@ async fn requests_for_what_only_an_earlier_configuration_had_are_counted_under_i
     let rows: Vec<_> = rows
         .map(|row| (row.endpoint.as_str(), row.status.clone()))
         .collect();
-    let wanted = [
+    let expected = [
         ("(no route)", [(404, 2)].into()),
         ("/new", [(404, 1)].into()),
         ("/raw", [(418, 1)].into()),
         ("/users/{id}", [(404, 2)].into()),
     ];
-    assert_eq!(rows, wanted);
+    assert_eq!(rows, expected);
 }
 
 #[tokio::test]
 async fn failures_that_no_status_of_an_endpoint_shows_are_counted() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::unconfigured();
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
     let members = r#""write_timeout": "1ns", "endpoints": [{"endpoint": "/a", "backend": [
         {"url_pattern": "/fails", "extra_config": {"backend/http": {"return_error_details": "b"}}}]}]"#;
     gateway.apply_members(&backend, members);
     let limits = serde_json::json!({"max_header_bytes": 8192});
-    let port = krakend_gateway::Port::load(limits.as_object().unwrap());
-    gateway.server.set_port(port.unwrap());
+    let port = krakend_gateway::PortSettings::load(limits.as_object().unwrap());
+    gateway.server.set_port_settings(port.unwrap());
     gateway.get("/a").await;
     let oversized = Request::get(gateway.url("/a")).header("cookie", "a".repeat(20_000));
     send(&client(), oversized).await;
@@ -127,8 +127,8 @@ async fn failures_that_no_status_of_an_endpoint_shows_are_counted() {
 
 #[tokio::test]
 async fn a_backend_that_its_condition_skips_is_not_counted() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::unconfigured();
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
     let members = r#""endpoints": [{"endpoint": "/a", "backend": [{"url_pattern": "/always"},
         {"url_pattern": "/never", "extra_config": {"validation/cel": [{"check_expr": "req_method == 'PUT'"}]}}]}]"#;
     gateway.apply_members(&backend, members);
@@ -140,15 +140,15 @@ async fn a_backend_that_its_condition_skips_is_not_counted() {
 
 #[tokio::test]
 async fn clients_of_a_protocol_that_the_port_lacks_are_counted_and_other_garbage_is_not() {
-    let gateway = Gateway::unconfigured();
-    for (sent, expected) in [
+    let gateway = TestGateway::unconfigured();
+    for (request, expected) in [
         ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 1),
         ("\x16\x03\x01", 1),
         ("GET /\r\n\r\n", 0),
     ] {
-        crate::raw::read_to_end(&mut gateway.write(sent).await).await;
+        crate::raw::read_to_end(&mut gateway.write(request).await).await;
         let rows = gateway.statistics.take_interval().endpoints;
         let counted: u64 = rows.iter().map(|it| it.status[&400]).sum();
-        assert_eq!(counted, expected, "{sent:?}");
+        assert_eq!(counted, expected, "{request:?}");
     }
 }

@@ -14,13 +14,13 @@ use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use krakend_gateway::{Engine, Server, Statistics, Strictness, parse};
+use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, parse};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 /// What a backend saw of one request.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct RecordedRequest {
     pub method: String,
     pub uri: String,
     pub headers: http::HeaderMap,
@@ -28,36 +28,36 @@ pub struct Seen {
 }
 
 /// A backend that answers by path and remembers what it was asked.
-pub struct Backend {
+pub struct MockBackend {
     pub address: SocketAddr,
-    pub seen: Arc<Mutex<Vec<Seen>>>,
+    pub requests: Arc<Mutex<Vec<RecordedRequest>>>,
     /// Lets the requests to `/held` go.
     pub release: Arc<Notify>,
-    said: Arc<Mutex<HashMap<String, Said>>>,
+    stubs: Arc<Mutex<HashMap<String, StubResponse>>>,
 }
 
 /// Status, content type and body.
-type Said = (u16, &'static str, String);
+type StubResponse = (u16, &'static str, String);
 
-impl Backend {
-    pub async fn start() -> Backend {
+impl MockBackend {
+    pub async fn start() -> MockBackend {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (seen, release) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
-        let said = Arc::new(Mutex::new(HashMap::<String, Said>::new()));
-        let backend = Backend {
+        let (requests, release) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Notify::new()));
+        let stubs = Arc::new(Mutex::new(HashMap::<String, StubResponse>::new()));
+        let backend = MockBackend {
             address,
-            seen: seen.clone(),
+            requests: requests.clone(),
             release: release.clone(),
-            said: said.clone(),
+            stubs: stubs.clone(),
         };
         tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                let (seen, release, said) = (seen.clone(), release.clone(), said.clone());
+                let (requests, release, stubs) = (requests.clone(), release.clone(), stubs.clone());
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let said = said.lock().unwrap().get(request.uri().path()).cloned();
-                    answer(request, seen.clone(), release.clone(), said)
+                    let stubs = stubs.lock().unwrap().get(request.uri().path()).cloned();
+                    respond(request, requests.clone(), release.clone(), stubs)
                 });
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new()
@@ -69,26 +69,26 @@ impl Backend {
     }
 
     /// What it answers under a path.
-    pub fn says(&self, path: &str, status: u16, content_type: &'static str, body: &str) {
-        let said = (status, content_type, body.to_owned());
-        self.said.lock().unwrap().insert(path.to_owned(), said);
+    pub fn stub(&self, path: &str, status: u16, content_type: &'static str, body: &str) {
+        let stub = (status, content_type, body.to_owned());
+        self.stubs.lock().unwrap().insert(path.to_owned(), stub);
     }
 
     /// A document with these endpoints, whose host this is.
     pub fn document(&self, endpoints: &str) -> String {
-        self.document_of(&format!("\"endpoints\": [{endpoints}]"))
+        self.document_with_members(&format!("\"endpoints\": [{endpoints}]"))
     }
 
     /// The same with any members.
-    pub fn document_of(&self, members: &str) -> String {
+    pub fn document_with_members(&self, members: &str) -> String {
         format!(
             r#"{{"version": 3, "host": ["http://{}"], {members}}}"#,
             self.address
         )
     }
 
-    pub fn last(&self) -> Seen {
-        self.seen
+    pub fn last_request(&self) -> RecordedRequest {
+        self.requests
             .lock()
             .unwrap()
             .last()
@@ -96,16 +96,16 @@ impl Backend {
             .clone()
     }
 
-    pub fn asked(&self) -> usize {
-        self.seen.lock().unwrap().len()
+    pub fn request_count(&self) -> usize {
+        self.requests.lock().unwrap().len()
     }
 }
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
     release: Arc<Notify>,
-    said: Option<Said>,
+    stub: Option<StubResponse>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (parts, body) = request.into_parts();
     let body = body
@@ -114,13 +114,13 @@ async fn answer(
         .map(|b| b.to_bytes())
         .unwrap_or_default();
     let path = parts.uri.path().to_owned();
-    seen.lock().unwrap().push(Seen {
+    requests.lock().unwrap().push(RecordedRequest {
         method: parts.method.to_string(),
         uri: parts.uri.to_string(),
         headers: parts.headers,
         body: body.clone(),
     });
-    if let Some((status, content_type, text)) = said {
+    if let Some((status, content_type, text)) = stub {
         let response = Response::builder().status(status);
         let response = response.header("content-type", content_type);
         return Ok(response.body(Full::from(text)).unwrap());
@@ -163,48 +163,48 @@ async fn answer(
 }
 
 /// A gateway with its statistics.
-pub struct Gateway {
+pub struct TestGateway {
     pub engine: Engine,
     pub server: Server,
-    pub statistics: Arc<Statistics>,
+    pub statistics: Arc<GatewayStatistics>,
 }
 
-impl Gateway {
+impl TestGateway {
     /// One that serves these endpoints; `HOST` in them is the backend's address.
-    pub fn start(backend: &Backend, endpoints: &str) -> Gateway {
-        let gateway = Gateway::unconfigured();
+    pub fn start(backend: &MockBackend, endpoints: &str) -> TestGateway {
+        let gateway = TestGateway::unconfigured();
         gateway.apply(backend, endpoints);
         gateway
     }
 
-    pub fn unconfigured() -> Gateway {
-        let statistics = Statistics::new();
+    pub fn unconfigured() -> TestGateway {
+        let statistics = GatewayStatistics::new();
         let engine = Engine::new(statistics.clone());
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), engine.clone()).unwrap();
-        Gateway {
+        TestGateway {
             engine,
             server,
             statistics,
         }
     }
 
-    pub fn apply(&self, backend: &Backend, endpoints: &str) {
+    pub fn apply(&self, backend: &MockBackend, endpoints: &str) {
         self.apply_document(&backend.document(endpoints));
     }
 
     /// As [`Gateway::apply`], with an `extra_config` of the service.
-    pub fn apply_service(&self, backend: &Backend, extra: &str, endpoints: &str) {
+    pub fn apply_service(&self, backend: &MockBackend, extra: &str, endpoints: &str) {
         let members = format!("\"extra_config\": {{{extra}}}, \"endpoints\": [{endpoints}]");
         self.apply_members(backend, &members);
     }
 
     /// As [`Gateway::apply`], for a document of these members.
-    pub fn apply_members(&self, backend: &Backend, members: &str) {
-        self.apply_document(&backend.document_of(members));
+    pub fn apply_members(&self, backend: &MockBackend, members: &str) {
+        self.apply_document(&backend.document_with_members(members));
     }
 
     pub fn apply_document(&self, document: &str) {
-        let parsed = parse(document.as_bytes(), Strictness::Strict);
+        let parsed = parse(document.as_bytes(), CheckStrictness::Strict);
         let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}\n{document}"));
         self.engine.apply(Arc::new(config)).unwrap();
     }
@@ -213,7 +213,7 @@ impl Gateway {
         format!("http://{}{path}", self.server.local_addr())
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> TestResponse {
         send(&client(), Request::get(self.url(path))).await
     }
 }
@@ -226,13 +226,13 @@ pub fn client() -> TestClient {
 
 /// An answer, read to its end.
 #[derive(Debug)]
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub headers: http::HeaderMap,
     pub body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -242,7 +242,7 @@ impl Answer {
     }
 }
 
-pub async fn send(client: &TestClient, request: http::request::Builder) -> Answer {
+pub async fn send(client: &TestClient, request: http::request::Builder) -> TestResponse {
     send_body(client, request, "").await
 }
 
@@ -250,11 +250,11 @@ pub async fn send_body(
     client: &TestClient,
     request: http::request::Builder,
     body: impl Into<Bytes>,
-) -> Answer {
+) -> TestResponse {
     let request = request.body(Full::new(body.into())).unwrap();
     let (parts, body) = client.request(request).await.unwrap().into_parts();
     let body = body.collect().await.unwrap().to_bytes();
-    Answer {
+    TestResponse {
         status: parts.status.as_u16(),
         headers: parts.headers,
         body,
@@ -262,10 +262,10 @@ pub async fn send_body(
 }
 
 /// Waits until something is so, and fails when it does not become so.
-pub async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+pub async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
+    while !condition() {
+        assert!(Instant::now() < deadline, "never happened: {description}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

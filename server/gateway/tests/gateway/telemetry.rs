@@ -4,31 +4,31 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 
 use hyper::Request;
-use krakend_gateway::{Engine, Statistics, Strictness, parse};
+use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 
-use crate::support::{Backend, Gateway, client, send};
+use crate::support::{MockBackend, TestGateway, client, send};
 
 const ENDPOINTS: &str = r#"
     {"endpoint": "/users/{id}", "backend": [{"url_pattern": "/user?id={id}"}]},
     {"endpoint": "/broken", "backend": [{"url_pattern": "/fails"}]}"#;
 
-async fn read(port: u16, path: &str) -> (u16, String) {
+async fn fetch(port: u16, path: &str) -> (u16, String) {
     let request = Request::get(format!("http://127.0.0.1:{port}{path}"));
-    let answer = send(&client(), request).await;
-    let text = String::from_utf8_lossy(&answer.body).into_owned();
-    (answer.status, text)
+    let response = send(&client(), request).await;
+    let text = String::from_utf8_lossy(&response.body).into_owned();
+    (response.status, text)
 }
 
 #[tokio::test]
 async fn the_counters_of_krakend_are_read_under_its_names_and_the_port_outlives_configurations() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let port = crate::port::free();
     let extra = format!(r#""telemetry/metrics": {{"listen_address": "127.0.0.1:{port}"}}"#);
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_service(&backend, &extra, ENDPOINTS);
     assert_eq!(gateway.get("/users/7").await.status, 200);
     assert_eq!(gateway.get("/broken").await.status, 500);
-    let (status, text) = read(port, "/__stats").await;
+    let (status, text) = fetch(port, "/__stats").await;
     let page: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(status, 200);
     for (name, count) in [
@@ -55,29 +55,29 @@ async fn the_counters_of_krakend_are_read_under_its_names_and_the_port_outlives_
     ] {
         assert_eq!(page[name], count, "{name} in {text}");
     }
-    assert_eq!(read(port, "/__stats/").await.0, 301);
-    assert_eq!(read(port, "/").await.0, 404);
+    assert_eq!(fetch(port, "/__stats/").await.0, 301);
+    assert_eq!(fetch(port, "/").await.0, 404);
 
     gateway.apply_service(&backend, &extra, ENDPOINTS);
-    let (_, text) = read(port, "/__stats").await;
+    let (_, text) = fetch(port, "/__stats").await;
     assert!(text.contains("\"krakend.router.connected\": 0"), "{text}");
     gateway.apply(&backend, ENDPOINTS);
-    let bound = || TcpListener::bind(("127.0.0.1", port)).is_ok();
-    crate::support::eventually("the port is free again", bound).await;
+    let is_free = || TcpListener::bind(("127.0.0.1", port)).is_ok();
+    crate::support::eventually("the port is free again", is_free).await;
 }
 
 #[tokio::test]
 async fn prometheus_reads_the_metrics_of_krakend_otel() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let port = crate::port::free();
     let extra = format!(
         r#""telemetry/opentelemetry": {{"exporters": {{"prometheus": [{{"name": "p", "host": "127.0.0.1", "port": {port}, "process_metrics": true}}]}}}}"#
     );
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_service(&backend, &extra, ENDPOINTS);
     assert_eq!(gateway.get("/users/7").await.status, 200);
     assert_eq!(gateway.get("/broken").await.status, 500);
-    let (status, text) = read(port, "/metrics").await;
+    let (status, text) = fetch(port, "/metrics").await;
     assert_eq!(status, 200);
     assert!(text.contains("\nprocess_resident_memory_bytes "), "{text}");
     const SCOPE: &str = r#"otel_scope_name="io.krakend.krakend-otel",otel_scope_version="""#;
@@ -112,9 +112,9 @@ async fn prometheus_reads_the_metrics_of_krakend_otel() {
 
 /// What a node would write, of all tests.
 #[derive(Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
-impl std::io::Write for Written {
+impl std::io::Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().expect("the lines").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -125,59 +125,65 @@ impl std::io::Write for Written {
     }
 }
 
-impl Written {
+impl LogCapture {
     /// Those with this word, all digits as zeros.
-    fn with(&self, word: &str) -> Vec<String> {
+    fn lines_containing(&self, marker: &str) -> Vec<String> {
         let bytes = self.0.lock().expect("the lines").clone();
         let text = String::from_utf8(bytes).expect("text");
-        let own = text.lines().filter(|line| line.contains(word));
-        let digit = |letter: char| match letter.is_ascii_digit() {
+        let matching = text.lines().filter(|line| line.contains(marker));
+        let mask_digit = |character: char| match character.is_ascii_digit() {
             true => '0',
-            false => letter,
+            false => character,
         };
-        own.map(|line| line.chars().map(digit).collect()).collect()
+        matching
+            .map(|line| line.chars().map(mask_digit).collect())
+            .collect()
     }
 }
 
 #[tokio::test]
 async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
-    let written = Written::default();
-    let writer = written.clone();
+    let log = LogCapture::default();
+    let writer = log.clone();
     let subscriber = tracing_subscriber::fmt()
         .with_writer(move || writer.clone())
         .without_time()
         .with_ansi(false)
         .finish();
     tracing::subscriber::set_global_default(subscriber).expect("the only one");
-    let backend = Backend::start().await;
-    let gateway = Gateway::unconfigured();
-    let ask = async |word: &str, extra: &str| {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
+    let log_lines_for = async |marker: &str, extra: &str| {
         let endpoint = format!(
-            r#"{{"endpoint": "/{word}", "backend": [{{"url_pattern": "/fails?{word}"}}]}}"#
+            r#"{{"endpoint": "/{marker}", "backend": [{{"url_pattern": "/fails?{marker}"}}]}}"#
         );
         gateway.apply_service(&backend, extra, &endpoint);
-        assert_eq!(gateway.get(&format!("/{word}?a=b")).await.status, 500);
-        written.with(word)
+        assert_eq!(gateway.get(&format!("/{marker}?a=b")).await.status, 500);
+        log.lines_containing(marker)
     };
 
     let extra = r#""telemetry/logging": {"level": "ERROR", "prefix": "[K]", "stdout": true}"#;
-    let lines = ask("formed", extra).await;
-    let [error, access, why] = lines.as_slice() else {
+    let lines = log_lines_for("formed", extra).await;
+    let [error, access, reason] = lines.as_slice() else {
         panic!("{lines:#?}")
     };
-    let begin = "ERROR gateway::output: [K] 0000/00/00 - 00:00:00.000 ▶ ERROR [ENDPOINT: /formed] ";
-    assert!(error.starts_with(begin), "{error}");
+    let prefix =
+        "ERROR gateway::output: [K] 0000/00/00 - 00:00:00.000 ▶ ERROR [ENDPOINT: /formed] ";
+    assert!(error.starts_with(prefix), "{error}");
     assert!(
         access.contains("INFO gateway::output: [GIN] 0000/00/00 - 00:00:00 | 000 | "),
         "{access}"
     );
     assert!(access.ends_with(r#"GET      "/formed?a=b""#), "{access}");
-    assert!(why.contains("INFO gateway::output: Error #00: "), "{why}");
+    assert!(
+        reason.contains("INFO gateway::output: Error #00: "),
+        "{reason}"
+    );
 
     let extra = r#""router": {"disable_access_log": true}, "telemetry/logging": {"level": "ERROR", "stdout": false}"#;
-    assert_eq!(ask("silent", extra).await, Vec::<String>::new());
+    assert_eq!(log_lines_for("silent", extra).await, Vec::<String>::new());
 
-    let lines = ask(
+    let lines = log_lines_for(
         "skipped",
         r#""router": {"logger_skip_paths": ["/skipped"]}"#,
     )
@@ -185,17 +191,18 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
     let [error] = lines.as_slice() else {
         panic!("{lines:#?}")
     };
-    let begin = "ERROR gateway::output: 0000/00/00 00:00:00 KRAKEND ERROR: [ENDPOINT: /skipped] ";
-    assert!(error.starts_with(begin), "{error}");
+    let prefix = "ERROR gateway::output: 0000/00/00 00:00:00 KRAKEND ERROR: [ENDPOINT: /skipped] ";
+    assert!(error.starts_with(prefix), "{error}");
 
     // What a layer has to say is held to the same level.
-    let judged = r#"{"endpoint": "/judged", "backend": [{"url_pattern": "/"}], "extra_config": {"validation/cel": [{"check_expr": "req_method != 'GET'"}]}}"#;
+    let cel_endpoint = r#"{"endpoint": "/judged", "backend": [{"url_pattern": "/"}], "extra_config": {"validation/cel": [{"check_expr": "req_method != 'GET'"}]}}"#;
     for (level, lines) in [("ERROR", 0), ("INFO", 1)] {
         let extra = format!(r#""telemetry/logging": {{"level": "{level}", "stdout": true}}"#);
-        gateway.apply_service(&backend, &extra, judged);
+        gateway.apply_service(&backend, &extra, cel_endpoint);
         assert_eq!(gateway.get("/judged").await.status, 500);
         assert_eq!(
-            written.with("▶ INFO [ENDPOINT: /judged][CEL] ").len(),
+            log.lines_containing("▶ INFO [ENDPOINT: /judged][CEL] ")
+                .len(),
             lines
         );
     }
@@ -203,15 +210,15 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
 
 #[tokio::test]
 async fn an_engine_beside_another_gateway_opens_no_port() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let port = crate::port::free();
     let document = format!(
         r#"{{"version": 3, "host": ["http://{}"], "endpoints": [{ENDPOINTS}], "extra_config": {{"telemetry/metrics": {{"listen_address": "127.0.0.1:{port}"}}}}}}"#,
         backend.address
     );
-    let parsed = parse(document.as_bytes(), Strictness::Strict);
+    let parsed = parse(document.as_bytes(), CheckStrictness::Strict);
     let config = Arc::new(parsed.expect("a good document").0);
-    let engine = Engine::beside(Statistics::new());
+    let engine = Engine::without_telemetry(GatewayStatistics::new());
     engine.apply(config).expect("it answers");
     assert!(TcpListener::bind(("127.0.0.1", port)).is_ok());
 }

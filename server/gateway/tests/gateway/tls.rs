@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::{Request, Version};
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use krakend_gateway::Port;
+use krakend_gateway::PortSettings;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -21,48 +21,52 @@ use crate::support::*;
 const USER: &str =
     r#"{"endpoint": "/user", "input_headers": ["*"], "backend": [{"url_pattern": "/user"}]}"#;
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type CertificateAuthority = CertifiedIssuer<'static, KeyPair>;
 
-fn authority() -> Authority {
+fn new_ca() -> CertificateAuthority {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
 /// Writes `NAME.pem` and `NAME.key` for a host, and returns both as rustls wants them.
-fn certify(dir: &Path, name: &str, authority: &Authority) -> (Vec<u8>, PrivateKeyDer<'static>) {
+fn issue_certificate(
+    dir: &Path,
+    name: &str,
+    ca: &CertificateAuthority,
+) -> (Vec<u8>, PrivateKeyDer<'static>) {
     let key = KeyPair::generate().unwrap();
     let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-    let certificate = params.signed_by(&key, authority).unwrap();
+    let certificate = params.signed_by(&key, ca).unwrap();
     std::fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
     std::fs::write(dir.join(format!("{name}.pem")), certificate.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
     (certificate.der().to_vec(), key)
 }
 
-fn pair(dir: &Path, name: &str) -> serde_json::Value {
+fn key_pair_config(dir: &Path, name: &str) -> serde_json::Value {
     json!({"public_key": dir.join(format!("{name}.pem")), "private_key": dir.join(format!("{name}.key"))})
 }
 
-fn port(tls: serde_json::Value) -> Port {
+fn port(tls: serde_json::Value) -> PortSettings {
     let root = json!({ "tls": tls });
-    Port::load(root.as_object().unwrap()).unwrap()
+    PortSettings::load(root.as_object().unwrap()).unwrap()
 }
 
-struct Client {
-    authority: Vec<u8>,
+struct TlsClient {
+    ca: Vec<u8>,
     certificate: Option<(Vec<u8>, PrivateKeyDer<'static>)>,
     protocols: Vec<Vec<u8>>,
 }
 
-impl Client {
+impl TlsClient {
     async fn connect(
         &self,
-        gateway: &Gateway,
+        gateway: &TestGateway,
         host: &str,
     ) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
-        roots.add(self.authority.clone().into()).unwrap();
+        roots.add(self.ca.clone().into()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -83,23 +87,23 @@ impl Client {
     }
 }
 
-fn client(authority: &Authority) -> Client {
-    Client {
-        authority: authority.der().to_vec(),
+fn client(ca: &CertificateAuthority) -> TlsClient {
+    TlsClient {
+        ca: ca.der().to_vec(),
         certificate: None,
         protocols: Vec::new(),
     }
 }
 
 /// The status line of an answer over HTTP/1.1; nothing when the connection ends before.
-async fn ask(mut stream: TlsStream<TcpStream>) -> String {
+async fn get_status_line(mut stream: TlsStream<TcpStream>) -> String {
     let request = b"GET /user HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     if stream.write_all(request).await.is_ok() {
         // A client that is refused learns it only when it reads.
-        let _ = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut response).await;
     }
-    String::from_utf8_lossy(&answer)
+    String::from_utf8_lossy(&response)
         .lines()
         .next()
         .unwrap_or_default()
@@ -107,44 +111,49 @@ async fn ask(mut stream: TlsStream<TcpStream>) -> String {
 }
 
 #[tokio::test]
-async fn each_host_is_shown_its_certificate_and_plain_http_is_told() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
+async fn each_host_name_gets_its_certificate_and_plain_http_gets_an_error() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), new_ca());
     for name in ["a.test", "b.test"] {
-        certify(dir.path(), name, &authority);
+        issue_certificate(dir.path(), name, &ca);
     }
-    let gateway = Gateway::start(&Backend::start().await, USER);
-    let keys = [pair(dir.path(), "a.test"), pair(dir.path(), "b.test")];
-    gateway.server.set_port(port(json!({ "keys": keys })));
-    let client = client(&authority);
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
+    let keys = [
+        key_pair_config(dir.path(), "a.test"),
+        key_pair_config(dir.path(), "b.test"),
+    ];
+    gateway
+        .server
+        .set_port_settings(port(json!({ "keys": keys })));
+    let client = client(&ca);
     for name in ["a.test", "b.test"] {
         let stream = client.connect(&gateway, name).await.unwrap();
-        assert_eq!(ask(stream).await, "HTTP/1.1 200 OK", "{name}");
+        assert_eq!(get_status_line(stream).await, "HTTP/1.1 200 OK", "{name}");
     }
     assert!(client.connect(&gateway, "c.test").await.is_err());
     let mut plain = TcpStream::connect(gateway.server.local_addr())
         .await
         .unwrap();
     plain.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    let _ = plain.read_to_string(&mut answer).await;
+    let mut response = String::new();
+    let _ = plain.read_to_string(&mut response).await;
     assert!(
-        answer.ends_with("sent an HTTP request to an HTTPS server.\n"),
-        "{answer}"
+        response.ends_with("sent an HTTP request to an HTTPS server.\n"),
+        "{response}"
     );
 }
 
 #[tokio::test]
 async fn http2_is_spoken_and_looks_like_http1_to_backends() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
-    certify(dir.path(), "a.test", &authority);
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, USER);
-    gateway
-        .server
-        .set_port(port(json!({"keys": [pair(dir.path(), "a.test")]})));
-    let client = Client {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), new_ca());
+    issue_certificate(dir.path(), "a.test", &ca);
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, USER);
+    gateway.server.set_port_settings(port(
+        json!({"keys": [key_pair_config(dir.path(), "a.test")]}),
+    ));
+    let client = TlsClient {
         protocols: vec![b"h2".to_vec()],
-        ..client(&authority)
+        ..client(&ca)
     };
     let stream = client.connect(&gateway, "a.test").await.unwrap();
     let io = TokioIo::new(stream);
@@ -155,15 +164,15 @@ async fn http2_is_spoken_and_looks_like_http1_to_backends() {
         .header("cookie", "a=1")
         .header("cookie", "b=2");
     let request = request.body(Empty::<bytes::Bytes>::new()).unwrap();
-    let answer = sender.send_request(request).await.unwrap();
+    let response = sender.send_request(request).await.unwrap();
     assert_eq!(
-        (answer.status().as_u16(), answer.version()),
+        (response.status().as_u16(), response.version()),
         (200, Version::HTTP_2)
     );
-    answer.into_body().collect().await.unwrap();
-    let seen = backend.last().headers;
-    assert_eq!(seen["cookie"], "a=1; b=2");
-    assert_eq!(seen["x-forwarded-host"], "a.test");
+    response.into_body().collect().await.unwrap();
+    let received = backend.last_request().headers;
+    assert_eq!(received["cookie"], "a=1; b=2");
+    assert_eq!(received["x-forwarded-host"], "a.test");
     // A draining gateway sends its clients away.
     gateway.engine.set_draining(true);
     let request = Request::get("https://a.test/user")
@@ -175,54 +184,62 @@ async fn http2_is_spoken_and_looks_like_http1_to_backends() {
 
 #[tokio::test]
 async fn clients_without_a_certificate_are_refused_where_one_is_needed() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
-    certify(dir.path(), "a.test", &authority);
-    let certificate = certify(dir.path(), "client", &authority);
-    let ca = dir.path().join("ca.pem");
-    std::fs::write(&ca, authority.pem()).unwrap();
-    let gateway = Gateway::start(&Backend::start().await, USER);
-    let keys = [pair(dir.path(), "a.test")];
-    let open = client(&authority).connect(&gateway, "a.test").await;
+    let (dir, ca) = (tempfile::tempdir().unwrap(), new_ca());
+    issue_certificate(dir.path(), "a.test", &ca);
+    let certificate = issue_certificate(dir.path(), "client", &ca);
+    let ca_file = dir.path().join("ca.pem");
+    std::fs::write(&ca_file, ca.pem()).unwrap();
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
+    let keys = [key_pair_config(dir.path(), "a.test")];
+    let open = client(&ca).connect(&gateway, "a.test").await;
     assert!(open.is_err(), "no TLS yet");
-    gateway.server.set_port(port(json!({ "keys": keys })));
-    let before = client(&authority)
-        .connect(&gateway, "a.test")
-        .await
-        .unwrap();
-    gateway.server.set_port(port(json!({
-        "keys": keys, "enable_mtls": true, "ca_certs": [ca], "disable_system_ca_pool": true,
+    gateway
+        .server
+        .set_port_settings(port(json!({ "keys": keys })));
+    let before = client(&ca).connect(&gateway, "a.test").await.unwrap();
+    gateway.server.set_port_settings(port(json!({
+        "keys": keys, "enable_mtls": true, "ca_certs": [ca_file], "disable_system_ca_pool": true,
     })));
-    assert_eq!(ask(before).await, "", "it was let in under other rules");
-    let without = client(&authority).connect(&gateway, "a.test").await;
-    if let Ok(stream) = without {
-        assert_eq!(ask(stream).await, "");
+    assert_eq!(
+        get_status_line(before).await,
+        "",
+        "it was let in under other rules"
+    );
+    let without_certificate = client(&ca).connect(&gateway, "a.test").await;
+    if let Ok(stream) = without_certificate {
+        assert_eq!(get_status_line(stream).await, "");
     }
-    let with = Client {
+    let with_certificate = TlsClient {
         certificate: Some(certificate),
-        ..client(&authority)
+        ..client(&ca)
     };
-    let stream = with.connect(&gateway, "a.test").await.unwrap();
-    assert_eq!(ask(stream).await, "HTTP/1.1 200 OK");
+    let stream = with_certificate.connect(&gateway, "a.test").await.unwrap();
+    assert_eq!(get_status_line(stream).await, "HTTP/1.1 200 OK");
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_shown_and_a_broken_one_is_not() {
-    let (dir, first, second) = (tempfile::tempdir().unwrap(), authority(), authority());
-    certify(dir.path(), "a.test", &first);
-    let gateway = Gateway::start(&Backend::start().await, USER);
-    gateway
-        .server
-        .set_port(port(json!({"keys": [pair(dir.path(), "a.test")]})));
+async fn a_renewed_certificate_is_served_and_a_broken_one_is_not() {
+    let (dir, first, second) = (tempfile::tempdir().unwrap(), new_ca(), new_ca());
+    issue_certificate(dir.path(), "a.test", &first);
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
+    gateway.server.set_port_settings(port(
+        json!({"keys": [key_pair_config(dir.path(), "a.test")]}),
+    ));
     assert!(client(&first).connect(&gateway, "a.test").await.is_ok());
     // Nobody says so: the files are looked at.
-    certify(dir.path(), "a.test", &second);
-    let began = std::time::Instant::now();
+    issue_certificate(dir.path(), "a.test", &second);
+    let started = std::time::Instant::now();
     while client(&second).connect(&gateway, "a.test").await.is_err() {
-        assert!(began.elapsed().as_secs() < 20, "never shown");
+        assert!(started.elapsed().as_secs() < 20, "never shown");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     std::fs::write(dir.path().join("a.test.key"), "no key").unwrap();
-    let error = gateway.server.renew().await.unwrap_err().to_string();
+    let error = gateway
+        .server
+        .reload_certificates()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("a.test.key") && error.starts_with("tls.keys[0]"),
         "{error}"
@@ -232,11 +249,13 @@ async fn a_renewed_certificate_is_shown_and_a_broken_one_is_not() {
 
 #[tokio::test]
 async fn a_rejected_handshake_is_counted_and_a_probe_is_not() {
-    let (dir, unknown) = (tempfile::tempdir().unwrap(), authority());
-    certify(dir.path(), "a.test", &authority());
-    let gateway = Gateway::start(&Backend::start().await, USER);
-    let keys = [pair(dir.path(), "a.test")];
-    gateway.server.set_port(port(json!({ "keys": keys })));
+    let (dir, unknown) = (tempfile::tempdir().unwrap(), new_ca());
+    issue_certificate(dir.path(), "a.test", &new_ca());
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
+    let keys = [key_pair_config(dir.path(), "a.test")];
+    gateway
+        .server
+        .set_port_settings(port(json!({ "keys": keys })));
     drop(gateway.write("").await);
     assert!(client(&unknown).connect(&gateway, "a.test").await.is_err());
     eventually("both connections have ended", || {
@@ -253,32 +272,32 @@ async fn a_rejected_handshake_is_counted_and_a_probe_is_not() {
 
 #[tokio::test]
 async fn a_connection_outlives_a_version_with_other_keys() {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
+    let (dir, ca) = (tempfile::tempdir().unwrap(), new_ca());
     let keys = ["a.test", "b.test"].map(|name| {
-        certify(dir.path(), name, &authority);
-        [pair(dir.path(), name)]
+        issue_certificate(dir.path(), name, &ca);
+        [key_pair_config(dir.path(), name)]
     });
-    let gateway = Gateway::start(&Backend::start().await, USER);
-    gateway.server.set_port(port(json!({"keys": keys[0]})));
-    let open = client(&authority)
-        .connect(&gateway, "a.test")
-        .await
-        .unwrap();
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
     gateway
         .server
-        .set_port(port(json!({"keys": keys[1], "min_version": "TLS12"})));
-    assert_eq!(ask(open).await, "HTTP/1.1 200 OK");
+        .set_port_settings(port(json!({"keys": keys[0]})));
+    let open = client(&ca).connect(&gateway, "a.test").await.unwrap();
+    gateway
+        .server
+        .set_port_settings(port(json!({"keys": keys[1], "min_version": "TLS12"})));
+    assert_eq!(get_status_line(open).await, "HTTP/1.1 200 OK");
 }
 
 #[tokio::test]
 async fn a_connection_that_never_begins_its_handshake_counts_as_idle() {
     let dir = tempfile::tempdir().unwrap();
-    certify(dir.path(), "a.test", &authority());
-    let root = json!({"idle_timeout": "200ms", "tls": {"keys": [pair(dir.path(), "a.test")]}});
-    let gateway = Gateway::unconfigured();
+    issue_certificate(dir.path(), "a.test", &new_ca());
+    let root =
+        json!({"idle_timeout": "200ms", "tls": {"keys": [key_pair_config(dir.path(), "a.test")]}});
+    let gateway = TestGateway::unconfigured();
     gateway
         .server
-        .set_port(Port::load(root.as_object().unwrap()).unwrap());
+        .set_port_settings(PortSettings::load(root.as_object().unwrap()).unwrap());
     assert_eq!(
         crate::raw::read_to_end(&mut gateway.write("").await).await,
         ""
@@ -287,18 +306,18 @@ async fn a_connection_that_never_begins_its_handshake_counts_as_idle() {
 
 #[tokio::test]
 async fn a_connection_ends_after_its_authority_is_replaced_in_place() {
-    let (dir, first, second) = (tempfile::tempdir().unwrap(), authority(), authority());
-    certify(dir.path(), "a.test", &first);
-    let ca = dir.path().join("ca.pem");
-    let tls = json!({"keys": [pair(dir.path(), "a.test")], "enable_mtls": true, "ca_certs": [ca], "disable_system_ca_pool": true});
-    let gateway = Gateway::start(&Backend::start().await, USER);
+    let (dir, first, second) = (tempfile::tempdir().unwrap(), new_ca(), new_ca());
+    issue_certificate(dir.path(), "a.test", &first);
+    let ca_file = dir.path().join("ca.pem");
+    let tls = json!({"keys": [key_pair_config(dir.path(), "a.test")], "enable_mtls": true, "ca_certs": [ca_file], "disable_system_ca_pool": true});
+    let gateway = TestGateway::start(&MockBackend::start().await, USER);
     let trust = |pem: String| {
-        std::fs::write(&ca, pem).unwrap();
-        gateway.server.set_port(port(tls.clone()));
+        std::fs::write(&ca_file, pem).unwrap();
+        gateway.server.set_port_settings(port(tls.clone()));
     };
     trust(first.pem());
-    let client = Client {
-        certificate: Some(certify(dir.path(), "client", &first)),
+    let client = TlsClient {
+        certificate: Some(issue_certificate(dir.path(), "client", &first)),
         ..client(&first)
     };
     let mut stream = client.connect(&gateway, "a.test").await.unwrap();

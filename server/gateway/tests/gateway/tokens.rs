@@ -13,9 +13,9 @@ use crate::support::*;
 const SECRET: &str = "a secret of the tests, known to all";
 
 /// A set with this secret under these names.
-pub fn keys(names: &[&str]) -> String {
+pub fn keys(key_ids: &[&str]) -> String {
     let k = BASE64_URL_SAFE_NO_PAD.encode(SECRET);
-    let keys: Vec<_> = names
+    let keys: Vec<_> = key_ids
         .iter()
         .map(|kid| json!({"kty": "oct", "kid": kid, "k": k}))
         .collect();
@@ -55,42 +55,38 @@ pub fn key_file() -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn only_who_brings_a_good_token_gets_to_the_backend() {
+async fn only_requests_with_a_valid_token_reach_the_backend() {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap()
         .as_secs();
-    let good = |claims: Value| ("authorization", format!("Bearer {}", token("k", &claims)));
+    let bearer = |claims: Value| ("authorization", format!("Bearer {}", token("k", &claims)));
     let header = |name: &'static str, value: String| (name, value);
     let nested = json!({"roles": ["admin"], "roles_key": "app.roles", "roles_key_is_nested": true});
     let scopes = json!({"scopes": ["read", "write"], "scopes_key": "scope"});
     let all = json!({"scopes": ["read", "write"], "scopes_key": "scope", "scopes_matcher": "all"});
     let plain = json!({});
-    let elsewhere = json!({"auth_header_name": "x-token", "cookie_key": "session"});
-    let words = token("k", &json!({}));
+    let custom_location = json!({"auth_header_name": "x-token", "cookie_key": "session"});
+    let jwt = token("k", &json!({}));
     let cases = [
         (&plain, header("x-nothing", String::new()), 401),
-        (&plain, good(json!({})), 200),
-        (&plain, header("authorization", words.clone()), 200),
+        (&plain, bearer(json!({})), 200),
+        (&plain, header("authorization", jwt.clone()), 200),
         (
             &plain,
-            header("authorization", format!("bEARER {words}")),
+            header("authorization", format!("bEARER {jwt}")),
+            200,
+        ),
+        (&plain, header("authorization", format!("Basic {jwt}")), 401),
+        (&plain, header("authorization", format!("{jwt}A")), 401),
+        (
+            &plain,
+            header("cookie", format!("a=b; access_token={jwt}")),
             200,
         ),
         (
             &plain,
-            header("authorization", format!("Basic {words}")),
-            401,
-        ),
-        (&plain, header("authorization", format!("{words}A")), 401),
-        (
-            &plain,
-            header("cookie", format!("a=b; access_token={words}")),
-            200,
-        ),
-        (
-            &plain,
-            header("cookie", format!("a=b; access_token={words}A")),
+            header("cookie", format!("a=b; access_token={jwt}A")),
             401,
         ),
         (
@@ -114,68 +110,72 @@ async fn only_who_brings_a_good_token_gets_to_the_backend() {
             ),
             401,
         ),
-        (&plain, good(json!({"exp": now - 100})), 401),
+        (&plain, bearer(json!({"exp": now - 100})), 401),
         (
             &json!({"leeway": "1h"}),
-            good(json!({"exp": now - 100})),
+            bearer(json!({"exp": now - 100})),
             200,
         ),
         (
             &plain,
-            good(json!({"exp": now + 100, "nbf": now - 100})),
+            bearer(json!({"exp": now + 100, "nbf": now - 100})),
             200,
         ),
-        (&json!({"issuer": "me"}), good(json!({"iss": "you"})), 401),
+        (&json!({"issuer": "me"}), bearer(json!({"iss": "you"})), 401),
         (
             &json!({"audience": ["here"]}),
-            good(json!({"aud": "there"})),
+            bearer(json!({"aud": "there"})),
             401,
         ),
         (
             &json!({"roles": ["admin"]}),
-            good(json!({"roles": "user admin"})),
+            bearer(json!({"roles": "user admin"})),
             200,
         ),
         (
             &json!({"roles": ["admin"]}),
-            good(json!({"roles": ["user"]})),
+            bearer(json!({"roles": ["user"]})),
             403,
         ),
-        (&nested, good(json!({"app": {"roles": ["admin"]}})), 200),
-        (&nested, good(json!({"app.roles": ["admin"]})), 403),
-        (&scopes, good(json!({"scope": "read"})), 200),
-        (&scopes, good(json!({})), 403),
-        (&all, good(json!({"scope": "read"})), 403),
-        (&all, good(json!({"scope": "write read"})), 200),
-        (&elsewhere, header("x-token", words.clone()), 200),
+        (&nested, bearer(json!({"app": {"roles": ["admin"]}})), 200),
+        (&nested, bearer(json!({"app.roles": ["admin"]})), 403),
+        (&scopes, bearer(json!({"scope": "read"})), 200),
+        (&scopes, bearer(json!({})), 403),
+        (&all, bearer(json!({"scope": "read"})), 403),
+        (&all, bearer(json!({"scope": "write read"})), 200),
+        (&custom_location, header("x-token", jwt.clone()), 200),
         (
-            &elsewhere,
-            header("cookie", format!("session={words}")),
+            &custom_location,
+            header("cookie", format!("session={jwt}")),
             200,
         ),
-        (&elsewhere, header("authorization", words.clone()), 401),
+        (&custom_location, header("authorization", jwt.clone()), 401),
     ];
-    let (backend, file) = (Backend::start().await, key_file());
-    let endpoints = cases.iter().enumerate().map(|(at, (validator, ..))| {
+    let (backend, file) = (MockBackend::start().await, key_file());
+    let endpoints = cases.iter().enumerate().map(|(index, (validator, ..))| {
         let mut validator = (*validator).clone();
         validator["jwk_local_path"] = json!(file.path());
-        endpoint(&format!("/{at}"), "/user", &validator)
+        endpoint(&format!("/{index}"), "/user", &validator)
     });
-    let gateway = Gateway::start(&backend, &endpoints.collect::<Vec<_>>().join(","));
+    let gateway = TestGateway::start(&backend, &endpoints.collect::<Vec<_>>().join(","));
     let client = client();
-    for (at, (validator, (name, value), status)) in cases.iter().enumerate() {
-        let asked = backend.asked();
-        let request = Request::get(gateway.url(&format!("/{at}"))).header(*name, value);
-        let answer = send(&client, request).await;
-        let told = format!("{validator} {name}: {value}");
-        assert_eq!(answer.status, *status, "{told}");
-        assert_eq!(backend.asked() > asked, *status == 200, "{told}");
-        assert_eq!(answer.body.is_empty(), *status != 200, "{told}");
+    for (index, (validator, (name, value), status)) in cases.iter().enumerate() {
+        let count_before = backend.request_count();
+        let request = Request::get(gateway.url(&format!("/{index}"))).header(*name, value);
+        let response = send(&client, request).await;
+        let context = format!("{validator} {name}: {value}");
+        assert_eq!(response.status, *status, "{context}");
+        assert_eq!(
+            backend.request_count() > count_before,
+            *status == 200,
+            "{context}"
+        );
+        assert_eq!(response.body.is_empty(), *status != 200, "{context}");
     }
 }
 
 #[tokio::test]
-async fn keys_may_lie_in_an_encrypted_file() {
+async fn keys_can_be_loaded_from_an_encrypted_file() {
     let sealed: Value = serde_json::from_str(include_str!("../keys/sealed.json")).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     let bytes = BASE64_STANDARD.decode(sealed["file"].as_str().unwrap());
@@ -183,8 +183,8 @@ async fn keys_may_lie_in_an_encrypted_file() {
     let options = json!({
         "jwk_local_path": file.path(), "secret_url": sealed["secret_url"], "cypher_key": sealed["cypher_key"],
     });
-    let backend = Backend::start().await;
-    let gateway = Gateway::start(&backend, &endpoint("/a", "/user", &options));
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::start(&backend, &endpoint("/a", "/user", &options));
     for (kid, status) in [("k", 200), ("other", 401)] {
         let request = Request::get(gateway.url("/a"));
         let request = request.header("authorization", token(kid, &json!({})));
@@ -193,61 +193,61 @@ async fn keys_may_lie_in_an_encrypted_file() {
 }
 
 #[tokio::test]
-async fn the_backend_learns_who_came_and_clients_cannot_claim_it_themselves() {
-    let (backend, file) = (Backend::start().await, key_file());
+async fn claims_are_propagated_to_the_backend_and_clients_cannot_spoof_them() {
+    let (backend, file) = (MockBackend::start().await, key_file());
     let pairs = json!([
         ["sub", "x-user"],
         ["app.groups", "x-groups"],
         ["missing", "x-missing"]
     ]);
-    let one = json!({"jwk_local_path": file.path(), "propagate_claims": pairs});
-    let mut lists = one.clone();
+    let joined = json!({"jwk_local_path": file.path(), "propagate_claims": pairs});
+    let mut lists = joined.clone();
     lists["propagate_claims_preserve_array"] = json!(true);
     let endpoints = [
-        endpoint("/one", "/of/{JWT.sub}/{JWT.missing}?n={JWT.n}", &one),
+        endpoint("/one", "/of/{JWT.sub}/{JWT.missing}?n={JWT.n}", &joined),
         endpoint("/lists", "/user", &lists),
     ];
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
     let claims = json!({"sub": "a/b c", "n": 7.0, "app": {"groups": ["x", "y"]}});
-    let ask = async |path: &str, claims: &Value| {
+    let status_of = async |path: &str, claims: &Value| {
         let request = Request::get(gateway.url(path))
             .header("authorization", token("k", claims))
             .header("x-user", "root")
             .header("x-missing", "root");
         send(&client(), request).await.status
     };
-    let seen = |name: &str| {
-        let last = backend.last();
+    let received = |name: &str| {
+        let last = backend.last_request();
         let values = last.headers.get_all(name).iter();
         values
             .map(|value| value.to_str().unwrap().to_owned())
             .collect::<Vec<_>>()
     };
-    assert_eq!(ask("/one", &claims).await, 200);
+    assert_eq!(status_of("/one", &claims).await, 200);
     assert_eq!(
-        backend.last().uri,
+        backend.last_request().uri,
         "/of/a/b%20c/%7B%7B.JWT.missing%7D%7D?n=7"
     );
     assert_eq!(
-        (seen("x-user"), seen("x-groups")),
+        (received("x-user"), received("x-groups")),
         (vec!["a/b c".into()], vec!["x,y".into()])
     );
-    assert_eq!(seen("x-missing"), [""]);
-    assert_eq!(ask("/lists", &claims).await, 200);
+    assert_eq!(received("x-missing"), [""]);
+    assert_eq!(status_of("/lists", &claims).await, 200);
     assert_eq!(
-        (seen("x-groups"), seen("x-missing")),
+        (received("x-groups"), received("x-missing")),
         (vec!["x".into(), "y".into()], vec![String::new()])
     );
-    assert_eq!(ask("/lists", &json!({"sub": "a\nb"})).await, 401);
+    assert_eq!(status_of("/lists", &json!({"sub": "a\nb"})).await, 401);
 }
 
 #[tokio::test]
 async fn expressions_of_an_endpoint_see_the_token() {
-    let (backend, file) = (Backend::start().await, key_file());
+    let (backend, file) = (MockBackend::start().await, key_file());
     let plain = endpoint("/a", "/user", &json!({"jwk_local_path": file.path()}));
     let mut guarded: Value = serde_json::from_str(&plain).unwrap();
     guarded["extra_config"]["validation/cel"] = json!([{"check_expr": "JWT.level == 'high'"}]);
-    let gateway = Gateway::start(&backend, &guarded.to_string());
+    let gateway = TestGateway::start(&backend, &guarded.to_string());
     for (claims, status) in [
         (json!({"level": "high"}), 200),
         (json!({"level": "low"}), 401),
@@ -259,28 +259,33 @@ async fn expressions_of_an_endpoint_see_the_token() {
 }
 
 /// Serves an endpoint that takes tokens, with a revoker for so many of them, or with none.
-fn apply_revoker(gateway: &Gateway, backend: &Backend, guarded: &str, tokens: Option<u64>) {
-    let revoker = |tokens| json!({"N": tokens, "P": 1e-6, "TTL": 3600, "hash_name": "optimal", "port": 1234, "token_keys": ["jti"]});
+fn apply_revoker(
+    gateway: &TestGateway,
+    backend: &MockBackend,
+    guarded: &str,
+    capacity: Option<u64>,
+) {
+    let revoker = |capacity| json!({"N": capacity, "P": 1e-6, "TTL": 3600, "hash_name": "optimal", "port": 1234, "token_keys": ["jti"]});
     let document = json!({
         "version": 3, "host": [format!("http://{}", backend.address)],
         "endpoints": [serde_json::from_str::<Value>(guarded).unwrap()],
-        "extra_config": match tokens {
-            Some(tokens) => json!({"auth/revoker": revoker(tokens)}),
+        "extra_config": match capacity {
+            Some(capacity) => json!({"auth/revoker": revoker(capacity)}),
             None => json!({}),
         },
     });
     let parsed = krakend_gateway::parse(
         document.to_string().as_bytes(),
-        krakend_gateway::Strictness::Strict,
+        krakend_gateway::CheckStrictness::Strict,
     );
     let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}"));
     gateway.engine.apply(Arc::new(config)).unwrap();
 }
 
 /// What whoever has these tokens is answered.
-async fn statuses<const N: usize>(gateway: &Gateway, tokens: [&str; N]) -> [u16; N] {
+async fn statuses<const N: usize>(gateway: &TestGateway, token_ids: [&str; N]) -> [u16; N] {
     let mut statuses = [0; N];
-    for (status, jti) in statuses.iter_mut().zip(tokens) {
+    for (status, jti) in statuses.iter_mut().zip(token_ids) {
         let token = token("k", &json!({"jti": jti}));
         let request = Request::get(gateway.url("/a")).header("authorization", token);
         *status = send(&client(), request).await.status;
@@ -290,9 +295,9 @@ async fn statuses<const N: usize>(gateway: &Gateway, tokens: [&str; N]) -> [u16;
 
 #[tokio::test]
 async fn a_revoked_token_is_refused_also_by_the_next_configuration() {
-    let (backend, file) = (Backend::start().await, key_file());
+    let (backend, file) = (MockBackend::start().await, key_file());
     let guarded = endpoint("/a", "/user", &json!({"jwk_local_path": file.path()}));
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     assert!(!gateway.engine.revoke(b"jti-a"));
     apply_revoker(&gateway, &backend, &guarded, Some(1_000));
     assert_eq!(statuses(&gateway, ["a"]).await, [200]);
@@ -303,14 +308,14 @@ async fn a_revoked_token_is_refused_also_by_the_next_configuration() {
 }
 
 #[tokio::test]
-async fn a_revocation_that_is_kept_outlives_the_process_and_a_configuration_without_revoker() {
-    let (backend, file) = (Backend::start().await, key_file());
+async fn a_persisted_revocation_outlives_the_process_and_a_configuration_without_revoker() {
+    let (backend, file) = (MockBackend::start().await, key_file());
     let directory = tempfile::tempdir().unwrap();
-    let kept = directory.path().join("revoked");
+    let revocation_file = directory.path().join("revoked");
     let guarded = endpoint("/a", "/user", &json!({"jwk_local_path": file.path()}));
     for (round, jti) in ["a", "b"].into_iter().enumerate() {
-        let gateway = Gateway::unconfigured();
-        gateway.engine.keep_revocations(&kept);
+        let gateway = TestGateway::unconfigured();
+        gateway.engine.persist_revocations(&revocation_file);
         apply_revoker(&gateway, &backend, &guarded, Some(1_000));
         let before = [[200, 200], [401, 200]][round];
         assert_eq!(statuses(&gateway, ["a", "b"]).await, before);
@@ -324,19 +329,24 @@ async fn a_revocation_that_is_kept_outlives_the_process_and_a_configuration_with
     // Whoever revokes hears of what cannot be kept.
     let gone = directory.path().join("gone");
     std::fs::create_dir(&gone).unwrap();
-    let gateway = Gateway::unconfigured();
-    gateway.engine.keep_revocations(gone.join("revoked"));
+    let gateway = TestGateway::unconfigured();
+    gateway.engine.persist_revocations(gone.join("revoked"));
     apply_revoker(&gateway, &backend, &guarded, Some(1_000));
     std::fs::remove_dir_all(&gone).unwrap();
-    let many = vec![0; 2 << 20];
-    assert!(gateway.engine.revoke_all(&[b"jti-a", &many]).is_err());
+    let large_claim = vec![0; 2 << 20];
+    assert!(
+        gateway
+            .engine
+            .revoke_all(&[b"jti-a", &large_claim])
+            .is_err()
+    );
     assert_eq!(statuses(&gateway, ["a", "b"]).await, [401, 200]);
 }
 
 #[tokio::test]
-async fn objects_of_an_answer_become_tokens_that_a_validator_takes() {
-    let (backend, file) = (Backend::start().await, key_file());
-    let signing = |path: &str, url_pattern: &str, options: Value| {
+async fn the_signer_turns_response_objects_into_tokens_that_a_validator_accepts() {
+    let (backend, file) = (MockBackend::start().await, key_file());
+    let signer_endpoint = |path: &str, url_pattern: &str, options: Value| {
         let mut signer = json!({"alg": "HS256", "kid": "k", "jwk_local_path": file.path(), "disable_jwk_security": true});
         let members = signer.as_object_mut().unwrap();
         members.extend(options.as_object().unwrap().clone());
@@ -345,30 +355,30 @@ async fn objects_of_an_answer_become_tokens_that_a_validator_takes() {
             .to_string()
     };
     let endpoints = [
-        signing(
+        signer_endpoint(
             "/compact",
             "/deep",
             json!({"keys_to_sign": ["a", "l", "missing"]}),
         ),
-        signing(
+        signer_endpoint(
             "/full",
             "/deep",
             json!({"keys_to_sign": ["a"], "full": true, "typ": "at+jwt"}),
         ),
-        signing("/fails", "/fails", json!({"keys_to_sign": ["a"]})),
+        signer_endpoint("/fails", "/fails", json!({"keys_to_sign": ["a"]})),
         endpoint("/guarded", "/user", &json!({"jwk_local_path": file.path()})),
     ];
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
-    let answer = gateway.get("/compact").await;
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
+    let response = gateway.get("/compact").await;
     for name in ["x-krakend", "x-krakend-completed"] {
-        assert_eq!(answer.header(name), None);
+        assert_eq!(response.header(name), None);
     }
-    let answer = answer.json();
+    let response = response.json();
     assert_eq!(
-        (&answer["l"], answer.get("n")),
+        (&response["l"], response.get("n")),
         (&json!([{"x": 1}]), Some(&Value::Null))
     );
-    let token = answer["a"].as_str().unwrap();
+    let token = response["a"].as_str().unwrap();
     let expected = BASE64_URL_SAFE_NO_PAD.encode(r#"{"b":1,"c":{"d":2}}"#);
     assert_eq!(token.split('.').nth(1), Some(expected.as_str()));
     let request = Request::get(gateway.url("/guarded")).header("authorization", token);
@@ -387,24 +397,24 @@ async fn objects_of_an_answer_become_tokens_that_a_validator_takes() {
 
 #[tokio::test]
 async fn a_client_cannot_send_a_propagated_header_with_underscores() {
-    let (backend, keys) = (Backend::start().await, key_file());
+    let (backend, keys) = (MockBackend::start().await, key_file());
     let validator = json!({"alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true, "propagate_claims": [["sub", "x-user"]]});
     let endpoint = json!({"input_headers": ["*"], "extra_config": {"auth/validator": validator}});
-    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    let gateway = TestGateway::with_endpoint(backend.address, endpoint);
     let token = token("k", &json!({"sub": "ada"}));
     let headers = format!("Authorization: Bearer {token}\r\nX_User: eve\r\nX_Other: 1\r\n");
     gateway.exchange("GET /a", &headers).await;
     let received =
-        ["x-user", "x_user", "x_other"].map(|it| backend.last().headers.contains_key(it));
+        ["x-user", "x_user", "x_other"].map(|it| backend.last_request().headers.contains_key(it));
     assert_eq!(received, [true, false, true]);
 }
 
 #[tokio::test]
 async fn the_rest_of_a_wildcard_does_not_take_the_place_of_an_empty_claim() {
-    let (backend, keys) = (Backend::start().await, key_file());
+    let (backend, keys) = (MockBackend::start().await, key_file());
     let validator =
         json!({"alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true});
-    let gateway = Gateway::start(
+    let gateway = TestGateway::start(
         &backend,
         &endpoint("/f/*", "/tenants/{JWT.org}", &validator),
     );
@@ -412,7 +422,7 @@ async fn the_rest_of_a_wildcard_does_not_take_the_place_of_an_empty_claim() {
     for claims in [json!({"org": ""}), json!({})] {
         let header = format!("Authorization: Bearer {}\r\n", token("k", &claims));
         gateway.exchange("GET /f/acme", &header).await;
-        paths.push(backend.last().uri);
+        paths.push(backend.last_request().uri);
     }
     assert!(
         paths[0] == paths[1] && paths[0].contains("JWT.org"),

@@ -21,7 +21,7 @@ use crate::support::*;
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n";
 
 /// Its backend responds once it has the whole chunked body, which ends with an empty line as a head does.
-async fn gateway(send_timeout: Duration, extra_config: Value) -> Gateway {
+async fn gateway(send_timeout: Duration, extra_config: Value) -> TestGateway {
     let backend = raw::backend(|mut stream| async move {
         read_head(&mut stream).await;
         if read_head(&mut stream).await.is_some() {
@@ -34,7 +34,7 @@ async fn gateway(send_timeout: Duration, extra_config: Value) -> Gateway {
         ..ConnectionLimits::DEFAULT
     };
     let endpoint = json!({"method": "POST", "timeout": "1h", "extra_config": extra_config});
-    Gateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint)
+    TestGateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint)
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn a_stalled_body_gets_408_over_both_protocols_whether_it_is_streamed_or_b
         let first = Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"ab")));
         let body = StreamBody::new(stream::iter([first]).chain(stream::pending()));
         let response = sender.send_request(Request::post("http://x/a").body(body).unwrap());
-        let response = tokio::time::timeout(raw::PATIENCE, response).await;
+        let response = tokio::time::timeout(raw::TEST_TIMEOUT, response).await;
         assert_eq!(response.unwrap().unwrap().status(), 408, "{extra_config}");
     }
 }
@@ -99,7 +99,7 @@ async fn write_frame(client: &mut TcpStream, kind: u8, flags: u8, stream_id: u32
 }
 
 /// Opens an HTTP/2 connection, with an unfinished upload on stream 1.
-async fn begin_upload(gateway: &Gateway) -> TcpStream {
+async fn begin_upload(gateway: &TestGateway) -> TcpStream {
     let mut client = gateway.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     client.set_nodelay(true).unwrap();
     write_frame(&mut client, SETTINGS, 0, 0, b"").await;
@@ -113,7 +113,7 @@ async fn await_response(client: &mut TcpStream, stream_id: u32) -> bool {
     let mut is_closing = false;
     loop {
         let mut header = [0; 9];
-        let read = tokio::time::timeout(raw::PATIENCE, client.read_exact(&mut header));
+        let read = tokio::time::timeout(raw::TEST_TIMEOUT, client.read_exact(&mut header));
         read.await.unwrap().expect("the connection stays open");
         let mut payload = vec![0; usize::from(u16::from_be_bytes([header[1], header[2]]))];
         client.read_exact(&mut payload).await.unwrap();
@@ -133,15 +133,15 @@ async fn await_response(client: &mut TcpStream, stream_id: u32) -> bool {
 async fn refused_http2_uploads_end_their_connection_gracefully_and_cost_no_other_response() {
     let gateway = gateway(Duration::from_secs(3_600), json!({})).await;
     let mut client = begin_upload(&gateway).await;
-    let mut refused = 0;
+    let mut rejected = 0;
     for stream_id in (3..).step_by(2) {
         write_frame(&mut client, HEADERS, END_HEADERS, stream_id, UNROUTED_HEAD).await;
         if await_response(&mut client, stream_id).await {
             break;
         }
         write_frame(&mut client, DATA, END_STREAM, stream_id, b"late").await;
-        refused += 1;
-        assert!(refused < 3_000, "the connection never ends");
+        rejected += 1;
+        assert!(rejected < 3_000, "the connection never ends");
     }
     write_frame(&mut client, DATA, END_STREAM, 1, b"").await;
     await_response(&mut client, 1).await;
@@ -170,7 +170,8 @@ async fn an_http2_upload_that_is_reset_without_an_error_does_not_arrive_as_compl
     });
     let endpoint = json!({"method": "POST", "timeout": "1h", "output_encoding": "no-op"});
     let root = json!({"use_h2c": true});
-    let gateway = Gateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.await, endpoint);
+    let gateway =
+        TestGateway::with_limits(ConnectionLimits::DEFAULT, &root, backend.await, endpoint);
 
     let mut client = begin_upload(&gateway).await;
     let mut upstream = connections.recv().await.unwrap();
@@ -184,11 +185,11 @@ async fn an_http2_upload_that_is_reset_without_an_error_does_not_arrive_as_compl
 
 #[tokio::test]
 async fn an_upload_that_outlasts_the_timeout_does_not_open_the_circuit_breaker() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let breaker = json!({"qos/circuit-breaker": {"max_errors": 0, "timeout": 3_600}});
     let backends = json!([{"url_pattern": "/user", "extra_config": breaker}]);
     let endpoint = json!({"method": "POST", "timeout": "3s", "backend": backends});
-    let gateway = Gateway::with_endpoint(backend.address, endpoint);
+    let gateway = TestGateway::with_endpoint(backend.address, endpoint);
     for (body, expected) in [("ab", 500), ("0123456789", 200)] {
         let mut client = gateway.write(&format!("{POST}\r\n{body}")).await;
         assert_eq!(status(&read_head(&mut client).await.unwrap()), expected);
@@ -198,7 +199,7 @@ async fn an_upload_that_outlasts_the_timeout_does_not_open_the_circuit_breaker()
 #[tokio::test]
 async fn a_script_that_reads_a_body_beyond_the_limit_leaves_the_client_its_413() {
     let extra = json!({"proxy": {"max_payload": 1}, "modifier/lua-proxy": {"pre": "request.load():body()"}});
-    let gateway = gateway(raw::PATIENCE, extra).await;
+    let gateway = gateway(raw::TEST_TIMEOUT, extra).await;
     let request =
         "POST /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n";
     let mut client = gateway.write(request).await;
@@ -231,7 +232,8 @@ async fn an_http2_upload_that_waits_for_the_connection_window_is_not_timed_out()
         ..ConnectionLimits::DEFAULT
     };
     let endpoint = json!({"method": "POST", "timeout": "1h", "input_headers": ["*"], "input_query_strings": ["*"]});
-    let gateway = Gateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint);
+    let gateway =
+        TestGateway::with_limits(limits, &json!({"use_h2c": true}), backend.await, endpoint);
     let io = TokioIo::new(gateway.write("").await);
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
     let (mut sender, connection) = handshake.await.unwrap();

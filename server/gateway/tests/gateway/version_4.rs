@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-fn serve(backend: &Backend, syntax: SyntaxVersion, endpoint: &Value) -> Gateway {
+fn serve(backend: &MockBackend, syntax: SyntaxVersion, endpoint: &Value) -> TestGateway {
     let host = format!("http://{}", backend.address);
-    let gateway = Gateway::unconfigured();
+    let gateway = TestGateway::unconfigured();
     gateway.apply_document(
         &json!({"version": syntax.number(), "host": [host], "endpoints": [endpoint]}).to_string(),
     );
@@ -20,7 +20,7 @@ fn serve(backend: &Backend, syntax: SyntaxVersion, endpoint: &Value) -> Gateway 
 
 #[tokio::test]
 async fn headers_name_the_release_that_reads_the_documents_version() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let endpoint = json!({"endpoint": "/a", "input_headers": ["User-Agent"], "backend": [{"url_pattern": "/user"}]});
     for syntax in [SyntaxVersion::V3, SyntaxVersion::V4] {
         let gateway = serve(&backend, syntax, &endpoint);
@@ -32,7 +32,7 @@ async fn headers_name_the_release_that_reads_the_documents_version() {
             );
         }
         assert_eq!(
-            backend.last().headers["user-agent"],
+            backend.last_request().headers["user-agent"],
             format!("KrakenD {version}")
         );
         send(
@@ -41,7 +41,7 @@ async fn headers_name_the_release_that_reads_the_documents_version() {
         )
         .await;
         assert_eq!(
-            backend.last().headers["x-forwarded-via"],
+            backend.last_request().headers["x-forwarded-via"],
             format!("KrakenD {version}")
         );
     }
@@ -49,14 +49,14 @@ async fn headers_name_the_release_that_reads_the_documents_version() {
 
 #[tokio::test]
 async fn a_sequential_strategy_fills_parameters_and_a_sandbox_repeats_the_body() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     for (is_sandboxed, body) in [(false, ""), (true, "text")] {
         let endpoint = json!({"endpoint": "/a", "method": "POST",
             "extra_config": {"proxy": {"strategy": "sequential", "force_sandboxed_request": is_sandboxed}},
             "backend": [{"url_pattern": "/user", "method": "GET"}, {"url_pattern": "/of/{resp0_id}", "method": "GET"}]});
         let gateway = serve(&backend, SyntaxVersion::V4, &endpoint);
         send_body(&client(), Request::post(gateway.url("/a")), "text").await;
-        let last = backend.last();
+        let last = backend.last_request();
         assert_eq!(
             (last.uri.as_str(), &last.body[..]),
             ("/of/7", body.as_bytes())
@@ -82,9 +82,9 @@ async fn a_token_check_with_its_long_name_applies_and_reads_claim_paths() {
         BASE64_URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes())
     );
 
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let keys = json!({"keys": [{"kty": "oct", "alg": "HS256", "kid": "one", "k": BASE64_URL_SAFE_NO_PAD.encode(SECRET)}]});
-    backend.says("/keys", 200, "application/json", &keys.to_string());
+    backend.stub("/keys", 200, "application/json", &keys.to_string());
     let endpoint = json!({"endpoint": "/a", "input_headers": ["X-Team"], "backend": [{"url_pattern": "/user"}],
         "extra_config": {"github.com/devopsfaith/krakend-jose/validator": {
             "alg": "HS256", "jwk_url": format!("http://{}/keys", backend.address), "disable_jwk_security": true,
@@ -96,5 +96,5 @@ async fn a_token_check_with_its_long_name_applies_and_reads_claim_paths() {
         let request = Request::get(gateway.url("/a")).header("authorization", &bearer);
         assert_eq!(send(&client(), request).await.status, status);
     }
-    assert_eq!(backend.last().headers["x-team"], "blue");
+    assert_eq!(backend.last_request().headers["x-team"], "blue");
 }

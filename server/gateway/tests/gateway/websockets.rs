@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::{SinkExt as _, StreamExt as _};
-use krakend_gateway::{Strictness, check};
+use krakend_gateway::{CheckStrictness, check};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -20,22 +20,22 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, accept_hdr_async, client_async};
 
-use crate::raw::{self, PATIENCE, status};
-use crate::support::Gateway;
+use crate::raw::{self, TEST_TIMEOUT, status};
+use crate::support::TestGateway;
 use crate::tokens;
 
-type Socket = WebSocketStream<TcpStream>;
+type TestWebSocket = WebSocketStream<TcpStream>;
 
 /// Hands each accepted socket to the test.
-struct SocketServer {
+struct WebSocketServer {
     address: SocketAddr,
-    sockets: mpsc::UnboundedReceiver<(Request, Socket)>,
+    sockets: mpsc::UnboundedReceiver<(Request, TestWebSocket)>,
 }
 
 /// Records the handshake, and agrees to the subprotocol that it offers.
-struct RecordRequest<'r>(&'r mut Request);
+struct HandshakeRecorder<'r>(&'r mut Request);
 
-impl Callback for RecordRequest<'_> {
+impl Callback for HandshakeRecorder<'_> {
     fn on_request(
         self,
         request: &Request,
@@ -51,14 +51,14 @@ impl Callback for RecordRequest<'_> {
     }
 }
 
-impl SocketServer {
+impl WebSocketServer {
     async fn start() -> Self {
         let (sender, sockets) = mpsc::unbounded_channel();
         let address = raw::backend(move |stream| {
             let sender = sender.clone();
             async move {
                 let mut request = Request::default();
-                let socket = accept_hdr_async(stream, RecordRequest(&mut request))
+                let socket = accept_hdr_async(stream, HandshakeRecorder(&mut request))
                     .await
                     .unwrap();
                 sender.send((request, socket)).unwrap();
@@ -70,24 +70,27 @@ impl SocketServer {
         }
     }
 
-    fn gateway(&self, mut options: Value, mut extra: Value) -> Gateway {
+    fn gateway(&self, mut options: Value, mut extra: Value) -> TestGateway {
         options["enable_direct_communication"] = true.into();
         extra["websocket"] = options;
         let backend = json!({"url_pattern": "/chat", "host": [format!("ws://{}", self.address)], "disable_host_sanitize": true});
-        Gateway::with_endpoint(
+        TestGateway::with_endpoint(
             self.address,
             json!({"input_query_strings": ["room"], "backend": [backend], "extra_config": extra}),
         )
     }
 
     /// The client's end, and the server's.
-    async fn open(&mut self, gateway: &Gateway) -> (Socket, Socket) {
+    async fn open(&mut self, gateway: &TestGateway) -> (TestWebSocket, TestWebSocket) {
         let client = connect(gateway, &[]).await.unwrap();
         (client, self.sockets.recv().await.unwrap().1)
     }
 }
 
-async fn connect(gateway: &Gateway, headers: &[(&'static str, &str)]) -> Result<Socket, u16> {
+async fn connect(
+    gateway: &TestGateway,
+    headers: &[(&'static str, &str)],
+) -> Result<TestWebSocket, u16> {
     let address = gateway.server.local_addr();
     let mut request = format!("ws://{address}/a?room=1")
         .into_client_request()
@@ -102,15 +105,15 @@ async fn connect(gateway: &Gateway, headers: &[(&'static str, &str)]) -> Result<
     }
 }
 
-async fn receive(socket: &mut Socket) -> Message {
-    timeout(PATIENCE, socket.next())
+async fn receive(socket: &mut TestWebSocket) -> Message {
+    timeout(TEST_TIMEOUT, socket.next())
         .await
         .expect("a message")
         .unwrap()
         .unwrap()
 }
 
-async fn close_code(socket: &mut Socket) -> u16 {
+async fn close_code(socket: &mut TestWebSocket) -> u16 {
     loop {
         if let Message::Close(frame) = receive(socket).await {
             let _ = socket.flush().await;
@@ -121,7 +124,7 @@ async fn close_code(socket: &mut Socket) -> u16 {
 
 #[tokio::test]
 async fn messages_pass_both_ways_through_a_new_version_until_a_peer_closes() {
-    let mut server = SocketServer::start().await;
+    let mut server = WebSocketServer::start().await;
     let gateway = server.gateway(json!({"max_message_size": 4 << 20}), json!({}));
     let (mut client, mut backend) = server.open(&gateway).await;
     assert_eq!(gateway.statistics.snapshot().endpoints[0].status[&101], 1);
@@ -152,7 +155,7 @@ async fn messages_pass_both_ways_through_a_new_version_until_a_peer_closes() {
 
 #[tokio::test]
 async fn the_handshake_passes_the_token_check_and_the_limit() {
-    let (mut server, keys) = (SocketServer::start().await, tokens::key_file());
+    let (mut server, keys) = (WebSocketServer::start().await, tokens::key_file());
     let extra = json!({
         "auth/validator": {"alg": "HS256", "jwk_local_path": keys.path(), "disable_jwk_security": true, "propagate_claims": [["sub", "x-user"]]},
         "qos/ratelimit/router": {"client_max_rate": 2, "client_capacity": 2, "every": "1h", "strategy": "ip"},
@@ -178,16 +181,16 @@ async fn the_handshake_passes_the_token_check_and_the_limit() {
     );
     let _open = connect(&gateway, &headers).await.unwrap();
     let (request, _backend) = server.sockets.recv().await.unwrap();
-    let seen = ["x-user", "sec-websocket-protocol", "authorization"]
+    let received = ["x-user", "sec-websocket-protocol", "authorization"]
         .map(|it| request.headers().get(it).map(|it| it.to_str().unwrap()));
-    assert_eq!(seen, [Some("ada"), Some("chat"), None]);
+    assert_eq!(received, [Some("ada"), Some("chat"), None]);
     assert_eq!(request.uri(), "/chat?room=1");
     assert_eq!(connect(&gateway, &headers).await.err(), Some(429));
 }
 
 #[tokio::test]
 async fn the_gateway_closes_with_a_code_that_names_the_cause() {
-    let mut server = SocketServer::start().await;
+    let mut server = WebSocketServer::start().await;
     let gateway = server.gateway(json!({}), json!({}));
 
     let (mut client, mut backend) = server.open(&gateway).await;
@@ -213,7 +216,7 @@ async fn the_gateway_closes_with_a_code_that_names_the_cause() {
 
     let (mut client, mut backend) = server.open(&gateway).await;
     let (drained, client, backend) = tokio::join!(
-        gateway.server.shutdown(PATIENCE),
+        gateway.server.shutdown(TEST_TIMEOUT),
         close_code(&mut client),
         close_code(&mut backend)
     );
@@ -222,7 +225,7 @@ async fn the_gateway_closes_with_a_code_that_names_the_cause() {
 
 #[tokio::test]
 async fn a_client_that_responds_to_no_ping_is_dropped() {
-    let mut server = SocketServer::start().await;
+    let mut server = WebSocketServer::start().await;
     let gateway = server.gateway(json!({"ping_period": "20ms", "pong_wait": "1s"}), json!({}));
     let (mut client, mut backend) = server.open(&gateway).await;
     assert!(receive(&mut client).await.is_ping());
@@ -241,7 +244,7 @@ async fn a_client_that_responds_to_no_ping_is_dropped() {
 
 #[tokio::test]
 async fn a_peer_that_catches_up_slowly_is_not_dropped_for_its_pace_or_its_late_pong() {
-    let mut server = SocketServer::start().await;
+    let mut server = WebSocketServer::start().await;
     let options =
         json!({"write_wait": "3s", "pong_wait": "3s", "timeout": "3s", "max_message_size": 10_000});
     let gateway = server.gateway(options, json!({}));
@@ -260,7 +263,7 @@ async fn a_peer_that_catches_up_slowly_is_not_dropped_for_its_pace_or_its_late_p
 
 #[tokio::test]
 async fn a_client_that_still_sends_gets_the_last_messages_of_a_backend_that_has_closed() {
-    let mut server = SocketServer::start().await;
+    let mut server = WebSocketServer::start().await;
     let gateway = server.gateway(json!({}), json!({}));
     let (mut client, mut backend) = server.open(&gateway).await;
     backend.send(Message::text("last")).await.unwrap();
@@ -278,14 +281,14 @@ async fn a_client_that_still_sends_gets_the_last_messages_of_a_backend_that_has_
 fn multiplexing_is_refused_by_name() {
     let endpoint = json!({"endpoint": "/a", "backend": [{"host": ["http://h:80"]}], "extra_config": {"websocket": {}}});
     let document = json!({"version": 3, "endpoints": [endpoint]}).to_string();
-    let report = check(document.as_bytes(), Strictness::Strict);
+    let report = check(document.as_bytes(), CheckStrictness::Strict);
     assert!(
         report
             .errors()
             .any(|it| it.message.contains("does not multiplex")),
         "{report}"
     );
-    assert!(!check(document.as_bytes(), Strictness::Lenient).has_errors());
+    assert!(!check(document.as_bytes(), CheckStrictness::Lenient).has_errors());
 }
 
 #[tokio::test]
@@ -295,6 +298,6 @@ async fn a_backend_that_switches_protocols_unasked_is_an_error() {
         let response = b"HTTP/1.1 101 -\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
         let _ = stream.write_all(response).await;
     });
-    let gateway = Gateway::with_endpoint(backend.await, json!({"output_encoding": "no-op"}));
+    let gateway = TestGateway::with_endpoint(backend.await, json!({"output_encoding": "no-op"}));
     assert_eq!(status(&gateway.exchange("GET /a", "").await), 500);
 }

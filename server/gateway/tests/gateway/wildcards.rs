@@ -3,24 +3,24 @@
 use serde_json::json;
 
 use crate::raw::status;
-use crate::support::{Backend, Gateway};
+use crate::support::{MockBackend, TestGateway};
 use crate::tokens;
 
-fn open(path: &str, url_pattern: &str) -> String {
+fn public_endpoint(path: &str, url_pattern: &str) -> String {
     json!({"endpoint": path, "input_query_strings": ["*"], "backend": [{"url_pattern": url_pattern}]}).to_string()
 }
 
 #[tokio::test]
 async fn the_most_specific_route_wins_and_its_backend_gets_the_rest_as_it_was_encoded() {
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let endpoints = [
-        open("/v1/*", "/"),
-        open("/v1/me", "/exact"),
-        open("/v1/files/*", "/storage?key=k"),
-        open("/t/{tenant}/*", "/tenants/{tenant}/"),
-        open("/__catchall", "/legacy"),
+        public_endpoint("/v1/*", "/"),
+        public_endpoint("/v1/me", "/exact"),
+        public_endpoint("/v1/files/*", "/storage?key=k"),
+        public_endpoint("/t/{tenant}/*", "/tenants/{tenant}/"),
+        public_endpoint("/__catchall", "/legacy"),
     ];
-    let gateway = Gateway::start(&backend, &endpoints.join(","));
+    let gateway = TestGateway::start(&backend, &endpoints.join(","));
     for (request, expected) in [
         ("GET /v1/hello/x/?a=1", "GET /hello/x/?a=1"),
         ("GET /v1/", "GET /"),
@@ -41,8 +41,8 @@ async fn the_most_specific_route_wins_and_its_backend_gets_the_rest_as_it_was_en
             200,
             "{request}"
         );
-        let seen = backend.last();
-        assert_eq!(format!("{} {}", seen.method, seen.uri), expected);
+        let received = backend.last_request();
+        assert_eq!(format!("{} {}", received.method, received.uri), expected);
     }
     assert_eq!(gateway.get("/v1").await.header("location"), Some("/v1/"));
     let counted = gateway.statistics.snapshot().endpoints;
@@ -58,7 +58,7 @@ async fn the_most_specific_route_wins_and_its_backend_gets_the_rest_as_it_was_en
 
 #[tokio::test]
 async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
-    let (backend, keys) = (Backend::start().await, tokens::key_file());
+    let (backend, keys) = (MockBackend::start().await, tokens::key_file());
     let protected = |path| tokens::endpoint(path, "/", &json!({"jwk_local_path": keys.path()}));
     let routers = [
         json!({}),
@@ -73,9 +73,9 @@ async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
             protected("/v1/admin"),
             protected("/v1/users/{id}"),
             protected("/v1/secret/*"),
-            open(wildcard, "/public"),
+            public_endpoint(wildcard, "/public"),
         ];
-        let gateway = Gateway::unconfigured();
+        let gateway = TestGateway::unconfigured();
         gateway.apply_service(
             &backend,
             &format!(r#""router": {router}"#),
@@ -127,9 +127,9 @@ async fn no_spelling_gets_around_a_token_check_or_out_of_the_prefix() {
                 assert_eq!(status(&response), 405, "{method} {path}");
             }
         }
-        assert_eq!(backend.asked(), 0);
+        assert_eq!(backend.request_count(), 0);
     }
-    let gateway = Gateway::start(&backend, &protected("/__catchall"));
+    let gateway = TestGateway::start(&backend, &protected("/__catchall"));
     let token = format!(
         "Authorization: Bearer {}\r\n",
         tokens::token("k", &json!({}))

@@ -8,11 +8,11 @@ use hyper::Request;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::peer::{Peer, krakend};
+use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
 /// `{"a":"b"}`, packed.
-const PACKED: &[u8] = &[
+const GZIPPED_BODY: &[u8] = &[
     31, 139, 8, 0, 0, 0, 0, 0, 2, 3, 171, 86, 74, 84, 178, 82, 74, 82, 170, 5, 0, 156, 92, 246,
     107, 9, 0, 0, 0,
 ];
@@ -49,7 +49,7 @@ const ENDPOINTS: [(&str, usize, &str); 23] = [
 ];
 
 /// What an endpoint is asked: method, body, more headers.
-const ASKS: [Ask; 4] = [
+const REQUESTS: [RequestSpec; 4] = [
     ("GET", "", &[]),
     (
         "GET",
@@ -66,7 +66,7 @@ const ASKS: [Ask; 4] = [
 ];
 
 /// Reads one request: its first line, its headers sorted, and its body without chunks.
-async fn read(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>> {
+async fn read_request(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
@@ -78,9 +78,9 @@ async fn read(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>>
             line => lines.push(line.to_owned()),
         }
     }
-    let has = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name));
+    let find_header = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name));
     let mut body = Vec::new();
-    if has("Transfer-Encoding: chunked").is_some() {
+    if find_header("Transfer-Encoding: chunked").is_some() {
         loop {
             let mut size = String::new();
             stream.read_line(&mut size).await?;
@@ -92,7 +92,7 @@ async fn read(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>>
                 break;
             }
         }
-    } else if let Some(length) = has("Content-Length: ") {
+    } else if let Some(length) = find_header("Content-Length: ") {
         body = vec![0; length.parse().unwrap()];
         stream.read_exact(&mut body).await?;
     }
@@ -101,57 +101,64 @@ async fn read(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>>
     Ok(lines)
 }
 
-fn answer(path: &str, is_again: bool) -> Vec<u8> {
+fn raw_response(path: &str, is_conditional: bool) -> Vec<u8> {
     let now = httpdate::fmt_http_date(std::time::SystemTime::now());
-    let kept = format!("Cache-Control: max-age=600\r\nDate: {now}\r\n");
-    let kept_packed = format!("{kept}Content-Encoding: gzip\r\n");
-    let (mut status, mut more, mut body) = ("200 OK", "", &br#"{"a":"b"}"#[..]);
+    let cacheable = format!("Cache-Control: max-age=600\r\nDate: {now}\r\n");
+    let cacheable_gzip = format!("{cacheable}Content-Encoding: gzip\r\n");
+    let (mut status, mut extra_headers, mut body) = ("200 OK", "", &br#"{"a":"b"}"#[..]);
     match path {
-        _ if path.starts_with("/packed") => (more, body) = ("Content-Encoding: gzip\r\n", PACKED),
-        _ if path.starts_with("/no-packed") => (more, body) = ("Content-Encoding: gzip\r\n", b""),
+        _ if path.starts_with("/packed") => {
+            (extra_headers, body) = ("Content-Encoding: gzip\r\n", GZIPPED_BODY)
+        }
+        _ if path.starts_with("/no-packed") => {
+            (extra_headers, body) = ("Content-Encoding: gzip\r\n", b"")
+        }
         _ if path.starts_with("/latin1") => body = b"{\"a\":\"caf\xe9\"}",
         _ if path.starts_with("/204") => (status, body) = ("204 No Content", b""),
-        "/to-301" => (status, more) = ("301 Moved", "Location: plain?x=1\r\n"),
-        "/to-303" => (status, more) = ("303 Other", "Location: /a/../plain\r\n"),
-        "/to-307" => (status, more) = ("307 Other", "Location: /plain\r\n"),
-        "/to-itself" => (status, more) = ("302 Found", "Location: /to-itself\r\n"),
-        "/folded" => more = "X-Backend: a\r\n  b\r\nX-Bad : c\r\n",
-        "/kept" | "/kept-not" => more = &kept,
-        "/kept-packed" => (more, body) = (&kept_packed, PACKED),
-        "/tagged" if is_again => (status, body) = ("304 Not Modified", b""),
-        "/tagged" => more = "ETag: \"t\"\r\n",
+        "/to-301" => (status, extra_headers) = ("301 Moved", "Location: plain?x=1\r\n"),
+        "/to-303" => (status, extra_headers) = ("303 Other", "Location: /a/../plain\r\n"),
+        "/to-307" => (status, extra_headers) = ("307 Other", "Location: /plain\r\n"),
+        "/to-itself" => (status, extra_headers) = ("302 Found", "Location: /to-itself\r\n"),
+        "/folded" => extra_headers = "X-Backend: a\r\n  b\r\nX-Bad : c\r\n",
+        "/kept" | "/kept-not" => extra_headers = &cacheable,
+        "/kept-packed" => (extra_headers, body) = (&cacheable_gzip, GZIPPED_BODY),
+        "/tagged" if is_conditional => (status, body) = ("304 Not Modified", b""),
+        "/tagged" => extra_headers = "ETag: \"t\"\r\n",
         "/continue" => {
-            let answer =
+            let response =
                 b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
-            return answer.to_vec();
+            return response.to_vec();
         }
         "/http10" => return b"HTTP/1.0 200 OK\r\n\r\n{\"a\":1}".to_vec(),
         _ => {}
     }
     let length = body.len();
     let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n{more}\r\n"
+        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n{extra_headers}\r\n"
     );
     [head.as_bytes(), body].concat()
 }
 
-type Log = Arc<Mutex<Vec<Vec<String>>>>;
+type RequestLog = Arc<Mutex<Vec<Vec<String>>>>;
 
-async fn start() -> (SocketAddr, Log) {
+async fn start_backend() -> (SocketAddr, RequestLog) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, log) = (listener.local_addr().unwrap(), Log::default());
-    let seen = log.clone();
+    let (address, log) = (listener.local_addr().unwrap(), RequestLog::default());
+    let received = log.clone();
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
-            let seen = seen.clone();
+            let received = received.clone();
             tokio::spawn(async move {
                 let mut stream = BufReader::new(stream);
-                while let Ok(request) = read(&mut stream).await {
+                while let Ok(request) = read_request(&mut stream).await {
                     let path = request[0].split([' ', '?']).nth(1).unwrap().to_owned();
-                    let is_again = request.iter().any(|it| it.starts_with("If-None-Match"));
-                    seen.lock().unwrap().push(request);
-                    if stream.write_all(&answer(&path, is_again)).await.is_err()
+                    let is_conditional = request.iter().any(|it| it.starts_with("If-None-Match"));
+                    received.lock().unwrap().push(request);
+                    if stream
+                        .write_all(&raw_response(&path, is_conditional))
+                        .await
+                        .is_err()
                         || path == "/http10"
                     {
                         return;
@@ -185,48 +192,48 @@ fn document(address: SocketAddr, settings: &str) -> String {
     )
 }
 
-type Ask = (
+type RequestSpec = (
     &'static str,
     &'static str,
     &'static [(&'static str, &'static str)],
 );
 
 /// What a client and the backend see of one request.
-async fn ask(
-    log: &Log,
+async fn observe_request(
+    log: &RequestLog,
     url: String,
-    (method, body, headers): Ask,
+    (method, body, headers): RequestSpec,
 ) -> impl PartialEq + Debug + use<> {
     let mut request = Request::builder().method(method).uri(url);
     for (name, value) in headers.iter().chain(&[("host", "gateway.test")]) {
         request = request.header(*name, *value);
     }
-    let answer = send_body(&client(), request, body.to_owned()).await;
-    let mut asked = std::mem::take(&mut *log.lock().unwrap());
-    asked.sort();
-    for line in asked.iter_mut().flatten() {
+    let response = send_body(&client(), request, body.to_owned()).await;
+    let mut backend_requests = std::mem::take(&mut *log.lock().unwrap());
+    backend_requests.sort();
+    for line in backend_requests.iter_mut().flatten() {
         // The versions differ, and may.
-        if let Some(at) = line.find("KrakenD Version ") {
-            line.truncate(at + 16);
+        if let Some(index) = line.find("KrakenD Version ") {
+            line.truncate(index + 16);
         }
     }
-    let told = [
+    let response_headers = [
         "content-encoding",
         "content-type",
         "x-backend",
         "x-bad",
         "location",
     ];
-    let told = told.map(|name| answer.header(name).map(str::to_owned));
-    let body = String::from_utf8_lossy(&answer.body).into_owned();
-    (asked, answer.status, told, body)
+    let response_headers = response_headers.map(|name| response.header(name).map(str::to_owned));
+    let body = String::from_utf8_lossy(&response.body).into_owned();
+    (backend_requests, response.status, response_headers, body)
 }
 
 #[tokio::test]
 async fn backends_cannot_tell_the_engine_from_a_real_krakend() {
-    let Some(program) = krakend() else { return };
-    let (address, log) = start().await;
-    let gateway = Gateway::unconfigured();
+    let Some(binary) = find_krakend() else { return };
+    let (address, log) = start_backend().await;
+    let gateway = TestGateway::unconfigured();
     let mut differences = Vec::new();
     for settings in [
         "",
@@ -234,18 +241,19 @@ async fn backends_cannot_tell_the_engine_from_a_real_krakend() {
     ] {
         let document = document(address, settings);
         gateway.apply_document(&document);
-        let peer = Peer::serving(&program, &document).await;
+        let krakend = KrakendProcess::with_document(&binary, &document).await;
         for (path, backends, _) in ENDPOINTS {
-            for request in ASKS {
+            for request in REQUESTS {
                 // An empty body for several backends goes in chunks with KrakenD.
                 if backends > 1 && request.0 == "POST" && request.1.is_empty() {
                     continue;
                 }
-                let ours = ask(&log, gateway.url(path), request).await;
-                let theirs = ask(&log, format!("{}{path}", peer.base), request).await;
+                let ours = observe_request(&log, gateway.url(path), request).await;
+                let theirs =
+                    observe_request(&log, format!("{}{path}", krakend.base_url), request).await;
                 if ours != theirs {
-                    let what = format!("{settings} {request:?} {path}");
-                    differences.push(format!("{what}\n  ours   {ours:?}\n  theirs {theirs:?}"));
+                    let context = format!("{settings} {request:?} {path}");
+                    differences.push(format!("{context}\n  ours   {ours:?}\n  theirs {theirs:?}"));
                 }
             }
         }
@@ -254,9 +262,9 @@ async fn backends_cannot_tell_the_engine_from_a_real_krakend() {
 }
 
 #[tokio::test]
-async fn an_answer_s_head_may_have_less_time_than_the_whole() {
-    let backend = Backend::start().await;
-    let gateway = Gateway::unconfigured();
+async fn the_response_header_timeout_may_be_shorter_than_the_endpoint_timeout() {
+    let backend = MockBackend::start().await;
+    let gateway = TestGateway::unconfigured();
     let document = format!(
         r#"{{"version": 3, "response_header_timeout": "50ms", "endpoints": [{{"endpoint": "/held", "method": "POST",
             "timeout": "10m", "backend": [{{"url_pattern": "/held", "host": ["{}"]}}]}}]}}"#,
@@ -269,8 +277,8 @@ async fn an_answer_s_head_may_have_less_time_than_the_whole() {
 }
 
 #[tokio::test]
-async fn answers_are_kept_as_their_headers_allow() {
-    let (address, log) = start().await;
+async fn responses_are_cached_as_their_headers_allow() {
+    let (address, log) = start_backend().await;
     let endpoint = |path: &str, cache: &str| {
         format!(
             r#"{{"endpoint": "{path}", "backend": [{{"url_pattern": "{path}", "host": ["{address}"], "extra_config": {{{cache}}}}}]}}"#
@@ -287,29 +295,36 @@ async fn answers_are_kept_as_their_headers_allow() {
         r#"{{"version": 3, "endpoints": [{}]}}"#,
         endpoints.join(",")
     );
-    let gateway = Gateway::unconfigured();
-    for time in 0..2 {
+    let gateway = TestGateway::unconfigured();
+    for round in 0..2 {
         gateway.apply_document(&document);
-        for (path, asked) in [
+        for (path, expected_count) in [
             // The cache outlives the first configuration.
-            ("/kept", 1 - time),
-            ("/kept-packed", 1 - time),
+            ("/kept", 1 - round),
+            ("/kept-packed", 1 - round),
             ("/kept-not", 3),
             ("/tagged", 3),
         ] {
             for _ in 0..3 {
-                let answer = gateway.get(path).await;
+                let response = gateway.get(path).await;
                 assert_eq!(
-                    (answer.status, answer.json()["a"].as_str()),
+                    (response.status, response.json()["a"].as_str()),
                     (200, Some("b")),
                     "{path}"
                 );
             }
-            let seen = std::mem::take(&mut *log.lock().unwrap());
-            assert_eq!(seen.len(), asked, "{path} with configuration {time}");
-            let asks = |line: &String| line == "If-None-Match: \"t\"";
-            let asked_again = seen.iter().filter(|it| it.iter().any(asks)).count();
-            assert_eq!(asked_again, if path == "/tagged" { 2 + time } else { 0 });
+            let received = std::mem::take(&mut *log.lock().unwrap());
+            assert_eq!(
+                received.len(),
+                expected_count,
+                "{path} with configuration {round}"
+            );
+            let is_revalidation = |line: &String| line == "If-None-Match: \"t\"";
+            let revalidations = received
+                .iter()
+                .filter(|it| it.iter().any(is_revalidation))
+                .count();
+            assert_eq!(revalidations, if path == "/tagged" { 2 + round } else { 0 });
         }
     }
 }

@@ -182,7 +182,8 @@ async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
 
 /// The fleet's gateway is not known here, so only errors that hold for every gateway count.
 fn file_errors(document: &[u8], read: &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String> {
-    let report = krakend_gateway::check_files(document, krakend_gateway::Strictness::Lenient, read);
+    let report =
+        krakend_gateway::check_files(document, krakend_gateway::CheckStrictness::Lenient, read);
     report.errors().map(ToString::to_string).collect()
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use krakend_bundle::{MANIFEST_KEY, for_each_file, has_reference};
 use krakend_document::shorten_namespaces;
 use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
-use krakend_gateway::{NO_ROUTE, as_krakend_reads};
+use krakend_gateway::{NO_ROUTE, coerce_like_krakend};
 use serde_json::{Map, Value, json};
 
 use super::routes::{Predecessor, predecessors, renamed, successors};
@@ -66,7 +66,7 @@ pub(super) struct NormalizedDocument {
 
 impl NormalizedDocument {
     pub fn of(document: &Value) -> Self {
-        let mut root = as_krakend_reads(document).into_owned();
+        let mut root = coerce_like_krakend(document).into_owned();
         shorten_namespaces(&mut root);
         let manifest = &document[MANIFEST_KEY];
         for_each_file(&mut root, &mut |path, _| {

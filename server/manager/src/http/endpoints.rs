@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use krakend_domain::{ChangeImpact, Digest, EndpointSet, RolloutChange, VersionRecord};
-use krakend_gateway::as_krakend_reads;
+use krakend_gateway::coerce_like_krakend;
 use serde::Deserialize;
 
 use super::document::document;
@@ -62,7 +62,7 @@ pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -
 /// As nodes name them in their statistics.
 fn read(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
     let document = document(version).ok()?;
-    let document = as_krakend_reads(&document);
+    let document = coerce_like_krakend(&document);
     let document = Document::deserialize(&*document).ok()?;
     let mut endpoints = EndpointSet::new();
     for it in document.endpoints {

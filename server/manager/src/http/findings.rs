@@ -8,7 +8,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{Digest, ExpectedFinding, FleetName};
-use krakend_gateway::{Finding, Report, Severity};
+use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -32,18 +32,18 @@ pub async fn with_word(
     api: &Api,
     fleet: &FleetName,
     body: &[u8],
-    report: Report,
-) -> Result<Report, Failure> {
+    report: ConfigReport,
+) -> Result<ConfigReport, Failure> {
     let heard = match nodes::heard(&api.nodes, fleet, body).await {
         Ok(heard) => heard,
-        Err(why) => return Ok(report.without_word(&why)),
+        Err(why) => return Ok(report.warn_krakend_check_skipped(&why)),
     };
-    if heard.refusal.is_none() || body.len() < LARGE_BYTES {
-        return Ok(report.with_word(body, &heard));
+    if heard.rejection.is_none() || body.len() < LARGE_BYTES {
+        return Ok(report.merge_krakend_check(body, &heard));
     }
     // Its words are looked for in the document.
     let body = Bytes::copy_from_slice(body);
-    blocking(move || report.with_word(&body, &heard)).await
+    blocking(move || report.merge_krakend_check(&body, &heard)).await
 }
 
 /// Only a warning, because the publication may come with options that lift the bar.
@@ -52,14 +52,14 @@ pub fn warn_of_failed_content(
     fleet: &FleetName,
     digest: Digest,
     expected: &[ExpectedFinding],
-    report: &mut Report,
+    report: &mut ConfigReport,
 ) {
     let rejection = api
         .group
         .look(|state| state.rejection_of_failed_content(fleet, digest, expected));
     let Some(rejection) = rejection else { return };
-    let warning = Report::of_one(Finding {
-        severity: Severity::Warning,
+    let warning = ConfigReport::from_finding(Finding {
+        severity: FindingSeverity::Warning,
         code: "failed-content",
         pointer: String::new(),
         line: 1,
@@ -74,7 +74,7 @@ pub fn warn_of_failed_content(
 }
 
 /// Everything found, place by place and by kind.
-pub fn told(report: &Report) -> api::Checked {
+pub fn told(report: &ConfigReport) -> api::Checked {
     let summary = report.summary.iter().map(|kind| api::FindingSummary {
         first: finding(&kind.first),
         count: kind.count as u64,
@@ -93,7 +93,7 @@ pub enum Answer {
     WithSummary(api::Checked),
 }
 
-pub fn answer(report: &Report, query: &CheckQuery) -> Response {
+pub fn answer(report: &ConfigReport, query: &CheckQuery) -> Response {
     let told = told(report);
     let answer = match query.summary {
         true => Answer::WithSummary(told),
@@ -103,7 +103,7 @@ pub fn answer(report: &Report, query: &CheckQuery) -> Response {
 }
 
 /// The answer to a document that is refused.
-pub fn refused(report: &Report) -> Failure {
+pub fn refused(report: &ConfigReport) -> Failure {
     let told = told(report);
     let first = told.findings.iter().find(|it| it.severity == "error");
     let first = first.map(|f| format!("line {}, column {}: {}", f.line, f.column, f.message));
@@ -120,8 +120,8 @@ pub fn refused(report: &Report) -> Failure {
 fn finding(finding: &Finding) -> api::Finding {
     api::Finding {
         severity: match finding.severity {
-            Severity::Error => "error".into(),
-            Severity::Warning => "warning".into(),
+            FindingSeverity::Error => "error".into(),
+            FindingSeverity::Warning => "warning".into(),
         },
         code: finding.code.into(),
         pointer: finding.pointer.clone(),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use krakend_document::SyntaxVersion;
 use krakend_domain::{Digest, FleetName, GatewayKind, NodeId};
-use krakend_gateway::Heard;
+use krakend_gateway::KrakendCheckResult;
 use krakend_proto::node::{CheckDocument, question::Question as Asks};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
@@ -93,7 +93,11 @@ type Unheard = String;
 type Told = Result<(String, Option<String>), Unheard>;
 
 /// The word of a KrakenD that serves the fleet, whichever manager this is.
-pub async fn heard(port: &NodePort, fleet: &FleetName, body: &[u8]) -> Result<Heard, Unheard> {
+pub async fn heard(
+    port: &NodePort,
+    fleet: &FleetName,
+    body: &[u8],
+) -> Result<KrakendCheckResult, Unheard> {
     if port.group.leadership().borrow().is_me {
         return judge(port, fleet, Bytes::copy_from_slice(body)).await;
     }
@@ -113,7 +117,10 @@ pub async fn heard(port: &NodePort, fleet: &FleetName, body: &[u8]) -> Result<He
     let answer = relay::ask_leader(&port.group, relay::CANDIDATE, relayed, within).await;
     let told = answer.and_then(|answer| postcard::from_bytes::<Told>(&answer).ok());
     let told = told.unwrap_or_else(|| Err(unheard("the leader is unreachable or too old")));
-    told.map(|(by, refusal)| Heard { by, refusal })
+    told.map(|(by, refusal)| KrakendCheckResult {
+        checked_by: by,
+        rejection: refusal,
+    })
 }
 
 /// Answers another manager.
@@ -121,7 +128,7 @@ pub async fn answer(port: &NodePort, question: &[u8]) -> Vec<u8> {
     let told: Told = match read(question) {
         Some((fleet, body)) => judge(port, &fleet, body)
             .await
-            .map(|heard| (heard.by, heard.refusal)),
+            .map(|heard| (heard.checked_by, heard.rejection)),
         None => Err("the leader could not read the document".into()),
     };
     postcard::to_stdvec(&told).unwrap_or_default()
@@ -134,7 +141,11 @@ fn read(question: &[u8]) -> Option<(FleetName, Bytes)> {
 }
 
 /// Asks one node of each major version. Any refusal counts, and acceptance needs all of them.
-async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard, Unheard> {
+async fn judge(
+    port: &NodePort,
+    fleet: &FleetName,
+    body: Bytes,
+) -> Result<KrakendCheckResult, Unheard> {
     let groups = able(port, fleet);
     if groups.is_empty() {
         return Err("no node with a KrakenD that could be asked is connected".into());
@@ -154,16 +165,18 @@ async fn judge(port: &NodePort, fleet: &FleetName, body: Bytes) -> Result<Heard,
     combine(futures::future::join_all(asking).await)
 }
 
-fn combine(results: Vec<Result<Heard, Unheard>>) -> Result<Heard, Unheard> {
-    if let Some(refusal) = results.iter().flatten().find(|it| it.refusal.is_some()) {
+fn combine(
+    results: Vec<Result<KrakendCheckResult, Unheard>>,
+) -> Result<KrakendCheckResult, Unheard> {
+    if let Some(refusal) = results.iter().flatten().find(|it| it.rejection.is_some()) {
         return Ok(refusal.clone());
     }
-    let names = results.into_iter().map(|result| Ok(result?.by));
-    Ok(Heard {
-        by: names
+    let names = results.into_iter().map(|result| Ok(result?.checked_by));
+    Ok(KrakendCheckResult {
+        checked_by: names
             .collect::<Result<Vec<_>, Unheard>>()?
             .join(" as well as "),
-        refusal: None,
+        rejection: None,
     })
 }
 
@@ -172,7 +185,7 @@ async fn ask_any(
     port: &NodePort,
     nodes: Vec<NodeId>,
     question: &CheckDocument,
-) -> Result<Heard, Unheard> {
+) -> Result<KrakendCheckResult, Unheard> {
     let mut nodes = nodes.into_iter().take(MAX_ASKED);
     let until = Instant::now() + WITHIN;
     let mut asked = FuturesUnordered::new();
@@ -225,7 +238,11 @@ fn able(port: &NodePort, fleet: &FleetName) -> BTreeMap<SyntaxVersion, Vec<NodeI
 }
 
 /// `None` from a node that could not run the check.
-async fn ask(port: &NodePort, node_id: NodeId, question: CheckDocument) -> Option<Heard> {
+async fn ask(
+    port: &NodePort,
+    node_id: NodeId,
+    question: CheckDocument,
+) -> Option<KrakendCheckResult> {
     let question = Asks::CheckDocument(question);
     let answer = ask_here(port, node_id, question, WITHIN).await.ok()?;
     if !answer.problem.is_empty() {
@@ -238,9 +255,9 @@ async fn ask(port: &NodePort, node_id: NodeId, question: CheckDocument) -> Optio
     }
     let state = port.group.stale().state;
     let node = state.node(node_id)?;
-    Some(Heard {
-        by: format!("KrakenD {} on {}", node.gateway_version, node.name),
-        refusal: Some(answer.refusal).filter(|refusal| !refusal.is_empty()),
+    Some(KrakendCheckResult {
+        checked_by: format!("KrakenD {} on {}", node.gateway_version, node.name),
+        rejection: Some(answer.refusal).filter(|refusal| !refusal.is_empty()),
     })
 }
 

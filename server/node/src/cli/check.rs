@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use krakend_bundle::files::{FileSource, WorkingDirectory};
-use krakend_gateway::{Report, Strictness, Summary, check_files, parse};
+use krakend_gateway::{CheckStrictness, ConfigReport, FindingGroup, check_files, parse};
 use krakend_log::{print_stderr, redact};
 
 use super::FAILED;
@@ -133,15 +133,15 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
     let strictness = match krakend.map_err(failed("validating"))? {
         Some(krakend) => {
             check_with_krakend(&krakend, path, &document).await?;
-            Strictness::Lenient
+            CheckStrictness::Lenient
         }
-        None => Strictness::Strict,
+        None => CheckStrictness::Strict,
     };
     let template_warnings = local.template_warnings().into_iter();
     let mut warnings: Vec<String> = template_warnings
         .map(|it| format!("warning: {it}"))
         .collect();
-    let rejected = |report: &Report| {
+    let rejected = |report: &ConfigReport| {
         let is_unreadable = report.errors().any(|it| it.code == "invalid-json");
         // A gap in the template is the likeliest cause.
         let lines = [local.describe_all(report)]
@@ -160,7 +160,7 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
     if files.has_errors() {
         return Err(rejected(&files));
     }
-    let findings = |wanted: &dyn Fn(&Summary) -> bool| -> Vec<String> {
+    let findings = |wanted: &dyn Fn(&FindingGroup) -> bool| -> Vec<String> {
         let kinds = report.summary.iter().chain(&files.summary);
         kinds
             .filter(|kind| wanted(kind))
@@ -219,9 +219,9 @@ async fn check_with_krakend(
 }
 
 /// Advice for a document that only the embedded gateway rejects.
-fn real_krakend_hint(document: &[u8], strictness: Strictness) -> Option<String> {
+fn real_krakend_hint(document: &[u8], strictness: CheckStrictness) -> Option<String> {
     let is_embedded_only =
-        parse(document, strictness).is_err() && parse(document, Strictness::Lenient).is_ok();
+        parse(document, strictness).is_err() && parse(document, CheckStrictness::Lenient).is_ok();
     is_embedded_only
         .then(|| "If a real KrakenD will serve this file, add `--gateway krakend`.".to_owned())
 }

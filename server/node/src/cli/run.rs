@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use krakend_gateway::{Strictness, parse};
+use krakend_gateway::{CheckStrictness, parse};
 use krakend_log::{print_stderr, redact};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -87,7 +87,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     };
     // A KrakenD's file is judged by that KrakenD's check, before it is used.
     if arguments.gateway == GatewayChoice::Embedded
-        && let Err(report) = parse(&overrides.apply(&config.document), Strictness::Strict)
+        && let Err(report) = parse(&overrides.apply(&config.document), CheckStrictness::Strict)
     {
         let reasons = [config.describe_all(&report)].into_iter();
         let reasons: Vec<_> = reasons.chain(config.template_warnings()).collect();

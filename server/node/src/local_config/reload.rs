@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use krakend_gateway::{Strictness, check, unprotected};
+use krakend_gateway::{CheckStrictness, check, dropped_protections};
 
 use super::{LoadError, LocalConfig};
 use crate::disk;
@@ -119,10 +119,10 @@ impl LocalFile {
         reasons.extend(next.template_error.clone().filter(|_| was_rendered));
         let known = current
             .as_ref()
-            .map(|it| unprotected(&runtime.overrides().apply(&it.document)))
+            .map(|it| dropped_protections(&runtime.overrides().apply(&it.document)))
             .unwrap_or_default();
         let document = runtime.overrides().apply(&next.document);
-        let added = &unprotected(&document) - &known;
+        let added = &dropped_protections(&document) - &known;
         if !added.is_empty() {
             let findings = check(&document, strictness(runtime)).findings;
             let findings = findings.iter().filter(|it| added.contains(&it.subject));
@@ -143,10 +143,10 @@ impl LocalFile {
     }
 }
 
-fn strictness(runtime: &dyn Runtime) -> Strictness {
+fn strictness(runtime: &dyn Runtime) -> CheckStrictness {
     match runtime.kind().engine() {
-        EngineKind::Embedded => Strictness::Strict,
-        EngineKind::Krakend => Strictness::Lenient,
+        EngineKind::Embedded => CheckStrictness::Strict,
+        EngineKind::Krakend => CheckStrictness::Lenient,
     }
 }
 

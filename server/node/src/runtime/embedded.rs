@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use krakend_bundle::TestSpec;
-use krakend_gateway::{Engine, Server, ServiceConfig, Statistics, Strictness, parse};
+use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, ServiceConfig, parse};
 use sha2::{Digest, Sha256};
 
 use super::krakend::EngineRevoker;
@@ -31,7 +31,7 @@ impl Embedded {
     /// `revocations` is the file that keeps which tokens are revoked.
     pub(super) fn new(engine: Engine, revocations: Option<&Path>) -> Self {
         if let Some(file) = revocations {
-            engine.keep_revocations(file);
+            engine.persist_revocations(file);
         }
         Self {
             engine,
@@ -42,7 +42,7 @@ impl Embedded {
 
     /// The engine's check.
     pub(super) fn read(document: &[u8]) -> Result<Read, ApplyError> {
-        match parse(document, Strictness::Strict) {
+        match parse(document, CheckStrictness::Strict) {
             Ok((config, _warnings)) => Ok(Read {
                 config: Arc::new(config),
                 digest: Sha256::digest(document).into(),
@@ -62,7 +62,7 @@ impl Embedded {
 
     fn trial(document: &[u8]) -> Result<Engine, ApplyError> {
         aside(|| {
-            let trial = Engine::beside(Statistics::new());
+            let trial = Engine::without_telemetry(GatewayStatistics::new());
             trial.apply(Self::read(document)?.config).map_err(refusal)?;
             Ok(trial)
         })

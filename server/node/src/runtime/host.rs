@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use krakend_bundle::TestSpec;
-use krakend_gateway::{Handler as _, StatisticsSnapshot};
+use krakend_gateway::{RequestHandler as _, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
 use super::embedded::Embedded;

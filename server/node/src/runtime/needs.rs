@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use krakend_bundle::for_each_file;
-use krakend_gateway::{Strictness, check_files};
+use krakend_gateway::{CheckStrictness, check_files};
 
 use super::Refusal;
 use super::krakend::{Listener, listeners_of};
@@ -42,7 +42,9 @@ fn readable_files(document: &[u8], is_required: fn(&str) -> bool) -> Result<(), 
 
 /// Refuses a configuration for a real KrakenD whose scripts or key sets are broken: KrakenD would start, and fail each request. May wait for the disk.
 pub(super) fn valid_files(document: &[u8]) -> Result<(), Refusal> {
-    let report = check_files(document, Strictness::Lenient, &|path| std::fs::read(path));
+    let report = check_files(document, CheckStrictness::Lenient, &|path| {
+        std::fs::read(path)
+    });
     refuse(report.errors().map(ToString::to_string).collect())
 }
 

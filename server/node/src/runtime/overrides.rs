@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use krakend_gateway::{Strictness, as_krakend_reads, check};
+use krakend_gateway::{CheckStrictness, check, coerce_like_krakend};
 use serde_json::{Map, Value};
 
 const PREFIX: &str = "KRAKEND_";
@@ -133,12 +133,12 @@ impl Override {
             krakend_redact::push_token(&mut pointer, key);
             pointer
         });
-        let report = check(document.to_string().as_bytes(), Strictness::Lenient);
+        let report = check(document.to_string().as_bytes(), CheckStrictness::Lenient);
         if let Some(error) = report.errors().find(|it| it.pointer == pointer) {
             let reason = error.message.clone();
             return Err(OverrideError { variable, reason });
         }
-        let converted = as_krakend_reads(&document).pointer(&pointer).cloned();
+        let converted = coerce_like_krakend(&document).pointer(&pointer).cloned();
         Ok(Self {
             variable,
             text: text.to_owned(),

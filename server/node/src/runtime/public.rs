@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use krakend_gateway::{
-    BindError, ConnectionLimits, Handler, Port, Server, TlsError, TrustedNetwork, listen,
+    BindError, ConnectionLimits, PortSettings, RequestHandler, Server, TlsError, TrustedNetwork,
+    listen,
 };
 use serde_json::{Map, Value};
 use tokio::net::TcpListener;
@@ -42,13 +43,13 @@ struct Serving {
 
 /// What a configuration needs of the port, held ready until its gateway serves. Dropping it changes nothing.
 pub(super) struct Ready {
-    port: Port,
+    port: PortSettings,
     /// Where nothing listens yet.
     listener: Option<TcpListener>,
     _alone: OwnedMutexGuard<()>,
 }
 
-impl<H: Handler> PublicPort<H> {
+impl<H: RequestHandler> PublicPort<H> {
     /// Takes the port.
     pub(super) fn open(options: &RuntimeOptions, handler: H) -> Result<Self, StartError> {
         let failed = |source| StartError::Listen {
@@ -69,7 +70,7 @@ impl<H: Handler> PublicPort<H> {
             let server = Server::start(
                 listener,
                 handler.clone(),
-                Port::default().with_proxy_protocol_from(&options.proxy_protocol_from),
+                PortSettings::default().with_proxy_protocol_from(&options.proxy_protocol_from),
                 limits,
             );
             serving.server = Some(server.map_err(failed)?);
@@ -160,7 +161,7 @@ impl<H: Handler> PublicPort<H> {
         }
         let Some(listener) = ready.listener.or(queueing) else {
             if let Some(server) = &serving.server {
-                server.set_port(ready.port);
+                server.set_port_settings(ready.port);
             }
             return;
         };
@@ -183,7 +184,11 @@ impl<H: Handler> PublicPort<H> {
 
     /// Reads the certificates of the configuration that serves anew.
     pub(super) async fn renew(&self) -> Result<(), ApplyError> {
-        let renewing = self.serving().server.as_ref().map(Server::renew);
+        let renewing = self
+            .serving()
+            .server
+            .as_ref()
+            .map(Server::reload_certificates);
         match renewing {
             Some(renewing) => Ok(renewing.await.map_err(refusal)?),
             None => Err(ApplyError::Stopping),
@@ -216,9 +221,9 @@ fn say(unfinished: usize) {
 }
 
 /// What is no JSON object is for the gateway's own check to judge.
-fn load(document: &[u8]) -> Result<Port, ApplyError> {
+fn load(document: &[u8]) -> Result<PortSettings, ApplyError> {
     let root: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
-    Ok(aside(|| Port::load(&root)).map_err(refusal)?)
+    Ok(aside(|| PortSettings::load(&root)).map_err(refusal)?)
 }
 
 fn refusal(error: TlsError) -> Refusal {

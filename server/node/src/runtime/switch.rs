@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::Either;
-use krakend_gateway::{Body, Engine, Handler, Incoming, Statistics};
+use krakend_gateway::{Engine, GatewayBody, GatewayStatistics, IncomingBody, RequestHandler};
 
 use super::EngineKind;
 use super::krakend::{DoorBody, FrontDoor};
@@ -27,7 +27,7 @@ pub(super) struct Switch {
 impl Switch {
     /// Both engines count into the same statistics.
     pub(super) fn new(position: EngineKind) -> Self {
-        let statistics = Statistics::new();
+        let statistics = GatewayStatistics::new();
         Self {
             engine: Engine::new(statistics.clone()),
             door: FrontDoor::new(statistics),
@@ -63,10 +63,14 @@ impl Switch {
     }
 }
 
-impl Handler for Switch {
-    type Body = Either<Body, DoorBody>;
+impl RequestHandler for Switch {
+    type Body = Either<GatewayBody, DoorBody>;
 
-    async fn handle(&self, request: Request<Incoming>, peer: SocketAddr) -> Response<Self::Body> {
+    async fn handle(
+        &self,
+        request: Request<IncomingBody>,
+        peer: SocketAddr,
+    ) -> Response<Self::Body> {
         let held = self.held();
         match *held {
             EngineKind::Embedded => {
@@ -81,7 +85,7 @@ impl Handler for Switch {
         }
     }
 
-    fn statistics(&self) -> &Arc<Statistics> {
+    fn statistics(&self) -> &Arc<GatewayStatistics> {
         self.engine.statistics()
     }
 

@@ -19,37 +19,40 @@ fn in_endpoint(namespaces: &str) -> String {
 }
 
 #[track_caller]
-fn assert_dropped(text: &str, words: &str) {
-    for strictness in [Strictness::Strict, Strictness::Lenient] {
+fn assert_dropped(text: &str, expected: &str) {
+    for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
         let report = check(text.as_bytes(), strictness);
         let dropped: Vec<_> = report.warnings().filter(|it| it.drops_protection).collect();
         assert!(
             !report.has_errors() && dropped.len() == 1,
             "{text}\n{report}"
         );
-        assert!(dropped[0].message.contains(words), "{text}\n{report}");
+        assert!(dropped[0].message.contains(expected), "{text}\n{report}");
         assert_eq!(
-            unprotected(text.as_bytes()),
+            dropped_protections(text.as_bytes()),
             [dropped[0].subject.clone()].into()
         );
     }
 }
 
 #[track_caller]
-fn assert_plain_warning(text: &str, words: &str) {
-    let report = check(text.as_bytes(), Strictness::Strict);
+fn assert_plain_warning(text: &str, expected: &str) {
+    let report = check(text.as_bytes(), CheckStrictness::Strict);
     assert!(
-        !report.has_errors() && report.to_string().contains(words),
+        !report.has_errors() && report.to_string().contains(expected),
         "{text}\n{report}"
     );
-    assert!(unprotected(text.as_bytes()).is_empty(), "{text}\n{report}");
+    assert!(
+        dropped_protections(text.as_bytes()).is_empty(),
+        "{text}\n{report}"
+    );
 }
 
 #[track_caller]
 fn assert_clean(text: &str) {
     assert_eq!(
-        check(text.as_bytes(), Strictness::Lenient),
-        Report::default(),
+        check(text.as_bytes(), CheckStrictness::Lenient),
+        ConfigReport::default(),
         "{text}"
     );
 }
@@ -61,7 +64,7 @@ fn a_duplicate_that_overwrites_a_protection_drops_it() {
     let twice = document("", &(extra(&open) + &limit), "");
     assert_dropped(&twice, "the earlier \"auth/validator\"");
     assert_eq!(
-        Vec::from_iter(unprotected(twice.as_bytes())),
+        Vec::from_iter(dropped_protections(twice.as_bytes())),
         ["GET /a/{id}: extra_config"]
     );
     let bots = extra(r#""security/bot-detector": {"deny": ["a"]}"#);
@@ -180,7 +183,7 @@ fn a_filter_that_never_sees_the_body_is_dropped() {
 
 #[test]
 fn a_synonym_of_a_restricting_option_names_the_real_one() {
-    for (written, meant) in [
+    for (written, intended) in [
         ("aud", "audience"),
         ("ISS", "issuer"),
         ("role", "roles"),
@@ -190,8 +193,13 @@ fn a_synonym_of_a_restricting_option_names_the_real_one() {
         ("required_scopes", "scopes"),
     ] {
         let text = in_endpoint(&validator(&format!(r#", "{written}": "a""#)));
-        assert_dropped(&text, &format!("did you mean {meant:?}"));
-        assert_eq!(check(text.as_bytes(), Strictness::Strict).findings.len(), 1);
+        assert_dropped(&text, &format!("did you mean {intended:?}"));
+        assert_eq!(
+            check(text.as_bytes(), CheckStrictness::Strict)
+                .findings
+                .len(),
+            1
+        );
     }
     assert_plain_warning(
         &in_endpoint(&validator(r#", "aud": "a", "audience": ["a"]"#)),
@@ -213,7 +221,7 @@ fn a_synonym_of_a_restricting_option_names_the_real_one() {
 
 #[test]
 fn a_namespace_in_another_notation_names_the_real_one() {
-    for (written, meant) in [
+    for (written, intended) in [
         (r#""auth": {"validator": {}}"#, "auth/validator"),
         (r#""auth": {"validater": {}}"#, "auth/validator"),
         (r#""validator": {}"#, "auth/validator"),
@@ -229,9 +237,9 @@ fn a_namespace_in_another_notation_names_the_real_one() {
         ),
         (r#""qos/ratelimit": {"proxy": {}}"#, "qos/ratelimit/proxy"),
     ] {
-        let words = format!("did you mean {meant:?}");
-        assert_dropped(&in_endpoint(written), &words);
-        assert_dropped(&document("", &format!(", {written}"), ""), &words);
+        let expected = format!("did you mean {intended:?}");
+        assert_dropped(&in_endpoint(written), &expected);
+        assert_dropped(&document("", &format!(", {written}"), ""), &expected);
     }
     for written in [
         r#""acme/health-page": {}"#,
@@ -267,15 +275,15 @@ fn graphql_without_a_valid_type_lets_clients_send_any_operation() {
 
 #[test]
 fn an_unreadable_validator_is_refused_without_claiming_that_krakend_exits() {
-    for (namespaces, words) in [
+    for (namespaces, expected) in [
         (r#""auth/validator": null"#.to_owned(), "indent"),
         (r#""auth/validator": {}"#.to_owned(), "401"),
         (validator(r#", "roles": "admin""#), "401"),
     ] {
-        let report = check(in_endpoint(&namespaces).as_bytes(), Strictness::Strict);
+        let report = check(in_endpoint(&namespaces).as_bytes(), CheckStrictness::Strict);
         let text = report.to_string();
         assert!(
-            report.has_errors() && text.contains(words) && text.contains("401"),
+            report.has_errors() && text.contains(expected) && text.contains("401"),
             "{text}"
         );
         assert!(!text.contains("does not start"), "{text}");

@@ -1,15 +1,15 @@
 //! Documents as a whole; the single refusals are in `places`.
 
 mod files;
+mod finding_positions;
 mod lost_protections;
-mod places;
 mod protections;
 mod routes;
 mod versions;
 
 use super::*;
 
-const GOOD: &str = r#"{
+const VALID_DOCUMENT: &str = r#"{
   "version": 3,
   "$schema": "https://www.krakend.io/schema/v3.json",
   "@comment": "anything",
@@ -26,8 +26,10 @@ const GOOD: &str = r#"{
   ]
 }"#;
 
-fn good() -> ServiceConfig {
-    parse(GOOD.as_bytes(), Strictness::Strict).unwrap().0
+fn valid_config() -> ServiceConfig {
+    parse(VALID_DOCUMENT.as_bytes(), CheckStrictness::Strict)
+        .unwrap()
+        .0
 }
 
 /// A service with one endpoint; `endpoint` and `backend` are members that start with a comma.
@@ -39,7 +41,10 @@ fn document(service: &str, endpoint: &str, backend: &str) -> String {
 
 /// The only finding of a document: code, pointer, line, column.
 #[track_caller]
-fn only(document: &str, strictness: Strictness) -> (&'static str, String, usize, usize) {
+fn single_finding(
+    document: &str,
+    strictness: CheckStrictness,
+) -> (&'static str, String, usize, usize) {
     let report = check(document.as_bytes(), strictness);
     let [finding] = report.findings.as_slice() else {
         panic!("not one finding in\n{document}\n{report}")
@@ -53,34 +58,38 @@ fn only(document: &str, strictness: Strictness) -> (&'static str, String, usize,
 }
 
 #[track_caller]
-fn refused(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
-    let found = only(document, Strictness::Strict);
+fn assert_error(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
+    let found = single_finding(document, CheckStrictness::Strict);
     assert_eq!(
         (found.0, found.1.as_str(), found.2, found.3),
         (code, pointer, line, column),
         "{document}"
     );
-    assert!(parse(document.as_bytes(), Strictness::Strict).is_err());
+    assert!(parse(document.as_bytes(), CheckStrictness::Strict).is_err());
 }
 
 /// As [`refused`], for a mistake that KrakenD starts with.
 #[track_caller]
-fn warned(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
+fn assert_warning(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
     let expected = (code, pointer.to_owned(), line, column);
-    assert_eq!(only(document, Strictness::Strict), expected, "{document}");
-    assert!(parse(document.as_bytes(), Strictness::Strict).is_ok());
+    assert_eq!(
+        single_finding(document, CheckStrictness::Strict),
+        expected,
+        "{document}"
+    );
+    assert!(parse(document.as_bytes(), CheckStrictness::Strict).is_ok());
 }
 
 #[test]
 fn a_good_document_gives_a_configuration_with_everything_inherited() {
-    let config = good();
+    let config = valid_config();
     assert_eq!((config.name.as_str(), config.port), ("shop", 8090));
     assert_eq!(config.router.health_path.as_deref(), Some("/__health"));
     let [raw, users] = config.endpoints.as_slice() else {
         panic!("two endpoints")
     };
     assert_eq!(raw.output_encoding, OutputEncoding::NoOp);
-    assert_eq!(raw.backends[0].encoding, Encoding::NoOp);
+    assert_eq!(raw.backends[0].encoding, BackendEncoding::NoOp);
     assert_eq!(raw.backends[0].hosts, ["http://127.0.0.1:9000"]);
     assert_eq!(
         (
@@ -93,7 +102,7 @@ fn a_good_document_gives_a_configuration_with_everything_inherited() {
     assert_eq!(users.backends[1].hosts, ["http://localhost:9001"]);
     assert_eq!(users.backends[1].method, "GET");
     assert!(
-        check(GOOD.as_bytes(), Strictness::Strict)
+        check(VALID_DOCUMENT.as_bytes(), CheckStrictness::Strict)
             .findings
             .is_empty()
     );
@@ -101,15 +110,15 @@ fn a_good_document_gives_a_configuration_with_everything_inherited() {
 
 #[test]
 fn broken_json_is_refused_with_line_and_column() {
-    refused(
+    assert_error(
         "{\n  \"version\": 3,\n  \"näme\": oops\n}",
         "invalid-json",
         "",
         3,
         11,
     );
-    refused("{\"version\": 3,", "invalid-json", "", 1, 14);
-    let report = check(b"{\n\"name\": \"\xff\"}", Strictness::Lenient);
+    assert_error("{\"version\": 3,", "invalid-json", "", 1, 14);
+    let report = check(b"{\n\"name\": \"\xff\"}", CheckStrictness::Lenient);
     assert_eq!(
         (
             report.findings[0].code,
@@ -122,33 +131,33 @@ fn broken_json_is_refused_with_line_and_column() {
 
 #[test]
 fn an_oversized_document_is_refused_unread() {
-    let report = check(&vec![b' '; MAX_DOCUMENT_BYTES + 1], Strictness::Strict);
+    let report = check(&vec![b' '; MAX_DOCUMENT_BYTES + 1], CheckStrictness::Strict);
     assert_eq!(report.findings[0].code, "document-too-large");
 }
 
 #[test]
 fn the_version_must_be_there_and_be_supported() {
-    refused("{}", "missing-version", "", 1, 1);
-    refused(
+    assert_error("{}", "missing-version", "", 1, 1);
+    assert_error(
         "{\n \"version\": 2}",
         "unsupported-version",
         "/version",
         2,
         13,
     );
-    refused("{\"version\": \"x\"}", "wrong-type", "/version", 1, 13);
-    refused("[]", "wrong-type", "", 1, 1);
-    assert!(!check(b"{\"version\": 3}", Strictness::Strict).has_errors());
+    assert_error("{\"version\": \"x\"}", "wrong-type", "/version", 1, 13);
+    assert_error("[]", "wrong-type", "", 1, 1);
+    assert!(!check(b"{\"version\": 3}", CheckStrictness::Strict).has_errors());
 }
 
 #[test]
-fn a_fleet_of_krakends_hears_only_of_what_krakend_may_not_know_and_the_engine_refuses_all() {
-    let good = document(
+fn a_lenient_check_records_unsupported_features_and_warns_only_of_unknown_names() {
+    let valid = document(
         ", \"plugin\": {\"folder\": \"x\"}, \"extra_config\": {\"telemetry/logging\": {}}",
         ", \"concurrent_calls\": 3000",
         ", \"method\": \"POST\", \"extra_config\": {\"plugin/http-client\": {}}",
     );
-    let (config, report) = parse(good.as_bytes(), Strictness::Lenient).unwrap();
+    let (config, report) = parse(valid.as_bytes(), CheckStrictness::Lenient).unwrap();
     assert_eq!(report.to_string(), "");
     assert_eq!(config.unsupported.len(), 2);
     let text = document(
@@ -156,7 +165,7 @@ fn a_fleet_of_krakends_hears_only_of_what_krakend_may_not_know_and_the_engine_re
         ", \"output_encoding\": \"xlm\"",
         ", \"sd\": \"dsn\"",
     );
-    let (config, report) = parse(text.as_bytes(), Strictness::Lenient).unwrap();
+    let (config, report) = parse(text.as_bytes(), CheckStrictness::Lenient).unwrap();
     let codes: Vec<_> = report.warnings().map(|finding| finding.code).collect();
     assert_eq!(
         codes,
@@ -167,14 +176,15 @@ fn a_fleet_of_krakends_hears_only_of_what_krakend_may_not_know_and_the_engine_re
         ]
     );
     assert!(config.unsupported.is_empty());
-    assert!(!check(text.as_bytes(), Strictness::Strict).has_errors());
+    assert!(!check(text.as_bytes(), CheckStrictness::Strict).has_errors());
 }
 
 #[test]
 fn the_router_and_telemetry_are_understood_by_short_and_long_names() {
     let extra = ", \"extra_config\": {\"github_com/luraproject/lura/router/gin\": {\"health_path\": \"/up\"}, \
                  \"telemetry/logging\": {\"level\": \"INFO\"}, \"telemetry/metrics\": {}}";
-    let (config, report) = parse(document(extra, "", "").as_bytes(), Strictness::Strict).unwrap();
+    let (config, report) =
+        parse(document(extra, "", "").as_bytes(), CheckStrictness::Strict).unwrap();
     assert_eq!(config.router.health_path.as_deref(), Some("/up"));
     assert_eq!(report.to_string(), "");
     let bad = document(
@@ -182,7 +192,7 @@ fn the_router_and_telemetry_are_understood_by_short_and_long_names() {
         "",
         "",
     );
-    warned(
+    assert_warning(
         &bad,
         "bad-option",
         "/extra_config/router/trusted_proxies",
@@ -192,10 +202,10 @@ fn the_router_and_telemetry_are_understood_by_short_and_long_names() {
 }
 
 #[test]
-fn a_slip_gets_advice() {
+fn a_typo_gets_a_suggestion() {
     let report = check(
         document("", ", \"backends\": []", "").as_bytes(),
-        Strictness::Strict,
+        CheckStrictness::Strict,
     );
     assert!(
         report.to_string().contains("did you mean \"backend\"?"),
@@ -210,10 +220,10 @@ fn a_slip_gets_advice() {
 }
 
 #[test]
-fn an_older_document_gets_one_line_with_the_way_out() {
+fn an_older_document_gets_one_finding_with_a_migration_hint() {
     let text =
         "{\"version\": 2, \"endpoints\": [{\"endpoint\": \"/a\", \"headers_to_pass\": [\"*\"]}]}";
-    for strictness in [Strictness::Strict, Strictness::Lenient] {
+    for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
         let report = check(text.as_bytes(), strictness).to_string();
         assert!(report.contains("migrating"), "{report}");
         assert_eq!(report.lines().count(), 1, "{report}");
@@ -222,9 +232,9 @@ fn an_older_document_gets_one_line_with_the_way_out() {
 
 #[test]
 fn one_missing_feature_in_many_places_is_one_line_with_their_number() {
-    let endpoint = |at| {
+    let endpoint = |index| {
         format!(
-            "{{\"endpoint\": \"/{at}\", \"extra_config\": {{\"plugin/req-resp-modifier\": {{}}}}, \"backend\": [{{\"url_pattern\": \"/\", \"extra_config\": {{\"plugin/http-client\": {{}}}}, \"host\": [\"h{at}\"]}}]}}"
+            "{{\"endpoint\": \"/{index}\", \"extra_config\": {{\"plugin/req-resp-modifier\": {{}}}}, \"backend\": [{{\"url_pattern\": \"/\", \"extra_config\": {{\"plugin/http-client\": {{}}}}, \"host\": [\"h{index}\"]}}]}}"
         )
     };
     let endpoints: Vec<_> = (0..300).map(endpoint).collect();
@@ -232,12 +242,12 @@ fn one_missing_feature_in_many_places_is_one_line_with_their_number() {
         "{{\"version\": 3, \"endpoints\": [\n{}]}}",
         endpoints.join(",\n")
     );
-    let report = check(text.as_bytes(), Strictness::Strict);
+    let report = check(text.as_bytes(), CheckStrictness::Strict);
     assert_eq!(report.findings.len(), 200);
     let summary: Vec<_> = report
         .summary
         .iter()
-        .map(|kind| (kind.first.code, kind.first.line, kind.count))
+        .map(|group| (group.first.code, group.first.line, group.count))
         .collect();
     assert_eq!(
         summary,
@@ -253,30 +263,30 @@ fn one_missing_feature_in_many_places_is_one_line_with_their_number() {
 fn an_error_behind_hundreds_of_warnings_still_refuses_the_document() {
     let keys: Vec<String> = (0..1000).map(|i| format!("\"zz{i}\": 1")).collect();
     let text = format!("{{\"version\": 3, {}, \"port\": 70000}}", keys.join(","));
-    assert!(check(text.as_bytes(), Strictness::Lenient).has_errors());
+    assert!(check(text.as_bytes(), CheckStrictness::Lenient).has_errors());
 }
 
 #[test]
 fn checking_a_document_without_line_breaks_takes_time_in_proportion_to_its_length() {
-    let took = |endpoints: usize| {
-        let endpoint = |at| {
+    let measure = |endpoints: usize| {
+        let endpoint = |index| {
             format!(
-                "{{\"endpoint\":\"/a/{at}\",\"time_out\":1,\"backend\":[{{\"url_pattern\":\"/\",\"host\":[\"http://h:80\"]}}]}}"
+                "{{\"endpoint\":\"/a/{index}\",\"time_out\":1,\"backend\":[{{\"url_pattern\":\"/\",\"host\":[\"http://h:80\"]}}]}}"
             )
         };
         let endpoints: Vec<_> = (0..endpoints).map(endpoint).collect();
         let text = format!("{{\"version\":3,\"endpoints\":[{}]}}", endpoints.join(","));
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         assert!(
-            !check(text.as_bytes(), Strictness::Strict)
+            !check(text.as_bytes(), CheckStrictness::Strict)
                 .findings
                 .is_empty()
         );
-        begun.elapsed()
+        started.elapsed()
     };
     // The shortest of some: whoever else runs here must not count.
-    let least = |endpoints| (0..3).map(|_| took(endpoints)).min().unwrap_or_default();
-    let (few, many) = (least(1_000), least(16_000));
+    let fastest = |endpoints| (0..3).map(|_| measure(endpoints)).min().unwrap_or_default();
+    let (few, many) = (fastest(1_000), fastest(16_000));
     assert!(
         many < few * 80,
         "{few:?} for 1,000 endpoints, {many:?} for 16,000"
@@ -288,7 +298,7 @@ fn findings_are_bounded() {
     let keys: Vec<String> = (0..1000).map(|i| format!("\"zz{i}\": 1")).collect();
     let report = check(
         format!("{{\"version\": 3, {}}}", keys.join(",")).as_bytes(),
-        Strictness::Strict,
+        CheckStrictness::Strict,
     );
     assert_eq!(report.findings.len(), 200);
 }
@@ -300,31 +310,31 @@ fn no_document_makes_the_check_fail_or_point_outside_the_text() {
         .map_or(1, |now| now.as_nanos() as u64 | 1);
     println!("seed {seed}");
     let mut state = seed;
-    let mut random = |below: usize| {
+    let mut random = |bound: usize| {
         // xorshift64
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        state as usize % below
+        state as usize % bound
     };
-    let scraps = [
+    let fragments = [
         "{", "}", "[]", "\"", "\\", ",", "null", "0", "-1", "\"é\"", "\n", ":", "{}", "\"/{x}\"",
     ];
     for _ in 0..3_000 {
-        let mut text = GOOD.to_owned();
+        let mut text = VALID_DOCUMENT.to_owned();
         for _ in 0..1 + random(3) {
             let mut cut = || {
                 (0..4)
                     .map(|_| random(text.len()))
-                    .find(|at| text.is_char_boundary(*at))
+                    .find(|index| text.is_char_boundary(*index))
             };
             let (from, to) = (cut().unwrap_or(0), cut().unwrap_or(0));
             let to = to.clamp(from, from + 12).min(text.len());
             if text.is_char_boundary(to) {
-                text.replace_range(from..to, scraps[random(scraps.len())]);
+                text.replace_range(from..to, fragments[random(fragments.len())]);
             }
         }
-        for strictness in [Strictness::Strict, Strictness::Lenient] {
+        for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
             for finding in check(text.as_bytes(), strictness).findings {
                 let line = text.split('\n').nth(finding.line - 1);
                 let width = line.map(|line| line.chars().count());
@@ -340,8 +350,8 @@ fn no_document_makes_the_check_fail_or_point_outside_the_text() {
 #[test]
 fn a_placeholder_is_refused_where_a_new_document_has_it_and_served_where_an_old_one_does() {
     let text = document("", ", \"@token\": \"(hidden secret 2)\"", "");
-    for strictness in [Strictness::Strict, Strictness::Lenient] {
-        let (report, value) = examine(text.as_bytes(), strictness);
+    for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
+        let (report, value) = check_new(text.as_bytes(), strictness);
         assert!(value.is_none());
         let [finding] = report.findings.as_slice() else {
             panic!("not one finding: {report}")
@@ -356,11 +366,12 @@ fn a_placeholder_is_refused_where_a_new_document_has_it_and_served_where_an_old_
 }
 
 #[test]
-fn what_is_no_json_and_no_host_says_what_to_do() {
-    let told = |document: &str| check(document.as_bytes(), Strictness::Strict).to_string();
+fn errors_for_invalid_json_and_hosts_say_what_to_do() {
+    let report_text =
+        |document: &str| check(document.as_bytes(), CheckStrictness::Strict).to_string();
     let template = "{\"version\": 3, \"endpoints\": [{{ template \"users\" . }}]}";
     let host = |host: &str| document("", "", &format!(", \"host\": [\"{host}\"]"));
-    for (document, words) in [
+    for (document, expected) in [
         (" \n", "is empty"),
         ("\u{feff}{}", "byte order mark"),
         (template, "publish its directory"),
@@ -369,6 +380,10 @@ fn what_is_no_json_and_no_host_says_what_to_do() {
         (host("a:8/").as_str(), "a one-digit port"),
         (host("http://a b").as_str(), "is not a valid address"),
     ] {
-        assert!(told(document).contains(words), "{}", told(document));
+        assert!(
+            report_text(document).contains(expected),
+            "{}",
+            report_text(document)
+        );
     }
 }

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const BOTH: [Strictness; 2] = [Strictness::Strict, Strictness::Lenient];
+const STRICT_AND_LENIENT: [CheckStrictness; 2] =
+    [CheckStrictness::Strict, CheckStrictness::Lenient];
 
 /// A document with one endpoint, and these members added to the service, the endpoint and the backend.
 fn with_members(levels: &Value) -> Vec<u8> {
@@ -38,7 +39,7 @@ fn validator(more: Value) -> Value {
 #[test]
 fn a_protection_without_effect_is_a_marked_warning_for_every_gateway() {
     let limit = |options| extra("endpoint", json!({"qos/ratelimit/router": options}));
-    for (levels, words) in [
+    for (levels, expected) in [
         (
             json!({"endpoint": {"aut/validator": {}}}),
             "did you mean \"auth/validator\"",
@@ -123,15 +124,18 @@ fn a_protection_without_effect_is_a_marked_warning_for_every_gateway() {
         ),
     ] {
         let text = with_members(&levels);
-        for strictness in BOTH {
+        for strictness in STRICT_AND_LENIENT {
             let report = check(&text, strictness);
             let dropped: Vec<_> = report.warnings().filter(|it| it.drops_protection).collect();
             assert!(
                 !report.has_errors() && dropped.len() == 1,
                 "{levels}: {report}"
             );
-            assert!(dropped[0].message.contains(words), "{levels}: {report}");
-            assert_eq!(unprotected(&text), [dropped[0].subject.clone()].into());
+            assert!(dropped[0].message.contains(expected), "{levels}: {report}");
+            assert_eq!(
+                dropped_protections(&text),
+                [dropped[0].subject.clone()].into()
+            );
         }
     }
 }
@@ -155,7 +159,7 @@ fn other_mistakes_are_plain_warnings() {
         validator(json!({"operation_debg": true})),
     ] {
         let text = with_members(&levels);
-        let report = check(&text, Strictness::Strict);
+        let report = check(&text, CheckStrictness::Strict);
         assert!(
             !report.has_errors() && !report.findings.is_empty(),
             "{levels}: {report}"
@@ -167,7 +171,7 @@ fn other_mistakes_are_plain_warnings() {
                 .all(|it| !it.drops_protection && it.subject.is_empty()),
             "{report}"
         );
-        assert!(unprotected(&text).is_empty(), "{levels}");
+        assert!(dropped_protections(&text).is_empty(), "{levels}");
     }
 }
 
@@ -188,8 +192,14 @@ fn a_check_that_cannot_be_read_at_all_is_still_refused() {
         extra("service", json!({"plugin/http-server": {}})),
     ] {
         let text = with_members(&levels);
-        assert!(check(&text, Strictness::Strict).has_errors(), "{levels}");
-        assert!(!check(&text, Strictness::Lenient).has_errors(), "{levels}");
+        assert!(
+            check(&text, CheckStrictness::Strict).has_errors(),
+            "{levels}"
+        );
+        assert!(
+            !check(&text, CheckStrictness::Lenient).has_errors(),
+            "{levels}"
+        );
     }
 }
 
@@ -202,7 +212,8 @@ fn an_identity_survives_reordering_and_migration() {
     let long = "github.com/devopsfaith/krakend-jose/validator";
     let old = json!({"version": 3, "endpoints": [endpoint("/a", long)]});
     let new = json!({"version": 4, "endpoints": [endpoint("/new", "auth/validator"), endpoint("a", "auth/validator")]});
-    let [old, new] = [old, new].map(|document| unprotected(document.to_string().as_bytes()));
+    let [old, new] =
+        [old, new].map(|document| dropped_protections(document.to_string().as_bytes()));
     assert_eq!(
         Vec::from_iter(&old),
         [
@@ -215,12 +226,12 @@ fn an_identity_survives_reordering_and_migration() {
 
 #[test]
 fn no_number_of_other_findings_hides_a_dropped_protection() {
-    let endpoint = |at: usize, namespace: String| json!({"endpoint": format!("/{at}"), "timeout": "x", "backend": [{}], "extra_config": {namespace: {}}});
-    let unknown = (0..600).map(|at| endpoint(at, format!("acme/{at}")));
-    let misspelt = (600..900).map(|at| endpoint(at, "aut/validatr".to_owned()));
+    let endpoint = |index: usize, namespace: String| json!({"endpoint": format!("/{index}"), "timeout": "x", "backend": [{}], "extra_config": {namespace: {}}});
+    let unknown = (0..600).map(|index| endpoint(index, format!("acme/{index}")));
+    let misspelt = (600..900).map(|index| endpoint(index, "aut/validatr".to_owned()));
     let text =
         json!({"version": 3, "endpoints": unknown.chain(misspelt).collect::<Vec<_>>()}).to_string();
-    for strictness in BOTH {
+    for strictness in STRICT_AND_LENIENT {
         let report = check(text.as_bytes(), strictness);
         assert_eq!(
             report
@@ -239,5 +250,5 @@ fn no_number_of_other_findings_hides_a_dropped_protection() {
             300
         );
     }
-    assert_eq!(unprotected(text.as_bytes()).len(), 300);
+    assert_eq!(dropped_protections(text.as_bytes()).len(), 300);
 }

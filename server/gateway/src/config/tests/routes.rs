@@ -6,7 +6,7 @@ use super::*;
 fn a_document_with_errors_still_has_routes() {
     let broken = r#", "extra_config": {"modifier/lua-proxy": {"pre": "function ("}}"#;
     let text = in_one_endpoint(broken);
-    assert!(parse(text.as_bytes(), Strictness::Lenient).is_err());
+    assert!(parse(text.as_bytes(), CheckStrictness::Lenient).is_err());
     let routes = parse_routes(text.as_bytes()).unwrap();
     assert_eq!(routes.endpoint_of("GET", "/a/7"), Some("/a/{id}"));
     assert!(parse_routes(b"{").is_none());
@@ -14,9 +14,9 @@ fn a_document_with_errors_still_has_routes() {
 
 #[test]
 fn a_path_with_too_many_parameters_is_refused_and_left_out_of_the_routes() {
-    let path: String = (0..30).map(|at| format!("/{{p{at}}}")).collect();
+    let path: String = (0..30).map(|index| format!("/{{p{index}}}")).collect();
     let text = in_one_endpoint("").replace("/a/{id}", &path);
-    assert_eq!(only(&text, Strictness::Strict).0, "bad-path");
+    assert_eq!(single_finding(&text, CheckStrictness::Strict).0, "bad-path");
     let routes = parse_routes(text.as_bytes()).unwrap();
     assert_eq!(routes.endpoint_of("GET", &"/x".repeat(30)), None);
 }

@@ -11,19 +11,25 @@ fn in_version_4(document: &str) -> String {
 
 #[test]
 fn versions_3_and_4_are_read_and_name_their_endpoints_in_logs() {
-    let config = parse(in_version_4(GOOD).as_bytes(), Strictness::Strict)
-        .unwrap()
-        .0;
+    let config = parse(
+        in_version_4(VALID_DOCUMENT).as_bytes(),
+        CheckStrictness::Strict,
+    )
+    .unwrap()
+    .0;
     assert_eq!(
-        (good().syntax, config.syntax),
+        (valid_config().syntax, config.syntax),
         (SyntaxVersion::V3, SyntaxVersion::V4)
     );
-    assert_eq!(log_prefix(&good().endpoints[1]), "[ENDPOINT: /users/:id]");
+    assert_eq!(
+        log_prefix(&valid_config().endpoints[1]),
+        "[ENDPOINT: /users/:id]"
+    );
     assert_eq!(
         log_prefix(&config.endpoints[1]),
         "[ENDPOINT: GET /users/:id]"
     );
-    refused("{\"version\": 5}", "unsupported-version", "/version", 1, 13);
+    assert_error("{\"version\": 5}", "unsupported-version", "/version", 1, 13);
 }
 
 #[test]
@@ -51,9 +57,9 @@ fn the_strategy_beats_sequential_in_version_4_only() {
             "",
         );
         let found = [text.clone(), in_version_4(&text)].map(|text| {
-            let (config, report) = parse(text.as_bytes(), Strictness::Strict).unwrap();
+            let (config, report) = parse(text.as_bytes(), CheckStrictness::Strict).unwrap();
             (
-                proxy::Options::of(&config.endpoints[0]).is_sequential,
+                proxy::ProxyOptions::for_endpoint(&config.endpoints[0]).is_sequential,
                 !report.findings.is_empty(),
             )
         });
@@ -66,7 +72,7 @@ fn a_long_name_applies_in_version_4_with_a_warning_and_loses_to_its_short_one() 
     let long = r#""github.com/devopsfaith/krakend-jsonschema": {"type": "object"}"#;
     let text = document("", &format!(r#", "extra_config": {{{long}}}"#), "");
     let schema = |text: &str| {
-        let (config, report) = parse(text.as_bytes(), Strictness::Strict).unwrap();
+        let (config, report) = parse(text.as_bytes(), CheckStrictness::Strict).unwrap();
         (
             config.endpoints[0]
                 .extra
@@ -110,7 +116,7 @@ fn a_value_that_reads_the_environment_is_reported_without_being_quoted() {
             "",
             "",
         );
-        for strictness in [Strictness::Strict, Strictness::Lenient] {
+        for strictness in [CheckStrictness::Strict, CheckStrictness::Lenient] {
             let report = check(text.as_bytes(), strictness);
             let codes: Vec<_> = report
                 .warnings()
@@ -127,7 +133,7 @@ fn a_value_that_reads_the_environment_is_reported_without_being_quoted() {
 fn a_variable_that_would_be_served_literally_is_a_warning() {
     for (value, is_reported) in [("in ${STAGE:-dev}", true), ("costs $5 or ${", false)] {
         let text = document(&format!(", \"name\": {value:?}"), "", "");
-        let report = check(text.as_bytes(), Strictness::Strict);
+        let report = check(text.as_bytes(), CheckStrictness::Strict);
         let codes: Vec<_> = report.warnings().map(|it| it.code).collect();
         assert_eq!(
             codes,

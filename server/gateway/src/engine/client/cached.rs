@@ -7,13 +7,13 @@ use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Body as _;
 
-use super::redirect::Hop;
-use super::{AnswerBody, CallError, HttpClient, Listener, is_packed};
+use super::redirect::RequestHop;
+use super::{BackendBody, BackendCallError, BodyObserver, HttpClient, is_gzip};
 use crate::body_buffer::BodyBuffer;
 use crate::content_coding;
 use crate::engine::body::ClientBody;
 use crate::layers::qos_http_cache::{
-    BackendCache, CacheKey, CachedResponse, Freshness, HttpCache, has_directive,
+    BackendCache, CacheFreshness, CacheKey, CachedResponse, HttpCache, has_directive,
 };
 
 /// Marks a response that says nothing about the health of the backend's host.
@@ -25,9 +25,9 @@ impl HttpClient {
     pub(super) async fn send_cached(
         &self,
         cache: &BackendCache,
-        hop: &mut Hop,
+        hop: &mut RequestHop,
         body: ClientBody,
-    ) -> Result<Response<AnswerBody>, CallError> {
+    ) -> Result<Response<BackendBody>, BackendCallError> {
         let Some(key) = cache.store.key(&hop.method, &hop.uri, &hop.headers) else {
             let response = self.send(hop, body).await?;
             if !hop.method.is_safe() && response.status().as_u16() < 400 {
@@ -40,8 +40,8 @@ impl HttpClient {
         let (memory, cached) = cached.and_then(|it| Some((it.reserve_body()?, it))).unzip();
         let response = self.reuse_or_send(cache, key, cached, hop, body).await?;
         Ok(response.map(|body| match (body, memory) {
-            (AnswerBody::Kept(Some(data)), Some(memory)) => {
-                AnswerBody::Kept(Some(memory.attach_shared(data)))
+            (BackendBody::Cached(Some(data)), Some(memory)) => {
+                BackendBody::Cached(Some(memory.attach_shared(data)))
             }
             (body, _) => body,
         }))
@@ -52,18 +52,18 @@ impl HttpClient {
         cache: &BackendCache,
         key: CacheKey,
         cached: Option<Arc<CachedResponse>>,
-        hop: &mut Hop,
+        hop: &mut RequestHop,
         body: ClientBody,
-    ) -> Result<Response<AnswerBody>, CallError> {
+    ) -> Result<Response<BackendBody>, BackendCallError> {
         let now = SystemTime::now();
         let cached = cached.map(|it| (it.freshness(&hop.headers, now), it));
         let stale = match cached {
-            Some((Freshness::Fresh, it)) => return Ok(without_validation(&it, now)),
-            Some((Freshness::Stale, it)) => Some(it),
-            Some((Freshness::Unwanted, _)) | None => None,
+            Some((CacheFreshness::Fresh, it)) => return Ok(without_validation(&it, now)),
+            Some((CacheFreshness::Stale, it)) => Some(it),
+            Some((CacheFreshness::Bypass, _)) | None => None,
         };
         if has_directive(&hop.headers, "only-if-cached") {
-            let mut response = Response::new(AnswerBody::Kept(None));
+            let mut response = Response::new(BackendBody::Cached(None));
             *response.status_mut() = StatusCode::GATEWAY_TIMEOUT;
             response.extensions_mut().insert(ServedByCache);
             return Ok(response);
@@ -74,13 +74,15 @@ impl HttpClient {
         };
         let unconditional = hop.headers.clone();
         stale.add_validators(&mut hop.headers);
-        let sent = self.send(hop, body).await;
+        let result = self.send(hop, body).await;
         hop.headers = unconditional;
-        let has_failed = !sent.as_ref().is_ok_and(|it| !it.status().is_server_error());
+        let has_failed = !result
+            .as_ref()
+            .is_ok_and(|it| !it.status().is_server_error());
         if has_failed && stale.is_usable_on_error(&hop.headers, now) {
             return Ok(without_validation(&stale, now));
         }
-        let mut response = sent?;
+        let mut response = result?;
         if response.status() == StatusCode::NOT_MODIFIED {
             // It is judged like a new response: the 304 may set a cookie, or make it private.
             response = from_cache(&stale, stale.validated_headers(response.headers()));
@@ -89,15 +91,15 @@ impl HttpClient {
     }
 }
 
-fn without_validation(cached: &CachedResponse, now: SystemTime) -> Response<AnswerBody> {
+fn without_validation(cached: &CachedResponse, now: SystemTime) -> Response<BackendBody> {
     let mut response = from_cache(cached, cached.headers_at(now));
     response.extensions_mut().insert(ServedByCache);
     response
 }
 
-fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<AnswerBody> {
+fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<BackendBody> {
     let body = Some(cached.body.clone()).filter(|body| !body.is_empty());
-    let mut response = Response::new(AnswerBody::Kept(body));
+    let mut response = Response::new(BackendBody::Cached(body));
     *response.status_mut() = cached.status;
     *response.headers_mut() = headers;
     response
@@ -108,18 +110,18 @@ fn store(
     cache: &BackendCache,
     key: CacheKey,
     request: &HeaderMap,
-    response: Response<AnswerBody>,
-) -> Response<AnswerBody> {
+    response: Response<BackendBody>,
+) -> Response<BackendBody> {
     let (mut parts, mut body) = response.into_parts();
     // Ranges bypass the cache and come compressed, and many clients resume without comparing validators.
-    if is_packed(&parts.headers) && content_coding::offers_ranges(&parts.headers) {
+    if is_gzip(&parts.headers) && content_coding::offers_ranges(&parts.headers) {
         cache.store.remove(&key);
         return Response::from_parts(parts, body);
     }
     // It is stored decompressed, so that every client can get it.
-    if is_packed(&parts.headers) {
+    if is_gzip(&parts.headers) {
         content_coding::mark_decompressed(&mut parts.headers);
-        body = body.unpacked();
+        body = body.decompressed();
     }
     if !CachedResponse::is_storable(request, parts.status, &parts.headers, cache.credentials) {
         cache.store.remove(&key);
@@ -128,7 +130,7 @@ fn store(
     let mut entry = CachedResponse::new(request, parts.status, &parts.headers, cache.credentials);
     entry.scope = cache.scope.clone();
     entry.vary_by_identity(request, &cache.identity_headers);
-    if let AnswerBody::Kept(Some(validated)) = &body {
+    if let BackendBody::Cached(Some(validated)) = &body {
         entry.body = validated.clone();
     }
     if !entry.body.is_empty() || body.is_end_stream() {
@@ -139,7 +141,7 @@ fn store(
         cache: cache.store.clone(),
         pending: Some((key, entry, BodyBuffer::default())),
     };
-    Response::from_parts(parts, body.heard(Box::new(recorder)))
+    Response::from_parts(parts, body.observed(Box::new(recorder)))
 }
 
 /// Copies a body for the cache while it streams.
@@ -149,8 +151,8 @@ struct BodyRecorder {
     pending: Option<(CacheKey, CachedResponse, BodyBuffer)>,
 }
 
-impl Listener for BodyRecorder {
-    fn add(&mut self, data: &Bytes) {
+impl BodyObserver for BodyRecorder {
+    fn on_data(&mut self, data: &Bytes) {
         if let Some((_, _, body)) = &mut self.pending
             && (!self.cache.has_room(body.as_slice().len() + data.len())
                 || !body.has_spare_room(data.len())
@@ -160,8 +162,8 @@ impl Listener for BodyRecorder {
         }
     }
 
-    fn end(&mut self, is_whole: bool) {
-        if let Some((key, mut entry, body)) = self.pending.take().filter(|_| is_whole) {
+    fn on_end(&mut self, is_complete: bool) {
+        if let Some((key, mut entry, body)) = self.pending.take().filter(|_| is_complete) {
             // The copy has no spare capacity, and counts against the cache instead of the budget.
             entry.body = Bytes::copy_from_slice(body.as_slice());
             self.cache.insert(key, Arc::new(entry));

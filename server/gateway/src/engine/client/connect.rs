@@ -24,43 +24,43 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
-use super::proxies::{Kind, Proxies};
-use super::resolve::Resolver;
+use super::proxies::{ForwardProxies, ProxyScheme};
+use super::resolve::TimedDnsResolver;
 use super::tls;
-use crate::config::{ClientTls, Transport};
-use crate::layers::Underway;
+use crate::config::{ClientTlsConfig, TransportConfig};
+use crate::layers::BackendCallContext;
 
 /// As with KrakenD, whatever the configuration says.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Makes connections. Clones share what they know of TLS.
 #[derive(Clone)]
-pub struct Connector {
-    tcp: HttpConnector<Resolver>,
-    tls: Arc<Tls>,
-    proxies: Arc<Proxies>,
+pub struct BackendConnector {
+    tcp: HttpConnector<TimedDnsResolver>,
+    tls: Arc<LazyTlsConfig>,
+    proxies: Arc<ForwardProxies>,
 }
 
 /// Read when the first backend needs it: most have no TLS.
-struct Tls {
-    settings: Option<ClientTls>,
+struct LazyTlsConfig {
+    settings: Option<ClientTlsConfig>,
     config: OnceCell<Arc<ClientConfig>>,
 }
 
-impl Connector {
-    pub fn new(transport: &Transport, proxies: Arc<Proxies>) -> Self {
-        let mut tcp = HttpConnector::new_with_resolver(Resolver::new());
+impl BackendConnector {
+    pub fn new(transport: &TransportConfig, proxies: Arc<ForwardProxies>) -> Self {
+        let mut tcp = HttpConnector::new_with_resolver(TimedDnsResolver::new());
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(transport.dialer_timeout);
         tcp.set_happy_eyeballs_timeout(transport.dialer_fallback_delay);
         tcp.set_keepalive(transport.dialer_keep_alive);
         tcp.set_keepalive_interval(transport.dialer_keep_alive);
-        Connector {
+        BackendConnector {
             tcp,
-            tls: Arc::new(Tls {
+            tls: Arc::new(LazyTlsConfig {
                 settings: transport.tls.clone(),
                 config: OnceCell::new(),
             }),
@@ -68,35 +68,35 @@ impl Connector {
         }
     }
 
-    async fn connect(mut self, to: Uri) -> Result<Stream, Failure> {
+    async fn connect(mut self, uri: Uri) -> Result<BackendStream, BoxError> {
         let proxies = self.proxies.clone();
-        let Some(proxy) = proxies.between(&to) else {
-            return self.direct(to).await;
+        let Some(proxy) = proxies.for_uri(&uri) else {
+            return self.connect_directly(uri).await;
         };
-        let is_tls = to.scheme() == Some(&Scheme::HTTPS);
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         match proxy.kind {
-            Kind::Socks => {
+            ProxyScheme::Socks => {
                 let mut socks = SocksV5::new(proxy.address.clone(), self.tcp.clone());
-                if let Some((user, password)) = &proxy.login {
+                if let Some((user, password)) = &proxy.credentials {
                     socks = socks.with_auth(user.clone(), password.clone());
                 }
-                let stream = Stream::Tcp(socks.call(to.clone()).await?);
+                let stream = BackendStream::Tcp(socks.call(uri.clone()).await?);
                 match is_tls {
-                    true => self.secure(stream, &to).await,
+                    true => self.start_tls(stream, &uri).await,
                     false => Ok(stream),
                 }
             }
-            Kind::Http if is_tls => {
+            ProxyScheme::Http if is_tls => {
                 let mut tunnel = Tunnel::new(proxy.address.clone(), self.clone().without_proxies());
                 if let Some(authorization) = &proxy.authorization {
                     tunnel = tunnel.with_auth(authorization.clone());
                 }
-                let stream = tunnel.call(to.clone()).await?;
-                self.secure(stream, &to).await
+                let stream = tunnel.call(uri.clone()).await?;
+                self.start_tls(stream, &uri).await
             }
-            Kind::Http => {
-                let stream = self.direct(proxy.address.clone()).await?;
-                Ok(Stream::Proxied(Box::new(stream)))
+            ProxyScheme::Http => {
+                let stream = self.connect_directly(proxy.address.clone()).await?;
+                Ok(BackendStream::Proxied(Box::new(stream)))
             }
         }
     }
@@ -106,58 +106,58 @@ impl Connector {
         self
     }
 
-    async fn direct(&mut self, to: Uri) -> Result<Stream, Failure> {
-        let stream = self.tcp.call(to.clone()).await?;
+    async fn connect_directly(&mut self, uri: Uri) -> Result<BackendStream, BoxError> {
+        let stream = self.tcp.call(uri.clone()).await?;
         // The connection works without it.
         let _ = crate::send_buffer::limit_unsent(stream.inner());
-        let stream = Stream::Tcp(stream);
-        match to.scheme() == Some(&Scheme::HTTPS) {
-            true => self.secure(stream, &to).await,
+        let stream = BackendStream::Tcp(stream);
+        match uri.scheme() == Some(&Scheme::HTTPS) {
+            true => self.start_tls(stream, &uri).await,
             false => Ok(stream),
         }
     }
 
-    async fn secure(&self, stream: Stream, to: &Uri) -> Result<Stream, Failure> {
+    async fn start_tls(&self, stream: BackendStream, uri: &Uri) -> Result<BackendStream, BoxError> {
         let config = self.tls.config().await?;
-        let host = to.host().unwrap_or_default();
+        let host = uri.host().unwrap_or_default();
         let host = host.trim_start_matches('[').trim_end_matches([']', '.']);
         let name = ServerName::try_from(host.to_owned())?;
         let started = Instant::now();
         let handshake = TlsConnector::from(config).connect(name, TokioIo::new(stream));
-        let stream = tokio::time::timeout(HANDSHAKE_WITHIN, handshake).await??;
-        if let Some(underway) = Underway::current() {
-            underway.secured(started.elapsed());
+        let stream = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await??;
+        if let Some(timings) = BackendCallContext::current() {
+            timings.record_tls(started.elapsed());
         }
-        Ok(Stream::Tls(Box::new(TokioIo::new(stream))))
+        Ok(BackendStream::Tls(Box::new(TokioIo::new(stream))))
     }
 }
 
-impl Tls {
-    async fn config(&self) -> Result<Arc<ClientConfig>, Failure> {
+impl LazyTlsConfig {
+    async fn config(&self) -> Result<Arc<ClientConfig>, BoxError> {
         let settings = || self.settings.clone();
         let read = || async {
             let settings = settings();
             let reading = tokio::task::spawn_blocking(move || tls::config(settings.as_ref()));
-            Ok::<_, Failure>(Arc::new(reading.await??))
+            Ok::<_, BoxError>(Arc::new(reading.await??))
         };
         self.config.get_or_try_init(read).await.cloned()
     }
 }
 
-impl Service<Uri> for Connector {
-    type Response = Stream;
-    type Error = Failure;
-    type Future = BoxFuture<'static, Result<Stream, Failure>>;
+impl Service<Uri> for BackendConnector {
+    type Response = BackendStream;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<BackendStream, BoxError>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, to: Uri) -> Self::Future {
-        let (underway, started) = (Underway::current(), Instant::now());
-        let connected = self.clone().connect(to).inspect(move |_| {
-            if let Some(underway) = underway {
-                underway.connected(started.elapsed());
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (timings, started) = (BackendCallContext::current(), Instant::now());
+        let connected = self.clone().connect(uri).inspect(move |_| {
+            if let Some(timings) = timings {
+                timings.record_connect(started.elapsed());
             }
         });
         connected.boxed()
@@ -165,93 +165,93 @@ impl Service<Uri> for Connector {
 }
 
 /// A connection to a backend.
-pub enum Stream {
+pub enum BackendStream {
     Tcp(TokioIo<TcpStream>),
-    Tls(Box<TokioIo<TlsStream<TokioIo<Stream>>>>),
+    Tls(Box<TokioIo<TlsStream<TokioIo<BackendStream>>>>),
     /// To a proxy, which is told the whole address with each request.
-    Proxied(Box<Stream>),
+    Proxied(Box<BackendStream>),
 }
 
-impl Stream {
+impl BackendStream {
     /// Whether the kernel has neither data nor a close for it. Reading would only ask Tokio, which learns of both between tasks.
-    pub fn is_silent(&self) -> bool {
+    pub fn has_no_pending_input(&self) -> bool {
         match self {
-            Stream::Tcp(io) => {
+            BackendStream::Tcp(io) => {
                 let peeked = SockRef::from(io.inner()).peek(&mut [MaybeUninit::uninit()]);
                 peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
             }
-            Stream::Tls(io) => io.inner().get_ref().0.inner().is_silent(),
-            Stream::Proxied(stream) => stream.is_silent(),
+            BackendStream::Tls(io) => io.inner().get_ref().0.inner().has_no_pending_input(),
+            BackendStream::Proxied(stream) => stream.has_no_pending_input(),
         }
     }
 }
 
-impl Connection for Stream {
+impl Connection for BackendStream {
     fn connected(&self) -> Connected {
-        Connected::new().proxy(matches!(self, Stream::Proxied(_)))
+        Connected::new().proxy(matches!(self, BackendStream::Proxied(_)))
     }
 }
 
-impl Read for Stream {
+impl Read for BackendStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Tcp(io) => Pin::new(io).poll_read(cx, buffer),
-            Stream::Tls(io) => Pin::new(io).poll_read(cx, buffer),
-            Stream::Proxied(io) => Pin::new(io).poll_read(cx, buffer),
+            BackendStream::Tcp(io) => Pin::new(io).poll_read(cx, buffer),
+            BackendStream::Tls(io) => Pin::new(io).poll_read(cx, buffer),
+            BackendStream::Proxied(io) => Pin::new(io).poll_read(cx, buffer),
         }
     }
 }
 
-impl Write for Stream {
+impl Write for BackendStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Stream::Tcp(io) => Pin::new(io).poll_write(cx, bytes),
-            Stream::Tls(io) => Pin::new(io).poll_write(cx, bytes),
-            Stream::Proxied(io) => Pin::new(io).poll_write(cx, bytes),
+            BackendStream::Tcp(io) => Pin::new(io).poll_write(cx, bytes),
+            BackendStream::Tls(io) => Pin::new(io).poll_write(cx, bytes),
+            BackendStream::Proxied(io) => Pin::new(io).poll_write(cx, bytes),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Tcp(io) => Pin::new(io).poll_flush(cx),
-            Stream::Tls(io) => Pin::new(io).poll_flush(cx),
-            Stream::Proxied(io) => Pin::new(io).poll_flush(cx),
+            BackendStream::Tcp(io) => Pin::new(io).poll_flush(cx),
+            BackendStream::Tls(io) => Pin::new(io).poll_flush(cx),
+            BackendStream::Proxied(io) => Pin::new(io).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Tcp(io) => Pin::new(io).poll_shutdown(cx),
-            Stream::Tls(io) => Pin::new(io).poll_shutdown(cx),
-            Stream::Proxied(io) => Pin::new(io).poll_shutdown(cx),
+            BackendStream::Tcp(io) => Pin::new(io).poll_shutdown(cx),
+            BackendStream::Tls(io) => Pin::new(io).poll_shutdown(cx),
+            BackendStream::Proxied(io) => Pin::new(io).poll_shutdown(cx),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Stream::Tcp(io) => io.is_write_vectored(),
-            Stream::Tls(io) => io.is_write_vectored(),
-            Stream::Proxied(io) => io.is_write_vectored(),
+            BackendStream::Tcp(io) => io.is_write_vectored(),
+            BackendStream::Tls(io) => io.is_write_vectored(),
+            BackendStream::Proxied(io) => io.is_write_vectored(),
         }
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Stream::Tcp(io) => Pin::new(io).poll_write_vectored(cx, parts),
-            Stream::Tls(io) => Pin::new(io).poll_write_vectored(cx, parts),
-            Stream::Proxied(io) => Pin::new(io).poll_write_vectored(cx, parts),
+            BackendStream::Tcp(io) => Pin::new(io).poll_write_vectored(cx, slices),
+            BackendStream::Tls(io) => Pin::new(io).poll_write_vectored(cx, slices),
+            BackendStream::Proxied(io) => Pin::new(io).poll_write_vectored(cx, slices),
         }
     }
 }

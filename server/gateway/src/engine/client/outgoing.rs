@@ -12,12 +12,12 @@ use crate::engine::body::ClientBody;
 
 /// Tells when it has been sent: it is dropped then.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct OutgoingBody {
     pub body: ClientBody,
     pub sent: Option<oneshot::Sender<()>>,
 }
 
-impl Body for Outgoing {
+impl Body for OutgoingBody {
     type Data = Bytes;
     type Error = io::Error;
 

@@ -12,36 +12,36 @@ use rustc_hash::FxHashMap;
 use tokio::runtime::Handle;
 use tower_service::Service as _;
 
-use super::connect::Connector;
-use super::line::{Address, Answering, Failed, Line};
-use crate::config::Transport;
+use super::connect::BackendConnector;
+use super::connection::{BackendConnection, BackendOrigin, ResponseBody, SendRequestError};
+use crate::config::TransportConfig;
 use crate::cores;
 use crate::error_chain::find_cause;
 use crate::server::RequestBodyError;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How often waiting connections are looked at: the other end may have closed them.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection that was idle for less is reused without a system call. A backend's close can be under way for as long anyway.
-const RECENTLY_USED: Duration = Duration::from_millis(1);
+const MAX_UNCHECKED_IDLE_TIME: Duration = Duration::from_millis(1);
 
 /// A body that can be sent.
-pub trait Sent: Body<Data = Bytes, Error: Into<Failure>> + Unpin + Send + 'static {}
+pub trait RequestBody: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static {}
 
-impl<B: Body<Data = Bytes, Error: Into<Failure>> + Unpin + Send + 'static> Sent for B {}
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static> RequestBody for B {}
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
-pub enum ExchangeError {
+pub enum HttpExchangeError {
     /// Nothing was sent.
     #[error("no connection to {to}")]
     Connect {
         /// Name and port, without a login.
         to: String,
         #[source]
-        cause: Failure,
+        cause: BoxError,
     },
     /// A kept connection ended without a word: perhaps it was closed before the request came.
     #[error("the connection was closed")]
@@ -54,7 +54,7 @@ pub enum ExchangeError {
     NoAddress(Uri),
 }
 
-impl ExchangeError {
+impl HttpExchangeError {
     /// Whether the other end has seen nothing of the request.
     pub fn is_unsent(&self) -> bool {
         !matches!(self, Self::Broken(_) | Self::Stale(_))
@@ -67,56 +67,56 @@ impl ExchangeError {
 }
 
 /// Asks other servers over HTTP/1.1, on connections that are kept.
-pub struct Pool<B: Sent> {
-    connector: Connector,
+pub struct ConnectionPool<B: RequestBody> {
+    connector: BackendConnector,
     /// One for each core, and one for all other threads.
-    shards: Box<[Arc<Shard<B>>]>,
+    shards: Box<[Arc<PoolShard<B>>]>,
 }
 
 /// The connections that wait on one core.
-pub struct Shard<B: Sent> {
-    lines: Mutex<Lines<B>>,
+pub struct PoolShard<B: RequestBody> {
+    connections: Mutex<IdleConnections<B>>,
     /// For each address.
-    most: AtomicUsize,
-    longest: Duration,
-    is_looked_after: AtomicBool,
+    max_idle_per_host: AtomicUsize,
+    idle_timeout: Duration,
+    has_reaper: AtomicBool,
 }
 
 /// By authority, first those without TLS, then those with it.
-type Lines<B> = [FxHashMap<String, Vec<Waiting<B>>>; 2];
+type IdleConnections<B> = [FxHashMap<String, Vec<IdleConnection<B>>>; 2];
 
-struct Waiting<B: Sent> {
-    line: Box<Line<B>>,
-    since: Instant,
+struct IdleConnection<B: RequestBody> {
+    connection: Box<BackendConnection<B>>,
+    idle_since: Instant,
 }
 
-impl<B: Sent> Pool<B> {
-    pub(super) fn new(transport: &Transport, connector: Connector) -> Self {
-        let most = match transport.disable_keep_alives {
+impl<B: RequestBody> ConnectionPool<B> {
+    pub(super) fn new(transport: &TransportConfig, connector: BackendConnector) -> Self {
+        let max_idle_per_host = match transport.disable_keep_alives {
             true => 0,
-            false => transport.max_idle_per_host.div_ceil(cores::number()),
+            false => transport.max_idle_per_host.div_ceil(cores::count()),
         };
-        let shard = || Shard {
-            lines: Mutex::default(),
-            most: AtomicUsize::new(most),
-            longest: transport.idle_timeout,
-            is_looked_after: AtomicBool::new(false),
+        let shard = || PoolShard {
+            connections: Mutex::default(),
+            max_idle_per_host: AtomicUsize::new(max_idle_per_host),
+            idle_timeout: transport.idle_timeout,
+            has_reaper: AtomicBool::new(false),
         };
-        Pool {
+        ConnectionPool {
             connector,
-            shards: (0..=cores::number()).map(|_| Arc::new(shard())).collect(),
+            shards: (0..=cores::count()).map(|_| Arc::new(shard())).collect(),
         }
     }
 
     /// For servers on this machine, without TLS and proxies.
-    pub fn local(connect_within: Duration, idle_within: Duration) -> Self {
-        let transport = Transport {
-            dialer_timeout: Some(connect_within),
-            idle_timeout: idle_within,
+    pub fn local(connect_timeout: Duration, idle_timeout: Duration) -> Self {
+        let transport = TransportConfig {
+            dialer_timeout: Some(connect_timeout),
+            idle_timeout,
             max_idle_per_host: usize::MAX,
-            ..Transport::default()
+            ..TransportConfig::default()
         };
-        let connector = Connector::new(&transport, Arc::default());
+        let connector = BackendConnector::new(&transport, Arc::default());
         Self::new(&transport, connector)
     }
 
@@ -124,29 +124,33 @@ impl<B: Sent> Pool<B> {
     pub async fn request(
         &self,
         request: Request<B>,
-    ) -> Result<Response<Answering<B>>, ExchangeError> {
+    ) -> Result<Response<ResponseBody<B>>, HttpExchangeError> {
         let (parts, mut body) = request.into_parts();
-        let Some(address) = Address::of(&parts.uri) else {
-            return Err(ExchangeError::NoAddress(parts.uri));
+        let Some(origin) = BackendOrigin::from_uri(&parts.uri) else {
+            return Err(HttpExchangeError::NoAddress(parts.uri));
         };
-        let home = &self.shards[cores::own().unwrap_or(self.shards.len() - 1)];
+        let shard = &self.shards[cores::current().unwrap_or(self.shards.len() - 1)];
         loop {
-            let kept = home.take(&address);
-            let was_kept = kept.is_some();
-            let line = match kept {
-                Some(line) => line,
-                None => Box::pin(self.connect(&parts.uri, address.clone(), home)).await?,
+            let pooled = shard.take(&origin);
+            let is_reused = pooled.is_some();
+            let connection = match pooled {
+                Some(connection) => connection,
+                None => Box::pin(self.connect(&parts.uri, origin.clone(), shard)).await?,
             };
-            match line.ask(&parts, body).await {
-                Ok(answer) => return Ok(answer),
-                Err(Failed::Unsent(unsent)) if was_kept => body = unsent,
-                Err(Failed::Unsent(_)) => {
+            match connection.send(&parts, body).await {
+                Ok(response) => return Ok(response),
+                Err(SendRequestError::Unsent(unsent)) if is_reused => body = unsent,
+                Err(SendRequestError::Unsent(_)) => {
                     let closed = io::ErrorKind::ConnectionReset.into();
-                    return Err(ExchangeError::Broken(closed));
+                    return Err(HttpExchangeError::Broken(closed));
                 }
-                Err(Failed::Silent(error)) if was_kept => return Err(ExchangeError::Stale(error)),
-                Err(Failed::Silent(error) | Failed::Broken(error)) => {
-                    return Err(ExchangeError::Broken(error));
+                Err(SendRequestError::ClosedBeforeResponse(error)) if is_reused => {
+                    return Err(HttpExchangeError::Stale(error));
+                }
+                Err(
+                    SendRequestError::ClosedBeforeResponse(error) | SendRequestError::Broken(error),
+                ) => {
+                    return Err(HttpExchangeError::Broken(error));
                 }
             }
         }
@@ -154,18 +158,22 @@ impl<B: Sent> Pool<B> {
 
     async fn connect(
         &self,
-        to: &Uri,
-        address: Address,
-        home: &Arc<Shard<B>>,
-    ) -> Result<Box<Line<B>>, ExchangeError> {
-        let host = host(to).ok_or_else(|| ExchangeError::NoAddress(to.clone()))?;
-        let connecting = self.connector.clone().call(to.clone());
-        let stream = connecting.await.map_err(|cause| ExchangeError::Connect {
-            to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
-            cause,
-        })?;
-        let home = Arc::downgrade(home);
-        Ok(Box::new(Line::new(address, host, home, stream)))
+        uri: &Uri,
+        origin: BackendOrigin,
+        shard: &Arc<PoolShard<B>>,
+    ) -> Result<Box<BackendConnection<B>>, HttpExchangeError> {
+        let host = host(uri).ok_or_else(|| HttpExchangeError::NoAddress(uri.clone()))?;
+        let connecting = self.connector.clone().call(uri.clone());
+        let stream = connecting
+            .await
+            .map_err(|cause| HttpExchangeError::Connect {
+                to: String::from_utf8_lossy(host.as_bytes()).into_owned(),
+                cause,
+            })?;
+        let shard = Arc::downgrade(shard);
+        Ok(Box::new(BackendConnection::new(
+            origin, host, shard, stream,
+        )))
     }
 
     pub(super) fn close_idle(&self) {
@@ -173,108 +181,118 @@ impl<B: Sent> Pool<B> {
     }
 
     /// From now on no connection outlives its request.
-    pub fn keep_none(&self) {
+    pub fn disable_reuse(&self) {
         for shard in &self.shards {
-            shard.most.store(0, Ordering::Relaxed);
+            shard.max_idle_per_host.store(0, Ordering::Relaxed);
             shard.close_all();
         }
     }
 }
 
-impl<B: Sent> Shard<B> {
-    fn lock(&self) -> MutexGuard<'_, Lines<B>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+impl<B: RequestBody> PoolShard<B> {
+    fn lock(&self) -> MutexGuard<'_, IdleConnections<B>> {
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn close_all(&self) {
-        let lines = std::mem::take(&mut *self.lock());
-        drop(lines);
+        let connections = std::mem::take(&mut *self.lock());
+        drop(connections);
     }
 
-    fn is_too_old(&self, idle: Duration) -> bool {
-        idle >= self.longest
+    fn is_expired(&self, idle: Duration) -> bool {
+        idle >= self.idle_timeout
     }
 
     /// The connection that was used last, if it is still good.
-    fn take(&self, address: &Address) -> Option<Box<Line<B>>> {
+    fn take(&self, origin: &BackendOrigin) -> Option<Box<BackendConnection<B>>> {
         loop {
-            let same = &mut self.lock()[usize::from(address.is_secure)];
-            let mut newest = same.get_mut(address.authority.as_str())?.pop()?;
-            let idle = newest.since.elapsed();
-            if !self.is_too_old(idle)
-                && newest.line.is_open()
-                && (idle < RECENTLY_USED || newest.line.is_silent())
+            let by_authority = &mut self.lock()[usize::from(origin.is_tls)];
+            let mut newest = by_authority.get_mut(origin.authority.as_str())?.pop()?;
+            let idle = newest.idle_since.elapsed();
+            if !self.is_expired(idle)
+                && newest.connection.is_open()
+                && (idle < MAX_UNCHECKED_IDLE_TIME || newest.connection.has_no_pending_input())
             {
-                return Some(newest.line);
+                return Some(newest.connection);
             }
         }
     }
 
     /// Lets a connection wait, if there is room.
-    pub fn keep(self: Arc<Self>, line: Box<Line<B>>) {
-        let since = Instant::now();
-        let mut lines = self.lock();
+    pub fn put(self: Arc<Self>, connection: Box<BackendConnection<B>>) {
+        let idle_since = Instant::now();
+        let mut connections = self.lock();
         // Set to none before the rest is dropped: whoever comes later sees it.
-        let most = self.most.load(Ordering::Relaxed);
-        let Address {
-            is_secure,
-            authority,
-        } = &line.address;
-        let kind = &mut lines[usize::from(*is_secure)];
-        match kind.get_mut(authority.as_str()) {
-            Some(same) if same.len() < most => same.push(Waiting { line, since }),
-            None if most > 0 => {
+        let max_idle_per_host = self.max_idle_per_host.load(Ordering::Relaxed);
+        let BackendOrigin { is_tls, authority } = &connection.origin;
+        let by_authority = &mut connections[usize::from(*is_tls)];
+        match by_authority.get_mut(authority.as_str()) {
+            Some(idle) if idle.len() < max_idle_per_host => idle.push(IdleConnection {
+                connection,
+                idle_since,
+            }),
+            None if max_idle_per_host > 0 => {
                 let authority = authority.as_str().to_owned();
-                kind.insert(authority, vec![Waiting { line, since }]);
+                by_authority.insert(
+                    authority,
+                    vec![IdleConnection {
+                        connection,
+                        idle_since,
+                    }],
+                );
             }
-            _ => return drop(lines),
+            _ => return drop(connections),
         }
-        let is_looked_after = self.is_looked_after.swap(true, Ordering::Relaxed);
-        drop(lines);
-        if !is_looked_after {
-            let keeper = Keeper(Arc::downgrade(&self));
+        let has_reaper = self.has_reaper.swap(true, Ordering::Relaxed);
+        drop(connections);
+        if !has_reaper {
+            let guard = IdleReaperGuard(Arc::downgrade(&self));
             // Without a runtime nobody sends anything, either.
             if let Ok(runtime) = Handle::try_current() {
-                runtime.spawn(look_after(keeper));
+                runtime.spawn(run_reaper(guard));
             }
         }
     }
 
     /// Closes what is too old, and what the other end has closed. False when nothing is left.
-    fn tidy(&self) -> bool {
-        let mut lines = self.lock();
-        for kind in &mut *lines {
-            kind.retain(|_, same| {
-                same.retain_mut(|it| {
-                    it.line.release_large_buffer();
-                    !self.is_too_old(it.since.elapsed()) && it.line.is_open()
+    fn reap_idle(&self) -> bool {
+        let mut connections = self.lock();
+        for by_authority in &mut *connections {
+            by_authority.retain(|_, idle| {
+                idle.retain_mut(|it| {
+                    it.connection.release_large_buffer();
+                    !self.is_expired(it.idle_since.elapsed()) && it.connection.is_open()
                 });
-                !same.is_empty()
+                !idle.is_empty()
             });
         }
-        let has_some = lines.iter().any(|kind| !kind.is_empty());
-        self.is_looked_after.store(has_some, Ordering::Relaxed);
-        has_some
+        let has_idle = connections
+            .iter()
+            .any(|by_authority| !by_authority.is_empty());
+        self.has_reaper.store(has_idle, Ordering::Relaxed);
+        has_idle
     }
 }
 
 /// Whoever looks after a shard, until it ends in whatever way.
-struct Keeper<B: Sent>(Weak<Shard<B>>);
+struct IdleReaperGuard<B: RequestBody>(Weak<PoolShard<B>>);
 
-impl<B: Sent> Drop for Keeper<B> {
+impl<B: RequestBody> Drop for IdleReaperGuard<B> {
     fn drop(&mut self) {
         if let Some(shard) = self.0.upgrade() {
-            shard.is_looked_after.store(false, Ordering::Relaxed);
+            shard.has_reaper.store(false, Ordering::Relaxed);
         }
     }
 }
 
-async fn look_after<B: Sent>(mut keeper: Keeper<B>) {
+async fn run_reaper<B: RequestBody>(mut guard: IdleReaperGuard<B>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if !keeper.0.upgrade().is_some_and(|shard| shard.tidy()) {
+        tokio::time::sleep(REAP_INTERVAL).await;
+        if !guard.0.upgrade().is_some_and(|shard| shard.reap_idle()) {
             // Another one may have begun already.
-            keeper.0 = Weak::new();
+            guard.0 = Weak::new();
             return;
         }
     }
@@ -282,7 +300,7 @@ async fn look_after<B: Sent>(mut keeper: Keeper<B>) {
 
 /// What the `Host` header says of an address; `None` where no connection leads.
 fn host(uri: &Uri) -> Option<HeaderValue> {
-    let usual = match uri.scheme_str()? {
+    let default_port = match uri.scheme_str()? {
         "http" => 80,
         "https" => 443,
         _ => return None,
@@ -292,7 +310,7 @@ fn host(uri: &Uri) -> Option<HeaderValue> {
     let host = match uri.port_u16() {
         // Above 65535.
         None if port.len() > 1 => return None,
-        Some(port) if port != usual => HeaderValue::try_from(format!("{host}:{port}")),
+        Some(port) if port != default_port => HeaderValue::try_from(format!("{host}:{port}")),
         _ => HeaderValue::from_str(host),
     };
     host.ok()

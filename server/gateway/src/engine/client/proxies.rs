@@ -12,176 +12,180 @@ use percent_encoding::percent_decode_str;
 
 /// `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
 #[derive(Debug, Default, PartialEq)]
-pub struct Proxies {
-    http: Option<Proxy>,
-    https: Option<Proxy>,
-    exceptions: Vec<Exception>,
+pub struct ForwardProxies {
+    http: Option<ForwardProxy>,
+    https: Option<ForwardProxy>,
+    no_proxy: Vec<NoProxyRule>,
 }
 
 #[derive(Debug, PartialEq)]
-pub struct Proxy {
-    pub kind: Kind,
+pub struct ForwardProxy {
+    pub kind: ProxyScheme,
     /// With its port, and without a login.
     pub address: Uri,
     /// Name and password.
-    pub login: Option<(String, String)>,
+    pub credentials: Option<(String, String)>,
     /// The same as a header.
     pub authorization: Option<HeaderValue>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ProxyScheme {
     Http,
     Socks,
 }
 
 /// Whom `NO_PROXY` excludes.
 #[derive(Debug, PartialEq)]
-enum Exception {
-    Everybody,
+enum NoProxyRule {
+    All,
     Network(IpNet),
     Address(IpAddr, Option<u16>),
     Domain {
         /// With a dot before it.
         suffix: String,
         /// Whether the domain itself is meant beside the names in it.
-        itself: bool,
+        includes_apex: bool,
         port: Option<u16>,
     },
 }
 
-impl Proxies {
+impl ForwardProxies {
     /// Those of this process, which are read once.
-    pub fn of_environment() -> Arc<Self> {
-        static READ: LazyLock<Arc<Proxies>> =
-            LazyLock::new(|| Arc::new(Proxies::read(|name| std::env::var(name).ok())));
-        READ.clone()
+    pub fn from_environment() -> Arc<Self> {
+        static PROXIES: LazyLock<Arc<ForwardProxies>> = LazyLock::new(|| {
+            Arc::new(ForwardProxies::from_variables(|name| {
+                std::env::var(name).ok()
+            }))
+        });
+        PROXIES.clone()
     }
 
-    pub fn read(variable: impl Fn(&str) -> Option<String>) -> Self {
-        let either = |name: &str| {
-            let set = [name.to_owned(), name.to_lowercase()];
-            set.iter()
+    pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let in_either_case = |name: &str| {
+            let names = [name.to_owned(), name.to_lowercase()];
+            names
+                .iter()
                 .filter_map(|name| variable(name))
                 .find(|value| !value.is_empty())
         };
-        let exceptions = either("NO_PROXY").unwrap_or_default();
-        Proxies {
-            http: either("HTTP_PROXY").and_then(|it| Proxy::read(&it)),
-            https: either("HTTPS_PROXY").and_then(|it| Proxy::read(&it)),
-            exceptions: exceptions.split(',').filter_map(Exception::read).collect(),
+        let no_proxy = in_either_case("NO_PROXY").unwrap_or_default();
+        ForwardProxies {
+            http: in_either_case("HTTP_PROXY").and_then(|it| ForwardProxy::parse(&it)),
+            https: in_either_case("HTTPS_PROXY").and_then(|it| ForwardProxy::parse(&it)),
+            no_proxy: no_proxy.split(',').filter_map(NoProxyRule::parse).collect(),
         }
     }
 
     /// The proxy that calls to this address go through.
-    pub fn between(&self, to: &Uri) -> Option<&Proxy> {
-        let is_tls = to.scheme() == Some(&Scheme::HTTPS);
+    pub fn for_uri(&self, uri: &Uri) -> Option<&ForwardProxy> {
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         let proxy = if is_tls { &self.https } else { &self.http };
         let proxy = proxy.as_ref()?;
-        let host = to.host()?.trim_start_matches('[').trim_end_matches(']');
-        let port = to.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        let host = uri.host()?.trim_start_matches('[').trim_end_matches(']');
+        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let address: Option<IpAddr> = host.parse().ok();
         let is_local = host == "localhost" || address.is_some_and(|it| it.is_loopback());
         let host = host.to_lowercase();
-        let is_excluded = |it: &Exception| it.covers(&host, address, port);
-        (!is_local && !self.exceptions.iter().any(is_excluded)).then_some(proxy)
+        let is_excluded = |it: &NoProxyRule| it.matches(&host, address, port);
+        (!is_local && !self.no_proxy.iter().any(is_excluded)).then_some(proxy)
     }
 
     /// What a request for this address must show to its proxy. Where there is TLS, the connection has shown it.
-    pub fn authorization(&self, to: &Uri) -> Option<&HeaderValue> {
+    pub fn authorization(&self, uri: &Uri) -> Option<&HeaderValue> {
         self.http.as_ref()?.authorization.as_ref()?;
-        let is_plain = to.scheme() == Some(&Scheme::HTTP);
-        let proxy = is_plain.then(|| self.between(to)).flatten()?;
+        let is_plain = uri.scheme() == Some(&Scheme::HTTP);
+        let proxy = is_plain.then(|| self.for_uri(uri)).flatten()?;
         proxy
             .authorization
             .as_ref()
-            .filter(|_| proxy.kind == Kind::Http)
+            .filter(|_| proxy.kind == ProxyScheme::Http)
     }
 }
 
-impl Proxy {
-    fn read(written: &str) -> Option<Self> {
-        let with_scheme = match written.contains("://") {
-            true => written.to_owned(),
-            false => format!("http://{written}"),
+impl ForwardProxy {
+    fn parse(text: &str) -> Option<Self> {
+        let with_scheme = match text.contains("://") {
+            true => text.to_owned(),
+            false => format!("http://{text}"),
         };
         let uri: Uri = with_scheme.parse().ok()?;
         let (kind, scheme, port) = match uri.scheme_str()? {
-            "https" => (Kind::Http, "https", 443),
-            "socks5" | "socks5h" => (Kind::Socks, "http", 1080),
-            _ => (Kind::Http, "http", 80),
+            "https" => (ProxyScheme::Http, "https", 443),
+            "socks5" | "socks5h" => (ProxyScheme::Socks, "http", 1080),
+            _ => (ProxyScheme::Http, "http", 80),
         };
         let port = uri.port_u16().unwrap_or(port);
-        let login = uri
+        let credentials = uri
             .authority()?
             .as_str()
             .rsplit_once('@')
-            .map(|(login, _)| {
-                let (name, password) = login.split_once(':').unwrap_or((login, ""));
+            .map(|(credentials, _)| {
+                let (name, password) = credentials.split_once(':').unwrap_or((credentials, ""));
                 let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
                 (decoded(name), decoded(password))
             });
-        let authorization = login.as_ref().and_then(|(name, password)| {
+        let authorization = credentials.as_ref().and_then(|(name, password)| {
             let encoded = BASE64_STANDARD.encode(format!("{name}:{password}"));
             let mut value = HeaderValue::try_from(format!("Basic {encoded}")).ok()?;
             value.set_sensitive(true);
             Some(value)
         });
-        Some(Proxy {
+        Some(ForwardProxy {
             kind,
             address: format!("{scheme}://{}:{port}", uri.host()?).parse().ok()?,
-            login,
+            credentials,
             authorization,
         })
     }
 }
 
-impl Exception {
-    fn read(written: &str) -> Option<Self> {
-        let written = written.trim().to_lowercase();
-        if written == "*" {
-            return Some(Exception::Everybody);
+impl NoProxyRule {
+    fn parse(text: &str) -> Option<Self> {
+        let text = text.trim().to_lowercase();
+        if text == "*" {
+            return Some(NoProxyRule::All);
         }
-        if let Ok(network) = written.parse() {
-            return Some(Exception::Network(network));
+        if let Ok(network) = text.parse() {
+            return Some(NoProxyRule::Network(network));
         }
-        if let Ok(address) = written.parse() {
-            return Some(Exception::Address(address, None));
+        if let Ok(address) = text.parse() {
+            return Some(NoProxyRule::Address(address, None));
         }
-        let (host, port) = match written.rsplit_once(':') {
+        let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) => (host, Some(port.parse().ok()?)),
-            None => (&*written, None),
+            None => (&*text, None),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if let Ok(address) = host.parse() {
-            return Some(Exception::Address(address, port));
+            return Some(NoProxyRule::Address(address, port));
         }
         let host = host
             .strip_prefix('*')
             .filter(|it| it.starts_with('.'))
             .unwrap_or(host);
-        let itself = !host.starts_with('.');
-        let dot = if itself { "." } else { "" };
-        (!host.is_empty()).then(|| Exception::Domain {
+        let includes_apex = !host.starts_with('.');
+        let dot = if includes_apex { "." } else { "" };
+        (!host.is_empty()).then(|| NoProxyRule::Domain {
             suffix: format!("{dot}{host}"),
-            itself,
+            includes_apex,
             port,
         })
     }
 
-    fn covers(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
-        let has_port = |wanted: &Option<u16>| wanted.is_none_or(|wanted| wanted == port);
+    fn matches(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
+        let has_port = |expected: &Option<u16>| expected.is_none_or(|expected| expected == port);
         match self {
-            Exception::Everybody => true,
-            Exception::Network(network) => address.is_some_and(|it| network.contains(&it)),
-            Exception::Address(one, wanted) => address == Some(*one) && has_port(wanted),
-            Exception::Domain {
+            NoProxyRule::All => true,
+            NoProxyRule::Network(network) => address.is_some_and(|it| network.contains(&it)),
+            NoProxyRule::Address(ip, expected) => address == Some(*ip) && has_port(expected),
+            NoProxyRule::Domain {
                 suffix,
-                itself,
+                includes_apex,
                 port,
             } => {
-                let is_it = *itself && suffix.strip_prefix('.') == Some(host);
-                address.is_none() && (is_it || host.ends_with(suffix)) && has_port(port)
+                let is_apex = *includes_apex && suffix.strip_prefix('.') == Some(host);
+                address.is_none() && (is_apex || host.ends_with(suffix)) && has_port(port)
             }
         }
     }
@@ -191,15 +195,15 @@ impl Exception {
 mod tests {
     use super::*;
 
-    fn proxies(variables: &[(&str, &str)]) -> Proxies {
-        Proxies::read(|name| {
-            let found = variables.iter().find(|(known, _)| *known == name);
+    fn proxies(variables: &[(&str, &str)]) -> ForwardProxies {
+        ForwardProxies::from_variables(|name| {
+            let found = variables.iter().find(|(key, _)| *key == name);
             found.map(|(_, value)| (*value).to_owned())
         })
     }
 
     #[test]
-    fn exceptions_are_those_of_go() {
+    fn no_proxy_rules_match_as_in_go() {
         let excluded = "foo.com, .bar.com,*.baz.com, 10.0.0.0/8,192.168.1.1:81,port.com:8080, ::1";
         let proxies = proxies(&[("HTTP_PROXY", "p:3128"), ("no_proxy", excluded)]);
         for (url, is_proxied) in [
@@ -222,13 +226,16 @@ mod tests {
             ("https://other.com/", false),
         ] {
             let uri: Uri = url.parse().expect(url);
-            assert_eq!(proxies.between(&uri).is_some(), is_proxied, "{url}");
+            assert_eq!(proxies.for_uri(&uri).is_some(), is_proxied, "{url}");
         }
-        let nobody = Proxies {
-            exceptions: vec![Exception::Everybody],
+        let all_excluded = ForwardProxies {
+            no_proxy: vec![NoProxyRule::All],
             ..proxies
         };
-        assert_eq!(nobody.between(&Uri::from_static("http://bar.com")), None);
+        assert_eq!(
+            all_excluded.for_uri(&Uri::from_static("http://bar.com")),
+            None
+        );
     }
 
     #[test]
@@ -239,21 +246,21 @@ mod tests {
             ("HTTPS_PROXY", "socks5://s"),
         ]);
         let plain = Uri::from_static("http://a.com");
-        let http = proxies.between(&plain).expect("a proxy");
+        let http = proxies.for_uri(&plain).expect("a proxy");
         assert_eq!(
             (http.kind, http.address.to_string()),
-            (Kind::Http, "http://proxy:80/".into())
+            (ProxyScheme::Http, "http://proxy:80/".into())
         );
-        assert_eq!(http.login, Some(("u".into(), "p@".into())));
+        assert_eq!(http.credentials, Some(("u".into(), "p@".into())));
         assert_eq!(
             proxies.authorization(&plain).expect("a login"),
             "Basic dTpwQA=="
         );
         let secure = Uri::from_static("https://a.com");
-        let https = proxies.between(&secure).expect("a proxy");
+        let https = proxies.for_uri(&secure).expect("a proxy");
         assert_eq!(
             (https.kind, https.address.port_u16()),
-            (Kind::Socks, Some(1080))
+            (ProxyScheme::Socks, Some(1080))
         );
         assert_eq!(proxies.authorization(&secure), None);
     }

@@ -4,13 +4,13 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use url::Url;
 
-use super::CallError;
+use super::BackendCallError;
 
 /// How many requests one call may become.
 pub const MAX_REQUESTS: usize = 10;
 
 /// Describe a body, and go with it.
-const OF_BODIES: [HeaderName; 5] = [
+const BODY_HEADERS: [HeaderName; 5] = [
     header::TRANSFER_ENCODING,
     header::CONTENT_TYPE,
     header::CONTENT_ENCODING,
@@ -18,7 +18,7 @@ const OF_BODIES: [HeaderName; 5] = [
     header::CONTENT_LOCATION,
 ];
 /// Are for the first host alone.
-const SECRETS: [HeaderName; 6] = [
+const SENSITIVE_HEADERS: [HeaderName; 6] = [
     header::AUTHORIZATION,
     header::WWW_AUTHENTICATE,
     header::COOKIE,
@@ -29,7 +29,7 @@ const SECRETS: [HeaderName; 6] = [
 
 /// The next request of a call.
 #[derive(Debug)]
-pub struct Hop {
+pub struct RequestHop {
     pub method: Method,
     pub uri: Uri,
     pub headers: HeaderMap,
@@ -41,22 +41,27 @@ pub fn keeps_body(status: StatusCode) -> bool {
 }
 
 /// Where an answer sends its reader. `is_gone` is whether there was a body that cannot be sent again.
-pub fn location(status: StatusCode, headers: &HeaderMap, is_gone: bool) -> Option<&HeaderValue> {
-    let leads_on = matches!(status.as_u16(), 301..=303) || keeps_body(status) && !is_gone;
-    let location = headers.get(header::LOCATION).filter(|_| leads_on)?;
+pub fn location(
+    status: StatusCode,
+    headers: &HeaderMap,
+    is_body_consumed: bool,
+) -> Option<&HeaderValue> {
+    let is_followable =
+        matches!(status.as_u16(), 301..=303) || keeps_body(status) && !is_body_consumed;
+    let location = headers.get(header::LOCATION).filter(|_| is_followable)?;
     (!location.is_empty()).then_some(location)
 }
 
-impl Hop {
+impl RequestHop {
     /// Follows a redirect. `first` is the address that the call began with.
     pub fn follow(
         mut self,
         status: StatusCode,
         location: &HeaderValue,
-        first: &Uri,
-    ) -> Result<Self, CallError> {
+        original_uri: &Uri,
+    ) -> Result<Self, BackendCallError> {
         let from = Url::parse(&self.uri.to_string()).ok();
-        let text = ascii(location);
+        let text = encode_non_ascii(location);
         let to = from.as_ref().and_then(|from| from.join(&text).ok());
         let uri = to.as_ref().and_then(|to| {
             let mut to = to.clone();
@@ -65,31 +70,31 @@ impl Hop {
         });
         let is_http = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         let Some(uri) = uri.filter(is_http) else {
-            return Err(CallError::BadRedirect(text));
+            return Err(BackendCallError::BadRedirect(text));
         };
         if matches!(status.as_u16(), 301..=303) {
             if self.method != Method::HEAD {
                 self.method = Method::GET;
             }
-            OF_BODIES
+            BODY_HEADERS
                 .iter()
                 .for_each(|name| drop(self.headers.remove(name)));
         }
-        if !is_within(uri.host(), first.host()) {
-            SECRETS
+        if !is_same_or_subdomain(uri.host(), original_uri.host()) {
+            SENSITIVE_HEADERS
                 .iter()
                 .for_each(|name| drop(self.headers.remove(name)));
         }
         if uri.authority() != self.uri.authority() {
             self.headers.remove(header::HOST);
         }
-        self.refer(from, &uri);
+        self.set_referer(from, &uri);
         self.uri = uri;
         Ok(self)
     }
 
     /// Names the page that led to the next one.
-    fn refer(&mut self, from: Option<Url>, to: &Uri) {
+    fn set_referer(&mut self, from: Option<Url>, to: &Uri) {
         if self.uri.scheme_str() == Some("https") && to.scheme_str() == Some("http") {
             return;
         }
@@ -106,7 +111,7 @@ impl Hop {
 }
 
 /// What is no ASCII comes in whatever encoding the backend has, and goes back in it.
-fn ascii(location: &HeaderValue) -> String {
+fn encode_non_ascii(location: &HeaderValue) -> String {
     let mut text = String::with_capacity(location.len());
     for byte in location.as_bytes() {
         match byte.is_ascii() {
@@ -118,27 +123,27 @@ fn ascii(location: &HeaderValue) -> String {
 }
 
 /// Whether a host is another one or a name below it.
-fn is_within(host: Option<&str>, other: Option<&str>) -> bool {
-    let (Some(host), Some(other)) = (host, other) else {
+fn is_same_or_subdomain(host: Option<&str>, domain: Option<&str>) -> bool {
+    let (Some(host), Some(domain)) = (host, domain) else {
         return false;
     };
-    let below = host
-        .strip_suffix(other)
+    let is_subdomain = host
+        .strip_suffix(domain)
         .is_some_and(|rest| rest.ends_with('.'));
-    host == other || (below && !host.contains([':', '%']))
+    host == domain || (is_subdomain && !host.contains([':', '%']))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn follow(from: &str, location: &[u8], status: u16) -> Result<Hop, CallError> {
+    fn follow(from: &str, location: &[u8], status: u16) -> Result<RequestHop, BackendCallError> {
         let mut headers = HeaderMap::new();
         for name in [header::AUTHORIZATION, header::CONTENT_TYPE] {
             headers.insert(name, HeaderValue::from_static("x"));
         }
         let uri: Uri = from.parse().expect("an address");
-        let hop = Hop {
+        let hop = RequestHop {
             method: Method::POST,
             uri: uri.clone(),
             headers,
@@ -167,20 +172,20 @@ mod tests {
     }
 
     #[test]
-    fn what_was_for_the_first_host_alone_stays_with_it() {
-        for (from, to, status, sent) in [
+    fn a_redirect_drops_headers_that_do_not_apply_to_its_target() {
+        for (from, to, status, expected) in [
             ("http://a.com/", "http://b.a.com/", 301, (true, false, true)),
             ("http://a.com/", "http://xa.com/", 307, (false, true, true)),
             ("https://a.com/", "http://a.com/", 308, (true, true, false)),
         ] {
             let hop = follow(from, to.as_bytes(), status).expect(to);
             let has = |name| hop.headers.contains_key(name);
-            let found = (
+            let actual = (
                 has(header::AUTHORIZATION),
                 has(header::CONTENT_TYPE),
                 has(header::REFERER),
             );
-            assert_eq!(found, sent, "{from} {to}");
+            assert_eq!(actual, expected, "{from} {to}");
             let method = if status == 301 {
                 Method::GET
             } else {

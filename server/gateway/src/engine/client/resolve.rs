@@ -8,19 +8,19 @@ use futures::future::BoxFuture;
 use hyper_util::client::legacy::connect::dns::{GaiAddrs, GaiResolver, Name};
 use tower_service::Service;
 
-use crate::layers::Underway;
+use crate::layers::BackendCallContext;
 
 /// Tells how long it takes where somebody wants to know.
 #[derive(Clone)]
-pub struct Resolver(GaiResolver);
+pub struct TimedDnsResolver(GaiResolver);
 
-impl Resolver {
+impl TimedDnsResolver {
     pub fn new() -> Self {
-        Resolver(GaiResolver::new())
+        TimedDnsResolver(GaiResolver::new())
     }
 }
 
-impl Service<Name> for Resolver {
+impl Service<Name> for TimedDnsResolver {
     type Response = GaiAddrs;
     type Error = std::io::Error;
     type Future = BoxFuture<'static, Result<GaiAddrs, std::io::Error>>;
@@ -30,12 +30,12 @@ impl Service<Name> for Resolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let (underway, started) = (Underway::current(), Instant::now());
-        let found = self.0.call(name).inspect(move |_| {
-            if let Some(underway) = underway {
-                underway.resolved(started.elapsed());
+        let (timings, started) = (BackendCallContext::current(), Instant::now());
+        let lookup = self.0.call(name).inspect(move |_| {
+            if let Some(timings) = timings {
+                timings.record_dns(started.elapsed());
             }
         });
-        found.boxed()
+        lookup.boxed()
     }
 }

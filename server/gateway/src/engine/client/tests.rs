@@ -9,10 +9,10 @@ use tokio::sync::mpsc;
 use super::*;
 
 /// Answers everything with 200, and tells what it was asked.
-async fn proxy() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
+async fn start_proxy() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
-    let (tell, told) = mpsc::unbounded_channel();
+    let (sender, requests) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut head = Vec::new();
@@ -22,42 +22,42 @@ async fn proxy() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
                     Err(_) => break,
                 }
             }
-            let _ = tell.send(String::from_utf8_lossy(&head).into_owned());
+            let _ = sender.send(String::from_utf8_lossy(&head).into_owned());
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         }
     });
-    (address, told)
+    (address, requests)
 }
 
-async fn call(variables: &[(&str, String)], to: &'static str) -> Result<(), CallError> {
-    let proxies = Proxies::read(|name| {
-        let found = variables.iter().find(|(known, _)| *known == name);
+async fn call(variables: &[(&str, String)], url: &'static str) -> Result<(), BackendCallError> {
+    let proxies = ForwardProxies::from_variables(|name| {
+        let found = variables.iter().find(|(key, _)| *key == name);
         found.map(|(_, value)| value.clone())
     });
-    let transport = Transport::default();
-    let shared = Shared::new(&transport, files(&transport), Arc::new(proxies));
+    let transport = TransportConfig::default();
+    let state = HttpClientState::new(&transport, tls_file_stamps(&transport), Arc::new(proxies));
     let client = HttpClient {
-        shared: Arc::new(shared),
+        state: Arc::new(state),
         cache: None,
-        exchanges: None,
-        sends_again: false,
+        telemetry: None,
+        resends_body_on_redirect: false,
         follows_redirects: true,
     };
-    let to = Uri::from_static(to);
-    let answer = exchange(
+    let url = Uri::from_static(url);
+    let response = exchange(
         &client,
         Method::GET,
-        to,
+        url,
         HeaderMap::new(),
         ClientBody::Empty,
     )
     .await;
-    answer.map(drop)
+    response.map(drop)
 }
 
 #[tokio::test]
-async fn a_proxy_is_told_the_address_and_who_asks() {
-    let (address, mut told) = proxy().await;
+async fn a_proxy_receives_the_target_address_and_the_credentials() {
+    let (address, mut requests) = start_proxy().await;
     let variables = [
         ("HTTP_PROXY", format!("http://a:b@{address}")),
         ("HTTPS_PROXY", format!("http://a:b@{address}")),
@@ -65,7 +65,7 @@ async fn a_proxy_is_told_the_address_and_who_asks() {
     call(&variables, "http://user:secret@backend.test/x?y=1")
         .await
         .expect("an answer");
-    let plain = told.recv().await.expect("a request");
+    let plain = requests.recv().await.expect("a request");
     assert!(
         plain.starts_with("GET http://backend.test/x?y=1 HTTP/1.1\r\n"),
         "{plain}"
@@ -78,7 +78,7 @@ async fn a_proxy_is_told_the_address_and_who_asks() {
     call(&variables, "https://backend.test/x")
         .await
         .expect_err("no TLS");
-    let secure = told.recv().await.expect("a request").to_lowercase();
+    let secure = requests.recv().await.expect("a request").to_lowercase();
     assert!(
         secure.starts_with("connect backend.test:443 http/1.1\r\n"),
         "{secure}"

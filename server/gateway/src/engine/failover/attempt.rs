@@ -11,12 +11,12 @@ use hyper::body::{Body, Frame, SizeHint};
 
 use super::HostFailure;
 use crate::engine::body::ClientBody;
-use crate::engine::client::CallError;
-use crate::engine::exchange::{Answer, Request};
+use crate::engine::client::BackendCallError;
+use crate::engine::exchange::{ProxyRequest, ProxyResponse};
 
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum AttemptStage {
     /// A layer has ended the call, such as an open circuit breaker or the cache.
     #[default]
     NotStarted,
@@ -28,13 +28,13 @@ pub enum Stage {
 
 /// The stage of an attempt. The innermost layer sets it, because the others turn statuses and errors into one another.
 #[derive(Clone, Debug)]
-pub struct AttemptProgress(Arc<Mutex<Progress>>);
+pub struct AttemptProgress(Arc<Mutex<AttemptState>>);
 
 #[derive(Debug, Default)]
-struct Progress {
-    stage: Stage,
+struct AttemptState {
+    stage: AttemptStage,
     /// Whether the client's body has failed, or is being waited for.
-    is_held_by_client: bool,
+    is_blocked_on_client: bool,
     /// Whether the host gets a request that must not be sent twice. A script or a modifier can make one of a GET.
     is_unsafe: bool,
     retry: RetryConditions,
@@ -51,28 +51,28 @@ pub struct RetryConditions {
 
 impl AttemptProgress {
     pub fn new(retry: RetryConditions) -> Self {
-        Self(Arc::new(Mutex::new(Progress {
+        Self(Arc::new(Mutex::new(AttemptState {
             retry,
-            ..Progress::default()
+            ..AttemptState::default()
         })))
     }
 
     /// Gives a request with a streamed body a progress even without failover, so that a slow upload can be told from a slow backend.
-    pub fn track_upload(request: Box<Request>) -> Box<Request> {
+    pub fn track_upload(request: Box<ProxyRequest>) -> Box<ProxyRequest> {
         if request.progress.is_some() || !matches!(request.body, ClientBody::Stream(_)) {
             return request;
         }
         RetryableRequest::new(request).attempt(&Self::new(RetryConditions::default()))
     }
 
-    pub fn is_held_by_client(&self) -> bool {
-        lock(&self.0).is_held_by_client
+    pub fn is_blocked_on_client(&self) -> bool {
+        lock(&self.0).is_blocked_on_client
     }
 
     /// Notes the request as it goes to the host.
     pub fn begin_exchange(&self, method: &Method, body: &ClientBody) {
         let mut progress = lock(&self.0);
-        progress.stage = Stage::Waiting;
+        progress.stage = AttemptStage::Waiting;
         progress.is_unsafe = !method.is_safe() || !body.is_none();
     }
 
@@ -83,7 +83,7 @@ impl AttemptProgress {
     /// Whether the host, and not the client's body, is being waited for.
     pub fn is_waiting_for_host(&self) -> bool {
         let progress = lock(&self.0);
-        progress.stage == Stage::Waiting && !progress.is_held_by_client
+        progress.stage == AttemptStage::Waiting && !progress.is_blocked_on_client
     }
 
     /// Whether the attempt has failed in a way that makes another host decide the request's outcome.
@@ -91,37 +91,40 @@ impl AttemptProgress {
         let progress = lock(&self.0);
         let may_repeat = progress.retry.if_sent && !progress.is_unsafe;
         match progress.stage {
-            Stage::Unsent => progress.retry.if_unsent,
-            Stage::Broken => may_repeat,
-            Stage::Responded(status) => may_repeat && progress.retry.statuses.contains(&status),
-            Stage::NotStarted | Stage::Waiting => false,
+            AttemptStage::Unsent => progress.retry.if_unsent,
+            AttemptStage::Broken => may_repeat,
+            AttemptStage::Responded(status) => {
+                may_repeat && progress.retry.statuses.contains(&status)
+            }
+            AttemptStage::NotStarted | AttemptStage::Waiting => false,
         }
     }
 
-    pub fn set(&self, stage: Stage) {
+    pub fn set(&self, stage: AttemptStage) {
         lock(&self.0).stage = stage;
     }
 
-    pub fn stage(&self) -> Stage {
+    pub fn stage(&self) -> AttemptStage {
         lock(&self.0).stage
     }
 
     /// How the host failed, if it did.
     pub fn failure(
         &self,
-        result: &Result<Answer, CallError>,
+        result: &Result<ProxyResponse, BackendCallError>,
         failure_statuses: &[u16],
     ) -> Option<HostFailure> {
         match (self.stage(), result) {
-            (Stage::Responded(status), _) if failure_statuses.contains(&status) => {
+            (AttemptStage::Responded(status), _) if failure_statuses.contains(&status) => {
                 Some(HostFailure::Status(status))
             }
-            (Stage::Unsent, _) => Some(HostFailure::Unreachable),
-            _ if self.is_held_by_client() => None,
-            (Stage::Broken, _) => Some(HostFailure::Broken),
-            (Stage::Waiting | Stage::Responded(_), Err(CallError::Timeout)) => {
-                Some(HostFailure::Timeout)
-            }
+            (AttemptStage::Unsent, _) => Some(HostFailure::Unreachable),
+            _ if self.is_blocked_on_client() => None,
+            (AttemptStage::Broken, _) => Some(HostFailure::Broken),
+            (
+                AttemptStage::Waiting | AttemptStage::Responded(_),
+                Err(BackendCallError::Timeout),
+            ) => Some(HostFailure::Timeout),
             _ => None,
         }
     }
@@ -130,7 +133,7 @@ impl AttemptProgress {
 /// A request that can be sent again, unless an attempt has streamed a part of its body.
 pub struct RetryableRequest {
     /// Without a streamed body.
-    request: Box<Request>,
+    request: Box<ProxyRequest>,
     streamed_body: Option<SharedBody>,
 }
 
@@ -160,7 +163,7 @@ impl LazyBody {
 }
 
 impl RetryableRequest {
-    pub fn new(mut request: Box<Request>) -> Self {
+    pub fn new(mut request: Box<ProxyRequest>) -> Self {
         let streamed_body = matches!(request.body, ClientBody::Stream(_)).then(|| {
             let body = std::mem::replace(&mut request.body, ClientBody::Empty);
             SharedBody(Arc::new(Mutex::new(Some(body))))
@@ -181,7 +184,7 @@ impl RetryableRequest {
             .is_none_or(|it| lock(&it.0).is_some())
     }
 
-    pub fn attempt(&self, progress: &AttemptProgress) -> Box<Request> {
+    pub fn attempt(&self, progress: &AttemptProgress) -> Box<ProxyRequest> {
         let mut request = self.request.copy();
         request.progress = Some(progress.clone());
         if let Some(shared) = &self.streamed_body {
@@ -213,7 +216,7 @@ impl Body for LazyBody {
         match &mut this.taken {
             Some(body) => {
                 let polled = Pin::new(body).poll_frame(cx);
-                lock(&this.progress.0).is_held_by_client =
+                lock(&this.progress.0).is_blocked_on_client =
                     matches!(polled, Poll::Pending | Poll::Ready(Some(Err(_))));
                 polled
             }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{HostFailure, HostPool, log_recovery};
 use crate::engine::body::ClientBody;
 use crate::engine::client::exchange;
-use crate::engine::hosts::Host;
+use crate::engine::hosts::BackendHost;
 
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.
@@ -54,7 +54,7 @@ async fn check_all(pool: &HostPool) {
 }
 
 /// As in Kubernetes, a status below 400 passes.
-async fn is_healthy(pool: &HostPool, host: &Host) -> bool {
+async fn is_healthy(pool: &HostPool, host: &BackendHost) -> bool {
     let path = pool.options.health_path.as_deref().unwrap_or_default();
     let Ok(url) = format!("{}{path}", host.address.trim_end_matches('/')).parse() else {
         return false;

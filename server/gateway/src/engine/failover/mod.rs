@@ -14,14 +14,14 @@ use std::time::SystemTime;
 use krakend_redact::without_secrets;
 use tokio::time::Instant;
 
-pub use attempt::{AttemptProgress, LazyBody, RetryableRequest, Stage};
-pub use response_time::ResponseTime;
+pub use attempt::{AttemptProgress, AttemptStage, LazyBody, RetryableRequest};
+pub use response_time::PeakResponseTime;
 pub use retry::RetryState;
 
 use super::client::HttpClient;
-use super::hosts::{Host, Hosts};
-use crate::config::Backend;
-use crate::layers::Place;
+use super::hosts::{BackendHost, BackendHosts};
+use crate::config::BackendConfig;
+use crate::layers::BuildContext;
 use crate::layers::failover::FailoverOptions;
 use pool_state::{HostFailure, PoolState};
 
@@ -40,7 +40,7 @@ pub struct EjectedHost {
 pub struct HostPool {
     pub options: FailoverOptions,
     /// For the health checks.
-    hosts: Hosts,
+    hosts: BackendHosts,
     client: HttpClient,
     state: Mutex<PoolState>,
     checks_started: Once,
@@ -48,21 +48,21 @@ pub struct HostPool {
 
 impl HostPool {
     /// `None` for a backend without failover.
-    pub fn of(backend: &Backend, place: &Place<'_>) -> Option<Arc<Self>> {
-        let options = FailoverOptions::of(place.service, backend)?;
+    pub fn for_backend(backend: &BackendConfig, context: &BuildContext<'_>) -> Option<Arc<Self>> {
+        let options = FailoverOptions::for_backend(context.service, backend)?;
         let settings = (
             &backend.hosts,
             &backend.discovery,
             &options,
-            &place.service.transport,
+            &context.service.transport,
             // The health checks must use renewed certificates too.
-            place.client.tls_files(),
+            context.client.tls_files(),
         );
-        Some(place.states.share(settings, || {
-            let mut client = place.client.clone();
+        Some(context.states.share(settings, || {
+            let mut client = context.client.clone();
             client.follows_redirects = false;
             Self {
-                hosts: Hosts::new(backend, place.statistics),
+                hosts: BackendHosts::new(backend, context.statistics),
                 client,
                 state: Mutex::new(PoolState::new(options.clone())),
                 options: options.clone(),
@@ -90,10 +90,10 @@ impl HostPool {
     /// one that was ejected earlier may have recovered, and the last one could not bear all requests.
     pub fn choose(
         &self,
-        hosts: &[Arc<Host>],
-        tried: &[Arc<Host>],
-        turn: usize,
-    ) -> Option<Arc<Host>> {
+        hosts: &[Arc<BackendHost>],
+        tried: &[Arc<BackendHost>],
+        cursor: usize,
+    ) -> Option<Arc<BackendHost>> {
         let (state, now) = (self.state(), Instant::now());
         let untried = hosts
             .iter()
@@ -102,8 +102,8 @@ impl HostPool {
         let available = untried
             .clone()
             .filter(|it| do_all_fail || !state.is_ejected(&it.address, now));
-        in_turn(available, turn)
-            .or_else(|| in_turn(untried, turn))
+        round_robin(available, cursor)
+            .or_else(|| round_robin(untried, cursor))
             .cloned()
     }
 
@@ -113,18 +113,18 @@ impl HostPool {
     }
 
     /// Whether the budget allows a retry after this failure.
-    fn withdraw(&self, host: &Host, failure: HostFailure) -> bool {
+    fn withdraw(&self, host: &BackendHost, failure: HostFailure) -> bool {
         self.state()
             .withdraw(&host.address, failure, Instant::now())
     }
 
-    fn record_success(&self, host: &Host, sent: Instant) {
-        if self.state().record_success(&host.address, sent) {
+    fn record_success(&self, host: &BackendHost, sent_at: Instant) {
+        if self.state().record_success(&host.address, sent_at) {
             log_recovery(host);
         }
     }
 
-    fn record_failure(&self, host: &Host, failure: HostFailure, hosts: &[Arc<Host>]) {
+    fn record_failure(&self, host: &BackendHost, failure: HostFailure, hosts: &[Arc<BackendHost>]) {
         let addresses = hosts.iter().map(|it| it.address.as_str()).collect();
         if self
             .state()
@@ -150,12 +150,12 @@ impl HostPool {
     }
 }
 
-fn in_turn<T>(mut items: impl Iterator<Item = T> + Clone, turn: usize) -> Option<T> {
+fn round_robin<T>(mut items: impl Iterator<Item = T> + Clone, cursor: usize) -> Option<T> {
     let count = items.clone().count();
-    items.nth(turn.checked_rem(count)?)
+    items.nth(cursor.checked_rem(count)?)
 }
 
-fn log_recovery(host: &Host) {
+fn log_recovery(host: &BackendHost) {
     tracing::info!(
         "the backend host {} has recovered",
         without_secrets(&host.address)

@@ -14,7 +14,7 @@ const MAX_BUDGET: u64 = 100 * RETRY_COST;
 /// Each further ejection lasts twice as long, up to this power of two.
 const MAX_DOUBLINGS: u32 = 3;
 /// A host whose ejection is over stays listed until it responds, or gets no request for this long.
-const PROBATION: Duration = Duration::from_secs(60);
+const PROBATION_PERIOD: Duration = Duration::from_secs(60);
 
 /// How a host failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ impl HostFailure {
     }
 }
 
-pub struct Ejection {
+pub struct HostEjection {
     pub cause: HostFailure,
     pub since: SystemTime,
     began: Instant,
@@ -54,7 +54,7 @@ struct HostState {
     failed_requests: u64,
     failed_checks: u64,
     /// Stays until the host has recovered.
-    ejection: Option<Ejection>,
+    ejection: Option<HostEjection>,
 }
 
 pub struct PoolState {
@@ -88,12 +88,12 @@ impl PoolState {
         self.is_ejected(address, now) || self.hosts.get(address).is_some_and(is_due)
     }
 
-    pub fn ejections(&self, now: Instant) -> impl Iterator<Item = (&str, &Ejection)> {
+    pub fn ejections(&self, now: Instant) -> impl Iterator<Item = (&str, &HostEjection)> {
         let all = self
             .hosts
             .iter()
             .filter_map(|(address, it)| Some((address.as_str(), it.ejection.as_ref()?)));
-        all.filter(move |(_, it)| it.awaits_check || now < it.until + PROBATION)
+        all.filter(move |(_, it)| it.awaits_check || now < it.until + PROBATION_PERIOD)
     }
 
     pub fn deposit(&mut self) -> bool {
@@ -108,18 +108,18 @@ impl PoolState {
         {
             return true;
         }
-        let left = self.budget.checked_sub(RETRY_COST);
-        self.budget = left.unwrap_or(self.budget);
-        left.is_some()
+        let remaining = self.budget.checked_sub(RETRY_COST);
+        self.budget = remaining.unwrap_or(self.budget);
+        remaining.is_some()
     }
 
     /// Returns whether the host has recovered. A response to a request from before its ejection does not end that.
-    pub fn record_success(&mut self, address: &str, sent: Instant) -> bool {
+    pub fn record_success(&mut self, address: &str, sent_at: Instant) -> bool {
         let Some(host) = self.hosts.get_mut(address) else {
             return false;
         };
         host.failed_requests = 0;
-        let has_recovered = |it: &mut Ejection| sent > it.began && !it.awaits_check;
+        let has_recovered = |it: &mut HostEjection| sent_at > it.began && !it.awaits_check;
         host.ejection.take_if(has_recovered).is_some()
     }
 
@@ -143,9 +143,9 @@ impl PoolState {
     }
 
     /// Forgets the hosts that DNS names no more.
-    pub fn retain(&mut self, all: &BTreeSet<&str>) {
+    pub fn retain(&mut self, addresses: &BTreeSet<&str>) {
         self.hosts
-            .retain(|address, _| all.contains(address.as_str()));
+            .retain(|address, _| addresses.contains(address.as_str()));
     }
 
     /// Returns whether this ejects a host that was healthy. `all` are the hosts of the pool.
@@ -153,15 +153,18 @@ impl PoolState {
         &mut self,
         address: &str,
         failure: HostFailure,
-        all: &BTreeSet<&str>,
+        addresses: &BTreeSet<&str>,
         now: Instant,
     ) -> bool {
-        self.retain(all);
-        let ejected = all.iter().filter(|it| self.is_ejected(it, now)).count();
+        self.retain(addresses);
+        let ejected = addresses
+            .iter()
+            .filter(|it| self.is_ejected(it, now))
+            .count();
         let max_ejected = if failure.may_be_overload() {
-            all.len() / 2
+            addresses.len() / 2
         } else {
-            all.len().saturating_sub(1)
+            addresses.len().saturating_sub(1)
         };
         let is_ejected = self.is_ejected(address, now);
         let host = self.hosts.entry(address.to_owned()).or_default();
@@ -180,22 +183,24 @@ impl PoolState {
             ejection.awaits_check |= is_check;
             return false;
         }
-        let earlier = host.ejection.take();
+        let previous = host.ejection.take();
         if ejected >= max_ejected {
             return false;
         }
-        let repeats = earlier
+        let repeats = previous
             .as_ref()
             .map_or(0, |it| (it.repeats + 1).min(MAX_DOUBLINGS));
-        host.ejection = Some(Ejection {
+        host.ejection = Some(HostEjection {
             cause: failure,
-            since: earlier.as_ref().map_or_else(SystemTime::now, |it| it.since),
+            since: previous
+                .as_ref()
+                .map_or_else(SystemTime::now, |it| it.since),
             began: now,
             until: now + self.options.ejection_time * (1 << repeats),
             awaits_check: is_check,
             repeats,
         });
-        earlier.is_none()
+        previous.is_none()
     }
 }
 
@@ -270,7 +275,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_check_holds_a_host_out_and_a_passing_one_excuses_no_status() {
+    fn a_failed_check_prolongs_an_ejection_and_a_passed_check_does_not_end_one_caused_by_a_status()
+    {
         let (mut pool, now) = (pool(), Instant::now());
         fail(&mut pool, "a", Status(503), 3, now);
         fail(&mut pool, "b", HealthCheck, 3, now);

@@ -11,12 +11,12 @@ const DECAY_DIVISOR: u64 = 64;
 
 /// The decaying peak of one backend's response times, over all its hosts.
 #[derive(Debug, Default)]
-pub struct ResponseTime {
+pub struct PeakResponseTime {
     /// 0 before the first response.
     peak_us: AtomicU64,
 }
 
-impl ResponseTime {
+impl PeakResponseTime {
     pub fn record(&self, time: Duration) {
         // An update that a concurrent one overwrites is a lost sample, which does no harm.
         let peak_us = self.peak_us.load(Relaxed);
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn a_wait_is_overdue_only_well_beyond_the_slowest_recent_response() {
-        let (time, ms) = (ResponseTime::default(), Duration::from_millis);
+        let (time, ms) = (PeakResponseTime::default(), Duration::from_millis);
         assert!(!time.is_overdue(ms(60_000)));
         time.record(ms(1_000));
         time.record(ms(1));

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::attempt::RetryConditions;
-use super::{AttemptProgress, HostFailure, HostPool, ResponseTime, Stage};
-use crate::engine::hosts::Host;
+use super::{AttemptProgress, AttemptStage, HostFailure, HostPool, PeakResponseTime};
+use crate::engine::hosts::BackendHost;
 
 /// The attempts of one request.
 pub struct RetryState<'p> {
     pool: &'p HostPool,
-    hosts: &'p [Arc<Host>],
-    response_time: &'p ResponseTime,
+    hosts: &'p [Arc<BackendHost>],
+    response_time: &'p PeakResponseTime,
     deadline: Instant,
     /// Whether the request may be sent again after a host has received it.
     is_repeatable: bool,
@@ -22,16 +22,16 @@ pub struct RetryState<'p> {
     attempt_began: Instant,
     /// The attempt at the last host of `tried`, until it has a result.
     in_flight: Option<AttemptProgress>,
-    tried: Vec<Arc<Host>>,
+    tried: Vec<Arc<BackendHost>>,
     /// Failures that the request itself may have caused. They count once another host has served it.
-    suspects: Vec<(Arc<Host>, HostFailure)>,
+    suspects: Vec<(Arc<BackendHost>, HostFailure)>,
 }
 
 impl<'p> RetryState<'p> {
     pub fn new(
         pool: &'p HostPool,
-        hosts: &'p [Arc<Host>],
-        response_time: &'p ResponseTime,
+        hosts: &'p [Arc<BackendHost>],
+        response_time: &'p PeakResponseTime,
         deadline: Instant,
         is_repeatable: bool,
     ) -> Self {
@@ -55,7 +55,7 @@ impl<'p> RetryState<'p> {
     }
 
     /// Returns the attempt's progress and deadline. The last possible attempt gets all of the request's time.
-    pub fn begin_attempt(&mut self, host: &Arc<Host>) -> (AttemptProgress, Instant) {
+    pub fn begin_attempt(&mut self, host: &Arc<BackendHost>) -> (AttemptProgress, Instant) {
         self.tried.push(host.clone());
         self.attempt_began = Instant::now();
         let options = &self.pool.options;
@@ -85,15 +85,15 @@ impl<'p> RetryState<'p> {
         if now >= self.deadline {
             return None;
         }
-        self.is_retry_reserved = attempt.stage() != Stage::NotStarted
+        self.is_retry_reserved = attempt.stage() != AttemptStage::NotStarted
             && !attempt.is_unsafe()
             && self.pool.withdraw(host, HostFailure::Timeout);
         (!self.is_retry_reserved).then(|| self.deadline.min(now + timeout))
     }
 
     /// Ends the request after an attempt in which the host did not fail.
-    pub fn finish(mut self, host: &Host) {
-        if let Some(Stage::Responded(_)) = self.in_flight.take().map(|it| it.stage()) {
+    pub fn finish(mut self, host: &BackendHost) {
+        if let Some(AttemptStage::Responded(_)) = self.in_flight.take().map(|it| it.stage()) {
             self.pool.record_success(host, self.attempt_began);
             self.response_time.record(self.attempt_began.elapsed());
         }
@@ -105,10 +105,10 @@ impl<'p> RetryState<'p> {
     /// Records a failure, and returns the host for the next attempt if one is safe and within the budget.
     pub fn next_host(
         &mut self,
-        failed: &Arc<Host>,
+        failed: &Arc<BackendHost>,
         failure: HostFailure,
         has_whole_body: bool,
-    ) -> Option<Arc<Host>> {
+    ) -> Option<Arc<BackendHost>> {
         let pool = self.pool;
         self.is_repeatable &= !self.in_flight.take().is_some_and(|it| it.is_unsafe());
         if failure.may_be_overload() {

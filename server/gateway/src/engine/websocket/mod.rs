@@ -9,9 +9,9 @@ use http::header::{self, HeaderMap, HeaderValue};
 use http::{Response, StatusCode, Version};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
-use super::body::Body;
-use super::client::CallError;
-use super::exchange::{Answer, Visit};
+use super::body::GatewayBody;
+use super::client::BackendCallError;
+use super::exchange::{ClientRequest, ProxyResponse};
 use super::render;
 use crate::header_values::{has_token, items};
 use crate::layers::websocket::WebSocketOptions;
@@ -20,42 +20,42 @@ use crate::server::OnUpgrade;
 const WEBSOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const VERSION: HeaderValue = HeaderValue::from_static("13");
 
-static OPEN: AtomicU64 = AtomicU64::new(0);
+static OPEN_WEBSOCKETS: AtomicU64 = AtomicU64::new(0);
 
 /// The WebSockets that this process relays.
 pub fn open_websockets() -> u64 {
-    OPEN.load(Ordering::Relaxed)
+    OPEN_WEBSOCKETS.load(Ordering::Relaxed)
 }
 
 /// Counts in [`open_websockets`] until it is dropped.
-struct OpenSocket;
+struct OpenWebSocketGuard;
 
-impl OpenSocket {
+impl OpenWebSocketGuard {
     fn new() -> Self {
-        OPEN.fetch_add(1, Ordering::Relaxed);
+        OPEN_WEBSOCKETS.fetch_add(1, Ordering::Relaxed);
         Self
     }
 }
 
-impl Drop for OpenSocket {
+impl Drop for OpenWebSocketGuard {
     fn drop(&mut self) {
-        OPEN.fetch_sub(1, Ordering::Relaxed);
+        OPEN_WEBSOCKETS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A client's valid request to open a socket.
-pub struct Handshake {
+pub struct WebSocketHandshake {
     /// The `Sec-WebSocket-Accept` that the backend must send.
     accept_key: String,
     options: WebSocketOptions,
 }
 
-impl Handshake {
+impl WebSocketHandshake {
     /// `None` for any other request. Leaves only the allowed subprotocols in it.
-    pub fn read(visit: &mut Visit, options: &WebSocketOptions) -> Option<Self> {
-        let headers = &mut visit.parts.headers;
-        let is_upgrade = visit.parts.version == Version::HTTP_11
-            && visit.body.is_none()
+    pub fn from_request(request: &mut ClientRequest, options: &WebSocketOptions) -> Option<Self> {
+        let headers = &mut request.parts.headers;
+        let is_upgrade = request.parts.version == Version::HTTP_11
+            && request.body.is_none()
             && has_token(headers, header::CONNECTION, "upgrade")
             && has_token(headers, header::UPGRADE, "websocket")
             && headers.get(header::SEC_WEBSOCKET_VERSION) == Some(&VERSION);
@@ -84,17 +84,17 @@ impl Handshake {
     }
 
     /// Takes the connection out of a backend's 101, and returns the task that relays it once the client has the response.
-    pub fn accept(self, answer: &mut Answer) -> Result<OnUpgrade, CallError> {
-        let is_accepted = answer
+    pub fn accept(self, response: &mut ProxyResponse) -> Result<OnUpgrade, BackendCallError> {
+        let is_accepted = response
             .headers
             .get(header::SEC_WEBSOCKET_ACCEPT)
             .is_some_and(|it| *it == self.accept_key);
-        let backend = answer.body.take().and_then(Body::into_upgraded);
+        let backend = response.body.take().and_then(GatewayBody::into_upgraded);
         let backend = backend
             .filter(|_| is_accepted)
-            .ok_or(CallError::BadHandshake)?;
-        answer.headers.insert(header::UPGRADE, WEBSOCKET);
-        let open = OpenSocket::new();
+            .ok_or(BackendCallError::BadHandshake)?;
+        response.headers.insert(header::UPGRADE, WEBSOCKET);
+        let open = OpenWebSocketGuard::new();
         Ok(OnUpgrade::new(move |client, shutdown| {
             let relaying = async move {
                 let _open = open;
@@ -106,9 +106,9 @@ impl Handshake {
 }
 
 /// The response to a request that is no handshake.
-pub fn upgrade_required() -> Response<Body> {
+pub fn upgrade_required() -> Response<GatewayBody> {
     let message = "this endpoint takes WebSocket connections, of version 13 over HTTP/1.1";
-    let mut response = render::refusal(StatusCode::UPGRADE_REQUIRED, message);
+    let mut response = render::rejection(StatusCode::UPGRADE_REQUIRED, message);
     response
         .headers_mut()
         .insert(header::SEC_WEBSOCKET_VERSION, VERSION);

@@ -54,7 +54,7 @@ struct CloseSignal {
 struct LastActivity(Mutex<Instant>);
 
 /// One direction.
-struct Pump<'r> {
+struct FrameRelay<'r> {
     reader: ReadHalf<UpgradedStream>,
     buffer: BytesMut,
     writer: WriteHalf<UpgradedStream>,
@@ -80,7 +80,7 @@ pub async fn run(
     let (client_reader, client_writer) = tokio::io::split(client.stream);
     let (backend_reader, backend_writer) = tokio::io::split(backend.stream);
     let activity = [(); 2].map(|()| LastActivity(Mutex::new(Instant::now())));
-    let pump = |reader, buffer, writer, is_from_client: bool| Pump {
+    let pump = |reader, buffer, writer, is_from_client: bool| FrameRelay {
         reader,
         buffer,
         writer,
@@ -171,7 +171,7 @@ impl LastActivity {
     }
 }
 
-impl Pump<'_> {
+impl FrameRelay<'_> {
     /// Returns when it has relayed or sent a close frame, or cannot.
     async fn run(&mut self) {
         let Err(reason) = self.relay_until_close().await else {
@@ -229,7 +229,7 @@ impl Pump<'_> {
                 }
             }
             http1::release_if_large(&mut self.buffer);
-            self.read(http1::HEAD_ROOM).await?;
+            self.read(http1::HEAD_BUFFER_BYTES).await?;
         }
     }
 
@@ -250,24 +250,24 @@ impl Pump<'_> {
             };
         }
         self.is_inside_frame = true;
-        let mut left = head.frame_bytes();
-        while left > 0 {
-            let wanted = usize::try_from(left).unwrap_or(usize::MAX);
+        let mut remaining = head.frame_bytes();
+        while remaining > 0 {
+            let needed = usize::try_from(remaining).unwrap_or(usize::MAX);
             if self.buffer.is_empty() {
-                self.read(wanted.clamp(http1::HEAD_ROOM, MAX_READ_BYTES))
+                self.read(needed.clamp(http1::HEAD_BUFFER_BYTES, MAX_READ_BYTES))
                     .await?;
                 // No ping fits into a frame, so the receiver has nothing to respond to.
                 self.receiver_activity.touch();
             }
-            let piece = self.buffer.split_to(wanted.min(self.buffer.len()));
-            self.write(&piece).await?;
-            left -= piece.len() as u64;
+            let chunk = self.buffer.split_to(needed.min(self.buffer.len()));
+            self.write(&chunk).await?;
+            remaining -= chunk.len() as u64;
         }
         self.is_inside_frame = false;
         Ok(())
     }
 
-    async fn read(&mut self, room: usize) -> Result<(), CloseReason> {
+    async fn read(&mut self, read_size: usize) -> Result<(), CloseReason> {
         let (limit, lost) = if self.is_from_client {
             (self.options.client_timeout, CloseReason::ClientLost)
         } else {
@@ -275,7 +275,8 @@ impl Pump<'_> {
         };
         loop {
             let since = self.sender_activity.get();
-            let reading = poll_fn(|cx| http1::fill(&mut self.reader, &mut self.buffer, room, cx));
+            let reading =
+                poll_fn(|cx| http1::poll_fill(&mut self.reader, &mut self.buffer, read_size, cx));
             match timeout_at(since + limit, reading).await {
                 Ok(Ok(1..)) => break,
                 Err(_) if self.sender_activity.get() > since => {}
@@ -307,10 +308,10 @@ impl Pump<'_> {
         };
         let (limit, activity) = (self.options.write_timeout, self.receiver_activity);
         while !bytes.is_empty() {
-            let written = make_progress(self.writer.write(bytes), limit, activity).await;
+            let written = write_with_timeout(self.writer.write(bytes), limit, activity).await;
             bytes = &bytes[written.filter(|it| *it > 0).ok_or(lost)?..];
         }
-        let flushed = make_progress(self.writer.flush(), limit, activity).await;
+        let flushed = write_with_timeout(self.writer.flush(), limit, activity).await;
         flushed.ok_or(lost)
     }
 
@@ -321,7 +322,7 @@ impl Pump<'_> {
 }
 
 /// Runs one write. If it had to wait, its success shows that the receiver reads.
-async fn make_progress<T>(
+async fn write_with_timeout<T>(
     write: impl Future<Output = io::Result<T>>,
     limit: Duration,
     receiver: &LastActivity,

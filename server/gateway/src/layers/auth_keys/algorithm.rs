@@ -2,7 +2,7 @@
 
 /// How a token is signed (RFC 7518, section 3.1, and RFC 8037).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Algorithm {
+pub enum JwsAlgorithm {
     EdDsa,
     Hs256,
     Hs384,
@@ -18,25 +18,25 @@ pub enum Algorithm {
     Ps512,
 }
 
-const NAMES: [(&str, Algorithm); 13] = [
-    ("EdDSA", Algorithm::EdDsa),
-    ("HS256", Algorithm::Hs256),
-    ("HS384", Algorithm::Hs384),
-    ("HS512", Algorithm::Hs512),
-    ("RS256", Algorithm::Rs256),
-    ("RS384", Algorithm::Rs384),
-    ("RS512", Algorithm::Rs512),
-    ("ES256", Algorithm::Es256),
-    ("ES384", Algorithm::Es384),
-    ("ES512", Algorithm::Es512),
-    ("PS256", Algorithm::Ps256),
-    ("PS384", Algorithm::Ps384),
-    ("PS512", Algorithm::Ps512),
+const NAMES: [(&str, JwsAlgorithm); 13] = [
+    ("EdDSA", JwsAlgorithm::EdDsa),
+    ("HS256", JwsAlgorithm::Hs256),
+    ("HS384", JwsAlgorithm::Hs384),
+    ("HS512", JwsAlgorithm::Hs512),
+    ("RS256", JwsAlgorithm::Rs256),
+    ("RS384", JwsAlgorithm::Rs384),
+    ("RS512", JwsAlgorithm::Rs512),
+    ("ES256", JwsAlgorithm::Es256),
+    ("ES384", JwsAlgorithm::Es384),
+    ("ES512", JwsAlgorithm::Es512),
+    ("PS256", JwsAlgorithm::Ps256),
+    ("PS384", JwsAlgorithm::Ps384),
+    ("PS512", JwsAlgorithm::Ps512),
 ];
 
-impl Algorithm {
+impl JwsAlgorithm {
     /// `none` is not among them.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let found = NAMES.iter().find(|(known, _)| *known == name);
         found.map(|(_, algorithm)| *algorithm)
     }

@@ -25,23 +25,23 @@ pub struct Jwk {
 }
 
 /// The bytes of a member.
-pub fn bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
+pub fn decode_bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
     let text = member.as_deref().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| format!("the key has no {name:?}"))?;
     decode(text).ok_or_else(|| format!("{name:?} of the key is not valid base64url"))
 }
 
 /// The same for a number, without leading zeros.
-pub fn number(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
-    let bytes = bytes(member, name)?;
+pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
+    let bytes = decode_bytes(member, name)?;
     let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
     Ok(bytes.into_iter().skip(zeros).collect())
 }
 
 impl Jwk {
     /// The point of an elliptic curve, uncompressed (SEC 1, section 2.3.3).
-    pub fn point(&self, coordinate_bytes: usize) -> Result<Vec<u8>, String> {
-        let (x, y) = (bytes(&self.x, "x")?, bytes(&self.y, "y")?);
+    pub fn ec_point(&self, coordinate_bytes: usize) -> Result<Vec<u8>, String> {
+        let (x, y) = (decode_bytes(&self.x, "x")?, decode_bytes(&self.y, "y")?);
         if x.len() != coordinate_bytes || y.len() != coordinate_bytes {
             return Err(format!(
                 "x and y of a key on {} must have {coordinate_bytes} bytes each",

@@ -1,10 +1,10 @@
 //! Keys for tokens (RFC 7517): where they come from, and how they sign and verify.
 
 mod algorithm;
+mod encrypted_file;
 mod jwk;
 mod options;
 mod remote;
-mod sealed;
 mod set;
 mod sign;
 mod source;
@@ -13,12 +13,12 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
-pub use algorithm::Algorithm;
-pub use options::{REJECTS_ALL_REQUESTS, read};
-pub use remote::RemoteSets;
-pub use set::KeyName;
+pub use algorithm::JwsAlgorithm;
+pub use options::{REJECTS_ALL_REQUESTS, decode_options};
+pub use remote::RemoteKeySets;
+pub use set::KeyIdStrategy;
 pub use sign::SigningKey;
-pub use source::{KeyOptions, KeySource};
+pub use source::{KeySource, KeySourceOptions};
 
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;

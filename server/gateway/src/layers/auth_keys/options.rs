@@ -3,14 +3,14 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::layers::options::lowercased;
-use crate::layers::{Notes, OptionNames};
+use crate::layers::option_reader::lowercased;
+use crate::layers::{Diagnostics, OptionNames};
 
 /// The effect of a validator or signer whose options KrakenD cannot decode.
 pub const REJECTS_ALL_REQUESTS: &str = "KrakenD starts, but responds to every request with 401";
 
 /// The options without which a validator, a signer or a revoker lets more through.
-const RESTRICTING: [&str; 11] = [
+const RESTRICTING_OPTIONS: [&str; 11] = [
     "audience",
     "issuer",
     "jwk_fingerprints",
@@ -26,18 +26,18 @@ const RESTRICTING: [&str; 11] = [
 
 /// Reads options whose names count in any case; `null` is as good as nothing. Options that cannot be decoded are
 /// an error, whose message names their `effect` in KrakenD.
-pub fn read<O: DeserializeOwned>(
+pub fn decode_options<O: DeserializeOwned>(
     options: &Value,
     known: &[&str],
     effect: &str,
-    notes: &mut Notes,
+    diagnostics: &mut Diagnostics,
 ) -> Option<O> {
     let options = lowercased(options);
-    notes.unknown_options(
+    diagnostics.unknown_options(
         &options,
         &OptionNames {
             known,
-            restricting: &RESTRICTING,
+            restricting: &RESTRICTING_OPTIONS,
         },
     );
     let Value::Object(mut members) = options else {
@@ -48,13 +48,13 @@ pub fn read<O: DeserializeOwned>(
         } else {
             format!("the options are not an object, so {effect}; write them as one")
         };
-        notes.error("", message);
+        diagnostics.error("", message);
         return None;
     };
     members.retain(|name, _| known.contains(&name.as_str()));
     serde_json::from_value(Value::Object(members))
         .map_err(|error| {
-            notes.error(
+            diagnostics.error(
                 "",
                 format!("these options cannot be decoded, so {effect}: {error}"),
             )

@@ -8,12 +8,12 @@ use serde_json::Value;
 use super::jwk::Jwk;
 use super::sign::SigningKey;
 use super::verify::VerifyingKey;
-use super::{Algorithm, decode, encode};
-use crate::layers::NamedLog;
+use super::{JwsAlgorithm, decode, encode};
+use crate::layers::PrefixedLog;
 
 /// Which member of a key a token names it by (`key_identify_strategy`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum KeyName {
+pub enum KeyIdStrategy {
     #[default]
     Kid,
     X5t,
@@ -21,42 +21,44 @@ pub enum KeyName {
     KidAndX5t,
 }
 
-impl KeyName {
-    pub const ALL: [(&str, KeyName); 4] = [
-        ("kid", KeyName::Kid),
-        ("x5t", KeyName::X5t),
-        ("x5t#S256", KeyName::X5tS256),
-        ("kid_x5t", KeyName::KidAndX5t),
+impl KeyIdStrategy {
+    pub const ALL: [(&str, KeyIdStrategy); 4] = [
+        ("kid", KeyIdStrategy::Kid),
+        ("x5t", KeyIdStrategy::X5t),
+        ("x5t#S256", KeyIdStrategy::X5tS256),
+        ("kid_x5t", KeyIdStrategy::KidAndX5t),
     ];
 
     /// The name that a token's header gives. Without a thumbprint its `kid` counts, and without that the empty name.
-    pub fn in_header<'h>(self, header: &'h serde_json::Map<String, Value>) -> Cow<'h, str> {
+    pub fn id_in_header<'h>(self, header: &'h serde_json::Map<String, Value>) -> Cow<'h, str> {
         let text = |name| header.get(name).and_then(Value::as_str);
         let kid = text("kid").unwrap_or_default();
         match self {
-            KeyName::Kid => kid.into(),
-            KeyName::X5t => text("x5t").unwrap_or(kid).into(),
-            KeyName::X5tS256 => text("x5t#S256").unwrap_or(kid).into(),
-            KeyName::KidAndX5t => format!("{kid}{}", text("x5t").unwrap_or(kid)).into(),
+            KeyIdStrategy::Kid => kid.into(),
+            KeyIdStrategy::X5t => text("x5t").unwrap_or(kid).into(),
+            KeyIdStrategy::X5tS256 => text("x5t#S256").unwrap_or(kid).into(),
+            KeyIdStrategy::KidAndX5t => format!("{kid}{}", text("x5t").unwrap_or(kid)).into(),
         }
     }
 
-    fn of_key(self, jwk: &Jwk) -> String {
+    fn id_of_key(self, jwk: &Jwk) -> String {
         match self {
-            KeyName::Kid => jwk.kid.clone(),
-            KeyName::X5t => thumbprint(&jwk.x5t, 20),
-            KeyName::X5tS256 => thumbprint(&jwk.x5t_s256, 32),
-            KeyName::KidAndX5t => format!("{}{}", jwk.kid, thumbprint(&jwk.x5t, 20)),
+            KeyIdStrategy::Kid => jwk.kid.clone(),
+            KeyIdStrategy::X5t => normalize_thumbprint(&jwk.x5t, 20),
+            KeyIdStrategy::X5tS256 => normalize_thumbprint(&jwk.x5t_s256, 32),
+            KeyIdStrategy::KidAndX5t => {
+                format!("{}{}", jwk.kid, normalize_thumbprint(&jwk.x5t, 20))
+            }
         }
     }
 }
 
 /// A certificate's hash in one form: some encode its hexadecimal digits instead of its bytes.
-fn thumbprint(written: &str, bytes: usize) -> String {
-    let Some(decoded) = decode(written) else {
+fn normalize_thumbprint(encoded: &str, hash_length: usize) -> String {
+    let Some(decoded) = decode(encoded) else {
         return String::new();
     };
-    if decoded.len() != 2 * bytes {
+    if decoded.len() != 2 * hash_length {
         return encode(decoded);
     }
     let digit = |byte: u8| char::from(byte).to_digit(16);
@@ -78,24 +80,24 @@ pub struct KeySet {
 
 impl KeySet {
     /// Reads a set. Keys of a kind that nobody here knows are left out, as the RFC asks.
-    pub fn read(text: &[u8], log: &NamedLog) -> Result<Self, String> {
+    pub fn parse(text: &[u8], log: &PrefixedLog) -> Result<Self, String> {
         #[derive(serde::Deserialize)]
-        struct Written {
+        struct RawKeySet {
             keys: Vec<Value>,
         }
-        let written: Written =
+        let raw: RawKeySet =
             serde_json::from_slice(text).map_err(|error| format!("an invalid key set: {error}"))?;
-        let keys = written.keys.into_iter().filter_map(|mut key| {
+        let keys = raw.keys.into_iter().filter_map(|mut key| {
             key.as_object_mut()?.retain(|_, member| !member.is_null());
             let jwk: Jwk = serde_json::from_value(key).ok()?;
-            let verifying = VerifyingKey::new(&jwk);
-            if let Err(why) = &verifying {
+            let verifying_key = VerifyingKey::new(&jwk);
+            if let Err(reason) = &verifying_key {
                 log.debug(format_args!(
-                    "the key {:?} cannot verify signatures: {why}",
+                    "the key {:?} cannot verify signatures: {reason}",
                     jwk.kid
                 ));
             }
-            Some((jwk, verifying.ok().map(Arc::new)))
+            Some((jwk, verifying_key.ok().map(Arc::new)))
         });
         Ok(KeySet {
             keys: keys.collect(),
@@ -103,17 +105,21 @@ impl KeySet {
     }
 
     /// The key that a token names; of equal names the last.
-    pub fn verifying(&self, by: KeyName, name: &str) -> Option<Arc<VerifyingKey>> {
-        let is_meant = |jwk: &Jwk| match by {
-            KeyName::Kid => jwk.kid == name,
-            _ => by.of_key(jwk) == name,
+    pub fn verifying_key(&self, strategy: KeyIdStrategy, id: &str) -> Option<Arc<VerifyingKey>> {
+        let has_id = |jwk: &Jwk| match strategy {
+            KeyIdStrategy::Kid => jwk.kid == id,
+            _ => strategy.id_of_key(jwk) == id,
         };
-        let found = self.keys.iter().rev().find(|(jwk, _)| is_meant(jwk));
+        let found = self.keys.iter().rev().find(|(jwk, _)| has_id(jwk));
         found.and_then(|(_, key)| key.clone())
     }
 
     /// The key with this `kid`, to sign with, or why it cannot.
-    pub fn signing(&self, kid: &str, algorithm: Algorithm) -> Option<Result<SigningKey, String>> {
+    pub fn signing_key(
+        &self,
+        kid: &str,
+        algorithm: JwsAlgorithm,
+    ) -> Option<Result<SigningKey, String>> {
         let found = self.keys.iter().rev().find(|(jwk, _)| jwk.kid == kid);
         found.map(|(jwk, _)| SigningKey::new(jwk, algorithm))
     }

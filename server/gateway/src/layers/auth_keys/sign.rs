@@ -5,8 +5,8 @@ use p521::ecdsa::signature::Signer as _;
 use ring::rand::SystemRandom;
 use ring::{hmac, rsa, signature};
 
-use super::algorithm::Algorithm;
-use super::jwk::{Jwk, bytes, number};
+use super::algorithm::JwsAlgorithm;
+use super::jwk::{Jwk, decode_bytes, decode_integer};
 
 /// A key that signs, bound to its algorithm.
 pub enum SigningKey {
@@ -19,32 +19,40 @@ pub enum SigningKey {
 
 impl SigningKey {
     /// Fails with the reason when the key does not fit the algorithm.
-    pub fn new(jwk: &Jwk, algorithm: Algorithm) -> Result<Self, String> {
-        use Algorithm::*;
-        let bad = |why: &dyn std::fmt::Display| format!("the key cannot sign: {why}");
+    pub fn new(jwk: &Jwk, algorithm: JwsAlgorithm) -> Result<Self, String> {
+        use JwsAlgorithm::*;
+        let key_error = |reason: &dyn std::fmt::Display| format!("the key cannot sign: {reason}");
         match (jwk.kty.as_str(), jwk.crv.as_str(), algorithm) {
-            ("oct", _, Hs256) => secret(jwk, hmac::HMAC_SHA256),
-            ("oct", _, Hs384) => secret(jwk, hmac::HMAC_SHA384),
-            ("oct", _, Hs512) => secret(jwk, hmac::HMAC_SHA512),
-            ("RSA", _, Rs256) => pair(jwk, &signature::RSA_PKCS1_SHA256),
-            ("RSA", _, Rs384) => pair(jwk, &signature::RSA_PKCS1_SHA384),
-            ("RSA", _, Rs512) => pair(jwk, &signature::RSA_PKCS1_SHA512),
-            ("RSA", _, Ps256) => pair(jwk, &signature::RSA_PSS_SHA256),
-            ("RSA", _, Ps384) => pair(jwk, &signature::RSA_PSS_SHA384),
-            ("RSA", _, Ps512) => pair(jwk, &signature::RSA_PSS_SHA512),
-            ("EC", "P-256", Es256) => curve(jwk, &signature::ECDSA_P256_SHA256_FIXED_SIGNING, 32),
-            ("EC", "P-384", Es384) => curve(jwk, &signature::ECDSA_P384_SHA384_FIXED_SIGNING, 48),
+            ("oct", _, Hs256) => hmac_key(jwk, hmac::HMAC_SHA256),
+            ("oct", _, Hs384) => hmac_key(jwk, hmac::HMAC_SHA384),
+            ("oct", _, Hs512) => hmac_key(jwk, hmac::HMAC_SHA512),
+            ("RSA", _, Rs256) => rsa_key(jwk, &signature::RSA_PKCS1_SHA256),
+            ("RSA", _, Rs384) => rsa_key(jwk, &signature::RSA_PKCS1_SHA384),
+            ("RSA", _, Rs512) => rsa_key(jwk, &signature::RSA_PKCS1_SHA512),
+            ("RSA", _, Ps256) => rsa_key(jwk, &signature::RSA_PSS_SHA256),
+            ("RSA", _, Ps384) => rsa_key(jwk, &signature::RSA_PSS_SHA384),
+            ("RSA", _, Ps512) => rsa_key(jwk, &signature::RSA_PSS_SHA512),
+            ("EC", "P-256", Es256) => {
+                ecdsa_key(jwk, &signature::ECDSA_P256_SHA256_FIXED_SIGNING, 32)
+            }
+            ("EC", "P-384", Es384) => {
+                ecdsa_key(jwk, &signature::ECDSA_P384_SHA384_FIXED_SIGNING, 48)
+            }
             ("EC", "P-521", Es512) => {
-                let key = p521::ecdsa::SigningKey::from_slice(&bytes(&jwk.d, "d")?);
-                Ok(Self::P521(Box::new(key.map_err(|error| bad(&error))?)))
+                let key = p521::ecdsa::SigningKey::from_slice(&decode_bytes(&jwk.d, "d")?);
+                Ok(Self::P521(Box::new(
+                    key.map_err(|error| key_error(&error))?,
+                )))
             }
             ("OKP", "Ed25519", EdDsa) => {
-                let (seed, public) = (bytes(&jwk.d, "d")?, bytes(&jwk.x, "x")?);
+                let (seed, public) = (decode_bytes(&jwk.d, "d")?, decode_bytes(&jwk.x, "x")?);
                 let pair = signature::Ed25519KeyPair::from_seed_and_public_key(&seed, &public);
-                Ok(Self::Ed25519(Box::new(pair.map_err(|error| bad(&error))?)))
+                Ok(Self::Ed25519(Box::new(
+                    pair.map_err(|error| key_error(&error))?,
+                )))
             }
-            (kind, curve, algorithm) => Err(format!(
-                "a key of type {kind:?} {curve:?} cannot sign with {}",
+            (key_type, curve, algorithm) => Err(format!(
+                "a key of type {key_type:?} {curve:?} cannot sign with {}",
                 algorithm.name()
             )),
         }
@@ -75,21 +83,21 @@ impl SigningKey {
     }
 }
 
-fn secret(jwk: &Jwk, kind: hmac::Algorithm) -> Result<SigningKey, String> {
-    let secret = bytes(&jwk.k, "k")?;
-    Ok(SigningKey::Secret(hmac::Key::new(kind, &secret)))
+fn hmac_key(jwk: &Jwk, algorithm: hmac::Algorithm) -> Result<SigningKey, String> {
+    let secret = decode_bytes(&jwk.k, "k")?;
+    Ok(SigningKey::Secret(hmac::Key::new(algorithm, &secret)))
 }
 
-fn pair(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<SigningKey, String> {
-    let crt = CrtValues::of(jwk)?;
+fn rsa_key(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<SigningKey, String> {
+    let crt = RsaCrtValues::from_jwk(jwk)?;
     let components = rsa::KeyPairComponents {
         public_key: rsa::PublicKeyComponents {
-            n: number(&jwk.n, "n")?,
-            e: number(&jwk.e, "e")?,
+            n: decode_integer(&jwk.n, "n")?,
+            e: decode_integer(&jwk.e, "e")?,
         },
-        d: number(&jwk.d, "d")?,
-        p: number(&jwk.p, "p")?,
-        q: number(&jwk.q, "q")?,
+        d: decode_integer(&jwk.d, "d")?,
+        p: decode_integer(&jwk.p, "p")?,
+        q: decode_integer(&jwk.q, "q")?,
         dP: crt.dp,
         dQ: crt.dq,
         qInv: crt.qi,
@@ -100,15 +108,16 @@ fn pair(jwk: &Jwk, encoding: &'static dyn signature::RsaEncoding) -> Result<Sign
 }
 
 /// The members `dp`, `dq` and `qi` of an RSA key. They are computed, as in Go, because a key may lack them.
-struct CrtValues {
+struct RsaCrtValues {
     dp: Vec<u8>,
     dq: Vec<u8>,
     qi: Vec<u8>,
 }
 
-impl CrtValues {
-    fn of(jwk: &Jwk) -> Result<Self, String> {
-        let integer = |member, name| number(member, name).map(|it| BigUint::from_bytes_be(&it));
+impl RsaCrtValues {
+    fn from_jwk(jwk: &Jwk) -> Result<Self, String> {
+        let integer =
+            |member, name| decode_integer(member, name).map(|it| BigUint::from_bytes_be(&it));
         let (d, p, q) = (
             integer(&jwk.d, "d")?,
             integer(&jwk.p, "p")?,
@@ -125,15 +134,16 @@ impl CrtValues {
     }
 }
 
-fn curve(
+fn ecdsa_key(
     jwk: &Jwk,
-    kind: &'static signature::EcdsaSigningAlgorithm,
+    algorithm: &'static signature::EcdsaSigningAlgorithm,
     coordinate_bytes: usize,
 ) -> Result<SigningKey, String> {
-    let (private, public) = (bytes(&jwk.d, "d")?, jwk.point(coordinate_bytes)?);
+    let (private, public) = (decode_bytes(&jwk.d, "d")?, jwk.ec_point(coordinate_bytes)?);
     let random = SystemRandom::new();
-    let pair =
-        signature::EcdsaKeyPair::from_private_key_and_public_key(kind, &private, &public, &random);
+    let pair = signature::EcdsaKeyPair::from_private_key_and_public_key(
+        algorithm, &private, &public, &random,
+    );
     let pair = pair.map_err(|error| format!("the key cannot sign: {error}"))?;
     Ok(SigningKey::Ecdsa(Box::new(pair)))
 }

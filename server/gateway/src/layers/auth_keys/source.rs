@@ -9,23 +9,23 @@ use base64::prelude::BASE64_URL_SAFE;
 use http::Uri;
 use serde::Deserialize;
 
-use super::Algorithm;
-use super::remote::{Address, RemoteSet};
-use super::sealed::FileKey;
-use super::set::{KeyName, KeySet};
+use super::JwsAlgorithm;
+use super::encrypted_file::KeyFileCipher;
+use super::remote::{JwksEndpoint, RemoteKeySet};
+use super::set::{KeyIdStrategy, KeySet};
 use super::sign::SigningKey;
 use super::verify::VerifyingKey;
-use crate::layers::{Log, NamedLog, Notes, Place, ReadFile};
+use crate::layers::{BuildContext, Diagnostics, GatewayLog, PrefixedLog, ReadFileFn};
 
 /// Keys for whoever does not ask for a cache. KrakenD fetches them for every request then.
-const UNCACHED: Duration = Duration::from_secs(10);
+const UNCACHED_KEY_LIFETIME: Duration = Duration::from_secs(10);
 /// KrakenD's own default for `cache_duration`.
-const CACHED: Duration = Duration::from_secs(15 * 60);
+const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(15 * 60);
 
 /// The options that validators and signers share.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub struct KeyOptions {
+pub struct KeySourceOptions {
     jwk_url: String,
     jwk_local_path: String,
     jwk_local_ca: String,
@@ -38,7 +38,7 @@ pub struct KeyOptions {
     cache_duration: u32,
 }
 
-impl KeyOptions {
+impl KeySourceOptions {
     pub const NAMES: [&str; 8] = [
         "jwk_url",
         "jwk_local_path",
@@ -56,7 +56,7 @@ impl KeyOptions {
     }
 
     /// Notes whatever is wrong with them.
-    pub fn judge(&self, notes: &mut Notes) {
+    pub fn validate(&self, diagnostics: &mut Diagnostics) {
         let is_local = !self.jwk_local_path.is_empty();
         if !self.is_source_allowed() {
             let message = match is_local {
@@ -67,45 +67,46 @@ impl KeyOptions {
                     "without an https:// address in jwk_url KrakenD answers every request with 401; use one, or add \"disable_jwk_security\": true"
                 }
             };
-            notes.doubt("/jwk_url", message);
+            diagnostics.suspicious("/jwk_url", message);
         } else if !is_local && self.uri().is_err() {
             let message = format!(
                 "jwk_url {:?} is not a valid URL, so every request would get 401; use a value like https://id.example.com/jwks.json",
                 self.jwk_url
             );
-            notes.doubt("/jwk_url", message);
+            diagnostics.suspicious("/jwk_url", message);
         }
         if is_local && self.cache {
             let message = "KrakenD cannot use both jwk_local_path and cache; remove cache";
-            notes.error("/cache", message);
+            diagnostics.error("/cache", message);
         }
-        if !self.pins(notes).is_empty() && (is_local || !self.jwk_url.starts_with("https://")) {
+        if !self.pins(diagnostics).is_empty() && (is_local || !self.jwk_url.starts_with("https://"))
+        {
             let message = "KrakenD checks fingerprints only if jwk_url begins with https://";
-            notes.doubt("/jwk_fingerprints", message);
+            diagnostics.suspicious("/jwk_fingerprints", message);
         }
         match is_local {
-            true => drop(self.file_key(notes)),
+            true => drop(self.file_cipher(diagnostics)),
             false if !self.secret_url.is_empty() => {
                 let message =
                     "KrakenD ignores this without jwk_local_path: only key files can be encrypted";
-                notes.warn("/secret_url", message);
+                diagnostics.warn("/secret_url", message);
             }
             false => {}
         }
     }
 
-    fn pins(&self, notes: &mut Notes) -> Vec<Vec<u8>> {
+    fn pins(&self, diagnostics: &mut Diagnostics) -> Vec<Vec<u8>> {
         let mut pins = Vec::new();
-        for (at, written) in self.jwk_fingerprints.iter().enumerate() {
-            let pointer = format!("/jwk_fingerprints/{at}");
-            let Ok(bytes) = BASE64_URL_SAFE.decode(written) else {
+        for (index, fingerprint) in self.jwk_fingerprints.iter().enumerate() {
+            let pointer = format!("/jwk_fingerprints/{index}");
+            let Ok(bytes) = BASE64_URL_SAFE.decode(fingerprint) else {
                 let message = "KrakenD cannot decode this: a fingerprint is the SHA-256 of a public key in base64url, with - and _ in place of + and /, and = at its end";
-                notes.error(pointer, message);
+                diagnostics.error(pointer, message);
                 continue;
             };
             if bytes.len() != 32 {
                 let message = "this can match no public key: a fingerprint is a SHA-256 in base64url, 44 characters long";
-                notes.doubt(pointer, message);
+                diagnostics.suspicious(pointer, message);
             }
             pins.push(bytes);
         }
@@ -113,9 +114,10 @@ impl KeyOptions {
     }
 
     /// What opens the file of keys, where it is encrypted.
-    fn file_key(&self, notes: &mut Notes) -> Option<FileKey> {
-        let is_sealed = !self.secret_url.is_empty();
-        is_sealed.then(|| FileKey::read(&self.secret_url, &self.cypher_key, notes))?
+    fn file_cipher(&self, diagnostics: &mut Diagnostics) -> Option<KeyFileCipher> {
+        let is_encrypted = !self.secret_url.is_empty();
+        is_encrypted
+            .then(|| KeyFileCipher::from_options(&self.secret_url, &self.cypher_key, diagnostics))?
     }
 
     fn uri(&self) -> Result<Uri, String> {
@@ -123,15 +125,19 @@ impl KeyOptions {
             .jwk_url
             .parse()
             .map_err(|_| "jwk_url is not a valid URL")?;
-        let is_web = matches!(uri.scheme_str(), Some("http" | "https"));
-        match is_web && uri.host().is_some_and(|host| !host.is_empty()) {
+        let is_http = matches!(uri.scheme_str(), Some("http" | "https"));
+        match is_http && uri.host().is_some_and(|host| !host.is_empty()) {
             true => Ok(uri),
             false => Err("jwk_url is not a valid URL".to_owned()),
         }
     }
 
     /// Notes missing and broken files, and returns the local key set if there is a usable one.
-    pub fn check_files(&self, read: ReadFile<'_>, notes: &mut Notes) -> Option<KeySet> {
+    pub fn check_files(
+        &self,
+        read_file: ReadFileFn<'_>,
+        diagnostics: &mut Diagnostics,
+    ) -> Option<KeySet> {
         const POINTER: &str = "/jwk_local_path";
         let path = &self.jwk_local_path;
         if !self.disable_jwk_security && !self.jwk_url.starts_with("https://") {
@@ -139,14 +145,15 @@ impl KeyOptions {
         }
         if path.is_empty() {
             if !self.jwk_local_ca.is_empty() {
-                notes.read_file("/jwk_local_ca", &self.jwk_local_ca, read);
+                diagnostics.read_file("/jwk_local_ca", &self.jwk_local_ca, read_file);
             }
             return None;
         }
-        let mut text = notes.read_file(POINTER, path, read)?;
+        let mut text = diagnostics.read_file(POINTER, path, read_file)?;
         if !self.secret_url.is_empty() {
-            let Some(decrypted) = self.file_key(&mut Notes::default())?.open(text) else {
-                notes.broken(
+            let Some(decrypted) = self.file_cipher(&mut Diagnostics::default())?.decrypt(text)
+            else {
+                diagnostics.fatal(
                     POINTER,
                     format!("{path} was not encrypted with the key in cypher_key"),
                 );
@@ -154,7 +161,10 @@ impl KeyOptions {
             };
             text = decrypted;
         }
-        let set = KeySet::read(&text, &NamedLog::new(&Arc::new(Log::none()), ""));
+        let set = KeySet::parse(
+            &text,
+            &PrefixedLog::new(&Arc::new(GatewayLog::disabled()), ""),
+        );
         if set.is_err() {
             // The parser's own message could quote a key.
             let message =
@@ -162,48 +172,49 @@ impl KeyOptions {
             match serde_json::from_slice::<serde_json::Value>(&text) {
                 // KrakenD reads an object without keys as an empty set.
                 Ok(value) if value.is_object() && value["keys"].is_null() => {
-                    notes.error(POINTER, message)
+                    diagnostics.error(POINTER, message)
                 }
-                Ok(_) => notes.broken(POINTER, message),
-                Err(error) => notes.broken(POINTER, format!("{message} ({error})")),
+                Ok(_) => diagnostics.fatal(POINTER, message),
+                Err(error) => diagnostics.fatal(POINTER, format!("{message} ({error})")),
             }
         }
         set.ok()
     }
 
     /// Opens the source; a file is read here, once. Where KrakenD finds no keys, none is known, and nobody gets in.
-    pub fn open(&self, place: &Place<'_>) -> Result<KeySource, String> {
-        let (path, log) = (&self.jwk_local_path, place.log_of("JWK"));
+    pub fn open(&self, context: &BuildContext<'_>) -> Result<KeySource, String> {
+        let (path, log) = (&self.jwk_local_path, context.layer_log("JWK"));
         let is_secure = self.disable_jwk_security || self.jwk_url.starts_with("https://");
         if !is_secure || (path.is_empty() && self.uri().is_err()) {
             return Ok(KeySource::Local(Arc::default()));
         }
         if path.is_empty() {
             let lifetime = match self.cache {
-                false => UNCACHED,
-                true if self.cache_duration == 0 => CACHED,
+                false => UNCACHED_KEY_LIFETIME,
+                true if self.cache_duration == 0 => DEFAULT_CACHE_DURATION,
                 true => Duration::from_secs(self.cache_duration.into()),
             };
-            let authority = Some(&self.jwk_local_ca).filter(|path| !path.is_empty());
-            if let Some(path) = authority {
+            let ca_file = Some(&self.jwk_local_ca).filter(|path| !path.is_empty());
+            if let Some(path) = ca_file {
                 let readable = std::fs::File::open(path);
                 readable.map_err(|error| format!("jwk_local_ca {path} cannot be read: {error}"))?;
             }
-            let set = place.key_sets.get(Address {
+            let set = context.key_sets.get(JwksEndpoint {
                 uri: self.uri()?,
-                takes_any_certificate: self.disable_jwk_security,
-                authority: authority.map(PathBuf::from),
-                pins: self.pins(&mut Notes::default()),
+                allow_insecure: self.disable_jwk_security,
+                ca_file: ca_file.map(PathBuf::from),
+                pins: self.pins(&mut Diagnostics::default()),
             });
             return Ok(KeySource::Remote(set, lifetime, log));
         }
         let mut text = std::fs::read(path)
             .map_err(|error| format!("the keys in {path} cannot be read: {error}"))?;
-        if let Some(key) = self.file_key(&mut Notes::default()) {
-            let why = || format!("{path} was not encrypted with the key in cypher_key");
-            text = key.open(text).ok_or_else(why)?;
+        if let Some(cipher) = self.file_cipher(&mut Diagnostics::default()) {
+            let reason = || format!("{path} was not encrypted with the key in cypher_key");
+            text = cipher.decrypt(text).ok_or_else(reason)?;
         }
-        let set = KeySet::read(&text, &log).map_err(|why| format!("{path} contains {why}"))?;
+        let set =
+            KeySet::parse(&text, &log).map_err(|reason| format!("{path} contains {reason}"))?;
         Ok(KeySource::Local(Arc::new(set)))
     }
 }
@@ -212,7 +223,7 @@ impl KeyOptions {
 pub enum KeySource {
     Local(Arc<KeySet>),
     /// With the age at which a key counts no more.
-    Remote(Arc<RemoteSet>, Duration, NamedLog),
+    Remote(Arc<RemoteKeySet>, Duration, PrefixedLog),
 }
 
 impl KeySource {
@@ -224,15 +235,23 @@ impl KeySource {
     }
 
     /// The key that a token names.
-    pub async fn verifying(&self, by: KeyName, name: &str) -> Option<Arc<VerifyingKey>> {
-        self.find(|set| set.verifying(by, name)).await
+    pub async fn verifying_key(
+        &self,
+        strategy: KeyIdStrategy,
+        id: &str,
+    ) -> Option<Arc<VerifyingKey>> {
+        self.find(|set| set.verifying_key(strategy, id)).await
     }
 
     /// The key with this `kid`, or why there is none to sign with.
-    pub async fn signing(&self, kid: &str, algorithm: Algorithm) -> Result<SigningKey, String> {
+    pub async fn signing_key(
+        &self,
+        kid: &str,
+        algorithm: JwsAlgorithm,
+    ) -> Result<SigningKey, String> {
         let missing = || Err(format!("there is no key {kid:?}"));
         // One that is there and unfit is no reason to fetch again.
-        let found = self.find(|set| set.signing(kid, algorithm)).await;
+        let found = self.find(|set| set.signing_key(kid, algorithm)).await;
         found.unwrap_or_else(missing)
     }
 }

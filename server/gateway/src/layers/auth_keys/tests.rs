@@ -3,11 +3,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::jwk::Jwk;
-use super::set::{KeyName, KeySet};
+use super::set::{KeyIdStrategy, KeySet};
 use super::sign::SigningKey;
 use super::verify::VerifyingKey;
-use super::{Algorithm, decode, encode};
-use crate::layers::{Log, NamedLog};
+use super::{JwsAlgorithm, decode, encode};
+use crate::layers::{GatewayLog, PrefixedLog};
 
 const ALGORITHMS: [&str; 13] = [
     "EdDSA", "HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "ES256", "ES384", "ES512",
@@ -19,11 +19,11 @@ fn examples() -> Vec<Value> {
     serde_json::from_str(include_str!("../../../tests/keys/rfc.json")).unwrap()
 }
 
-fn public(key: &Value) -> VerifyingKey {
+fn public_key(key: &Value) -> VerifyingKey {
     let mut key = key.clone();
     key.as_object_mut().unwrap().remove("d");
     let jwk: Jwk = serde_json::from_value(key).unwrap();
-    VerifyingKey::new(&jwk).unwrap_or_else(|why| panic!("{why}"))
+    VerifyingKey::new(&jwk).unwrap_or_else(|reason| panic!("{reason}"))
 }
 
 #[test]
@@ -37,9 +37,9 @@ fn the_tokens_of_the_rfcs_verify_with_their_own_keys_and_algorithms_alone() {
         let (signed, signature) = token.rsplit_once('.').unwrap();
         let signature = decode(signature).unwrap();
         for other in &examples {
-            let key = public(&other["key"]);
+            let key = public_key(&other["key"]);
             for name in ALGORITHMS {
-                let algorithm = Algorithm::named(name).unwrap();
+                let algorithm = JwsAlgorithm::from_name(name).unwrap();
                 if key.verify(algorithm, signed.as_bytes(), &signature) {
                     verified.push((example["source"].clone(), other["source"].clone(), name));
                 }
@@ -60,7 +60,7 @@ fn the_tokens_of_the_rfcs_verify_with_their_own_keys_and_algorithms_alone() {
     ];
     assert_eq!(
         verified,
-        expected.map(|(of, name)| (of.into(), of.into(), name))
+        expected.map(|(source, name)| (source.into(), source.into(), name))
     );
 }
 
@@ -68,7 +68,7 @@ fn the_tokens_of_the_rfcs_verify_with_their_own_keys_and_algorithms_alone() {
 fn every_algorithm_signs_with_the_keys_of_its_kind_alone() {
     for example in examples() {
         let key = &example["key"];
-        let fitting = match (key["kty"].as_str().unwrap(), key["crv"].as_str()) {
+        let expected = match (key["kty"].as_str().unwrap(), key["crv"].as_str()) {
             _ if key["kty"] != "oct" && key.get("d").is_none() => vec![],
             ("oct", _) => vec!["HS256", "HS384", "HS512"],
             ("RSA", _) => vec!["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
@@ -78,24 +78,29 @@ fn every_algorithm_signs_with_the_keys_of_its_kind_alone() {
             _ => vec!["EdDSA"],
         };
         let jwk: Jwk = serde_json::from_value(key.clone()).unwrap();
-        let signs = ALGORITHMS.into_iter().filter(|name| {
-            let algorithm = Algorithm::named(name).unwrap();
-            let Ok(signing) = SigningKey::new(&jwk, algorithm) else {
+        let usable = ALGORITHMS.into_iter().filter(|name| {
+            let algorithm = JwsAlgorithm::from_name(name).unwrap();
+            let Ok(signing_key) = SigningKey::new(&jwk, algorithm) else {
                 return false;
             };
-            let signature = signing.sign(b"words").unwrap();
+            let signature = signing_key.sign(b"words").unwrap();
             assert!(
-                public(key).verify(algorithm, b"words", &signature),
+                public_key(key).verify(algorithm, b"words", &signature),
                 "{name}"
             );
             true
         });
-        assert_eq!(signs.collect::<Vec<_>>(), fitting, "{}", example["source"]);
+        assert_eq!(
+            usable.collect::<Vec<_>>(),
+            expected,
+            "{}",
+            example["source"]
+        );
     }
 }
 
 #[test]
-fn keys_are_found_by_the_name_that_their_users_chose() {
+fn keys_are_found_by_the_configured_strategy() {
     let (short, long) = ([7_u8; 20], [9_u8; 32]);
     let hexadecimal = encode("07".repeat(20));
     let key = |kid: &str, x5t: &str| json!({"kty": "oct", "k": "AAAA", "kid": kid, "x5t": x5t, "x5t#S256": encode(long), "use": null});
@@ -103,9 +108,9 @@ fn keys_are_found_by_the_name_that_their_users_chose() {
     let private = json!({"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA", "d": "AA", "kid": "d"});
     let keys =
         json!({"keys": [key("a", &encode(short)), key("b", &hexadecimal), unknown, private]});
-    let log = NamedLog::new(&Arc::new(Log::none()), "");
-    let set = KeySet::read(keys.to_string().as_bytes(), &log).unwrap();
-    for (by, header, is_there) in [
+    let log = PrefixedLog::new(&Arc::new(GatewayLog::disabled()), "");
+    let set = KeySet::parse(keys.to_string().as_bytes(), &log).unwrap();
+    for (strategy, header, is_found) in [
         ("kid", json!({"kid": "a"}), true),
         ("kid", json!({"kid": "c"}), false),
         ("kid", json!({"kid": "d"}), false),
@@ -116,13 +121,17 @@ fn keys_are_found_by_the_name_that_their_users_chose() {
         ("kid_x5t", json!({"kid": "b", "x5t": encode(short)}), true),
         ("kid_x5t", json!({"kid": "b", "x5t": encode(long)}), false),
     ] {
-        let by = KeyName::ALL.iter().find(|(name, _)| *name == by).unwrap().1;
-        let name = by.in_header(header.as_object().unwrap());
+        let strategy = KeyIdStrategy::ALL
+            .iter()
+            .find(|(name, _)| *name == strategy)
+            .unwrap()
+            .1;
+        let name = strategy.id_in_header(header.as_object().unwrap());
         assert_eq!(
-            set.verifying(by, &name).is_some(),
-            is_there,
-            "{by:?} {header}"
+            set.verifying_key(strategy, &name).is_some(),
+            is_found,
+            "{strategy:?} {header}"
         );
     }
-    assert!(KeySet::read(b"{}", &log).is_err() && KeySet::read(b"[]", &log).is_err());
+    assert!(KeySet::parse(b"{}", &log).is_err() && KeySet::parse(b"[]", &log).is_err());
 }

@@ -4,8 +4,8 @@ use p521::ecdsa::signature::Verifier as _;
 use ring::{hmac, signature};
 use zeroize::Zeroizing;
 
-use super::algorithm::Algorithm;
-use super::jwk::{Jwk, bytes, number};
+use super::algorithm::JwsAlgorithm;
+use super::jwk::{Jwk, decode_bytes, decode_integer};
 
 /// A key that verifies.
 pub enum VerifyingKey {
@@ -24,43 +24,43 @@ impl VerifyingKey {
             return Err("the key is a private key".to_owned());
         }
         match (jwk.kty.as_str(), jwk.crv.as_str()) {
-            ("oct", _) => Ok(Self::Secret(Zeroizing::new(bytes(&jwk.k, "k")?))),
+            ("oct", _) => Ok(Self::Secret(Zeroizing::new(decode_bytes(&jwk.k, "k")?))),
             ("RSA", _) => Ok(Self::Rsa(signature::RsaPublicKeyComponents {
-                n: number(&jwk.n, "n")?,
-                e: number(&jwk.e, "e")?,
+                n: decode_integer(&jwk.n, "n")?,
+                e: decode_integer(&jwk.e, "e")?,
             })),
-            ("EC", "P-256") => Ok(Self::P256(jwk.point(32)?)),
-            ("EC", "P-384") => Ok(Self::P384(jwk.point(48)?)),
+            ("EC", "P-256") => Ok(Self::P256(jwk.ec_point(32)?)),
+            ("EC", "P-384") => Ok(Self::P384(jwk.ec_point(48)?)),
             ("EC", "P-521") => {
-                let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(&jwk.point(66)?);
+                let key = p521::ecdsa::VerifyingKey::from_sec1_bytes(&jwk.ec_point(66)?);
                 let key = key.map_err(|_| "the key's point is not on P-521".to_owned())?;
                 Ok(Self::P521(Box::new(key)))
             }
-            ("OKP", "Ed25519") => Ok(Self::Ed25519(bytes(&jwk.x, "x")?)),
-            (kind, curve) => Err(format!("unknown key type {kind:?} {curve:?}")),
+            ("OKP", "Ed25519") => Ok(Self::Ed25519(decode_bytes(&jwk.x, "x")?)),
+            (key_type, curve) => Err(format!("unknown key type {key_type:?} {curve:?}")),
         }
     }
 
     /// Whether this key signed the message so.
-    pub fn verify(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        use Algorithm::*;
-        let asymmetric = |kind: &'static dyn signature::VerificationAlgorithm, key: &[u8]| {
-            signature::UnparsedPublicKey::new(kind, key)
+    pub fn verify(&self, algorithm: JwsAlgorithm, message: &[u8], signature: &[u8]) -> bool {
+        use JwsAlgorithm::*;
+        let asymmetric = |scheme: &'static dyn signature::VerificationAlgorithm, key: &[u8]| {
+            signature::UnparsedPublicKey::new(scheme, key)
                 .verify(message, signature)
                 .is_ok()
         };
         match self {
             Self::Secret(secret) => {
-                let kind = match algorithm {
+                let scheme = match algorithm {
                     Hs256 => hmac::HMAC_SHA256,
                     Hs384 => hmac::HMAC_SHA384,
                     Hs512 => hmac::HMAC_SHA512,
                     _ => return false,
                 };
-                hmac::verify(&hmac::Key::new(kind, secret), message, signature).is_ok()
+                hmac::verify(&hmac::Key::new(scheme, secret), message, signature).is_ok()
             }
             Self::Rsa(key) => {
-                let kind = match algorithm {
+                let scheme = match algorithm {
                     Rs256 => &signature::RSA_PKCS1_2048_8192_SHA256,
                     Rs384 => &signature::RSA_PKCS1_2048_8192_SHA384,
                     Rs512 => &signature::RSA_PKCS1_2048_8192_SHA512,
@@ -69,7 +69,7 @@ impl VerifyingKey {
                     Ps512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return false,
                 };
-                key.verify(kind, message, signature).is_ok()
+                key.verify(scheme, message, signature).is_ok()
             }
             Self::P256(key) if algorithm == Es256 => {
                 asymmetric(&signature::ECDSA_P256_SHA256_FIXED, key)

@@ -5,45 +5,46 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 /// `hash_name`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hashing {
+pub enum BloomHashScheme {
     /// One hash gives all places.
     Optimal,
     /// Several hashes, each with one place or two.
     Default,
 }
 
-impl Hashing {
-    pub fn named(name: &str) -> Option<Self> {
+impl BloomHashScheme {
+    pub fn from_name(name: &str) -> Option<Self> {
         match name {
-            "optimal" => Some(Hashing::Optimal),
-            "default" => Some(Hashing::Default),
+            "optimal" => Some(BloomHashScheme::Optimal),
+            "default" => Some(BloomHashScheme::Default),
             _ => None,
         }
     }
 
     /// The places of a claim, for a filter that takes `hashes` of them. They are to be taken modulo its length.
-    pub fn places(self, claim: &[u8], hashes: u64) -> impl Iterator<Item = u64> {
+    pub fn bit_positions(self, claim: &[u8], hashes: u64) -> impl Iterator<Item = u64> {
         let (first, step) = match self {
-            Hashing::Optimal => {
+            BloomHashScheme::Optimal => {
                 let [first, step] = fnv128(claim);
                 (first, step)
             }
-            Hashing::Default => (0, 0),
+            BloomHashScheme::Default => (0, 0),
         };
-        let several = match self {
-            Hashing::Optimal => Vec::new(),
-            Hashing::Default => several(claim, hashes),
+        let multi_hashed = match self {
+            BloomHashScheme::Optimal => Vec::new(),
+            BloomHashScheme::Default => multi_hash_positions(claim, hashes),
         };
-        let one = (0..hashes).filter(move |_| self == Hashing::Optimal);
-        let one = one.map(move |at| first.wrapping_add(at.wrapping_mul(step)));
-        one.chain(several)
+        let double_hashed = (0..hashes).filter(move |_| self == BloomHashScheme::Optimal);
+        let double_hashed =
+            double_hashed.map(move |index| first.wrapping_add(index.wrapping_mul(step)));
+        double_hashed.chain(multi_hashed)
     }
 }
 
-type Hash = fn(&[u8]) -> Vec<u64>;
+type HashFn = fn(&[u8]) -> Vec<u64>;
 
-fn several(claim: &[u8], hashes: u64) -> Vec<u64> {
-    let hashers: [Hash; 5] = [
+fn multi_hash_positions(claim: &[u8], hashes: u64) -> Vec<u64> {
+    let hashers: [HashFn; 5] = [
         |claim| words(&Md5::digest(claim)),
         |claim| words(&crc64(claim).to_be_bytes()),
         |claim| words(digest(&SHA1_FOR_LEGACY_USE_ONLY, claim).as_ref()),
@@ -99,12 +100,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_those_of_krakend() {
+    fn bit_positions_match_those_of_krakend() {
         // As KrakenD's own functions give them.
         let (first, step) = (5_753_774_045_521_591_537, 5_060_068_897_998_798_960);
-        let optimal: Vec<_> = Hashing::Optimal.places(b"jti-a", 2).collect();
+        let optimal: Vec<_> = BloomHashScheme::Optimal
+            .bit_positions(b"jti-a", 2)
+            .collect();
         assert_eq!(optimal, [first, first + step]);
-        let several: Vec<_> = Hashing::Default.places(b"jti-a", 9).collect();
+        let multi_hashed: Vec<_> = BloomHashScheme::Default
+            .bit_positions(b"jti-a", 9)
+            .collect();
         let expected = [
             11_845_063_593_654_613_451,
             10_868_136_231_520_066_978,
@@ -115,7 +120,10 @@ mod tests {
             first,
             step,
         ];
-        assert_eq!(several, expected);
-        assert_eq!(Hashing::Default.places(b"jti-a", 2).count(), 3);
+        assert_eq!(multi_hashed, expected);
+        assert_eq!(
+            BloomHashScheme::Default.bit_positions(b"jti-a", 2).count(),
+            3
+        );
     }
 }

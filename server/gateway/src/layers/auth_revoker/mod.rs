@@ -1,9 +1,9 @@
 //! `auth/revoker`: tokens that count no more, although they would be good for a while.
 
 mod filter;
+mod gob;
 mod hashing;
-mod kept;
-mod marshaled;
+mod journal;
 
 use std::io;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::auth_keys::read;
-use super::{Notes, Place};
+use super::auth_keys::decode_options;
+use super::{BuildContext, Diagnostics};
 use crate::engine::NextResponder;
-use filter::{Filter, Size};
-use hashing::Hashing;
-use kept::{Kept, Revoked};
+use filter::{BloomFilterParams, RotatingBloomFilter};
+use hashing::BloomHashScheme;
+use journal::{RevocationJournal, RevocationRecord};
 
 /// More than a century, in seconds.
-const MAX_TTL: u64 = 1 << 32;
-const NAMES: [&str; 7] = [
+const MAX_TTL_SECONDS: u64 = 1 << 32;
+const OPTION_NAMES: [&str; 7] = [
     "n",
     "p",
     "hash_name",
@@ -34,7 +34,7 @@ const NAMES: [&str; 7] = [
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct RevokerOptions {
     n: u64,
     p: f64,
     hash_name: String,
@@ -43,77 +43,89 @@ struct Written {
     token_keys: Vec<String>,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    read_options(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    parse_options(options, diagnostics);
 }
 
-fn read_options(options: &Value, notes: &mut Notes) -> Option<(Size, Vec<String>)> {
-    let written: Written = read(options, &NAMES, "no token can be revoked", notes)?;
-    let ttl = Duration::from_secs(written.ttl.min(MAX_TTL));
-    let hashing = Hashing::named(&written.hash_name);
-    let size = Size::new(
-        written.n,
-        written.p,
-        hashing.unwrap_or(Hashing::Optimal),
+fn parse_options(
+    options: &Value,
+    diagnostics: &mut Diagnostics,
+) -> Option<(BloomFilterParams, Vec<String>)> {
+    let config: RevokerOptions = decode_options(
+        options,
+        &OPTION_NAMES,
+        "no token can be revoked",
+        diagnostics,
+    )?;
+    let ttl = Duration::from_secs(config.ttl.min(MAX_TTL_SECONDS));
+    let hashing = BloomHashScheme::from_name(&config.hash_name);
+    let params = BloomFilterParams::new(
+        config.n,
+        config.p,
+        hashing.unwrap_or(BloomHashScheme::Optimal),
         ttl,
     );
-    if size.is_none() {
+    if params.is_none() {
         let message = "KrakenD does not start with this filter; set the number of tokens (\"N\": 10000000), the false-positive rate (\"P\": 0.0000001) and a \"TTL\" in seconds";
-        notes.error("", message);
+        diagnostics.error("", message);
     }
     if hashing.is_none() {
-        let missing = match written.hash_name.as_str() {
+        let missing = match config.hash_name.as_str() {
             "" => "without a hash_name".to_owned(),
             name => format!("with the hash_name {name:?}"),
         };
         let message = format!(
             "KrakenD crashes at startup {missing}; write \"hash_name\": \"optimal\", or \"default\""
         );
-        notes.error("/hash_name", message);
+        diagnostics.error("/hash_name", message);
     }
-    if written.token_keys.is_empty() {
+    if config.token_keys.is_empty() {
         let message =
             "without token_keys no token ever counts as revoked; name claims such as \"jti\"";
-        notes.unprotected("/token_keys", message);
+        diagnostics.unprotected("/token_keys", message);
     }
-    if written.port == 0 {
-        notes.ignored(
+    if config.port == 0 {
+        diagnostics.ignored(
             "/port",
             "without a port tokens cannot be revoked; set one, for example 1234",
         );
     }
-    Some((size?, written.token_keys))
+    Some((params?, config.token_keys))
 }
 
 /// Whoever checks tokens asks the filter: see [`Revoker::of`].
-pub fn wrap(options: &Value, next: NextResponder, _: &Place<'_>) -> Result<NextResponder, String> {
-    let mut notes = Notes::default();
-    read_options(options, &mut notes);
-    notes.refused().map(|()| next)
+pub fn wrap(
+    options: &Value,
+    next: NextResponder,
+    _: &BuildContext<'_>,
+) -> Result<NextResponder, String> {
+    let mut diagnostics = Diagnostics::default();
+    parse_options(options, &mut diagnostics);
+    diagnostics.ensure_no_errors().map(|()| next)
 }
 
 /// The revoked tokens, as a configuration's checks see them.
-pub struct Revoker {
-    filter: Arc<Filter>,
+pub struct RevocationChecker {
+    filter: Arc<RotatingBloomFilter>,
     claims: Vec<String>,
 }
 
-impl Revoker {
+impl RevocationChecker {
     /// `None` for a service that has none.
-    pub fn of(place: &Place<'_>) -> Option<Self> {
-        let options = place.service.extra.get("auth/revoker")?;
-        let (size, claims) = read_options(options, &mut Notes::default())?;
-        let filter = place.revocations.filter(size);
-        Some(Revoker { filter, claims })
+    pub fn for_service(context: &BuildContext<'_>) -> Option<Self> {
+        let options = context.service.extra.get("auth/revoker")?;
+        let (params, claims) = parse_options(options, &mut Diagnostics::default())?;
+        let filter = context.revocations.filter(params);
+        Some(RevocationChecker { filter, claims })
     }
 
     /// Whether one of the claims was revoked: by its name, a hyphen, and its value.
-    pub fn has(&self, claims: &serde_json::Map<String, Value>) -> bool {
+    pub fn is_revoked(&self, claims: &serde_json::Map<String, Value>) -> bool {
         self.claims.iter().any(|name| {
             let value = claims.get(name).and_then(Value::as_str);
             value.is_some_and(|value| {
                 self.filter
-                    .has(format!("{name}-{value}").as_bytes(), Instant::now())
+                    .contains(format!("{name}-{value}").as_bytes(), Instant::now())
             })
         })
     }
@@ -127,38 +139,38 @@ pub enum RevokeError {
     NoRevoker,
     /// Nothing changed.
     #[error("{0}; send single tokens, or a filter with the same N, P and hash_name")]
-    OtherFilter(&'static str),
+    IncompatibleFilter(&'static str),
     /// Revoked until the process ends, and perhaps longer.
     #[error("revoked only until the gateway restarts, because saving failed: {0}; revoke again")]
-    NotKept(#[from] io::Error),
+    NotPersisted(#[from] io::Error),
 }
 
 /// The filters of all configurations that are in use, and the file that keeps what they hold.
 #[derive(Default)]
-pub struct Revocations {
-    filters: Mutex<Vec<Weak<Filter>>>,
+pub struct RevocationStore {
+    filters: Mutex<Vec<Weak<RotatingBloomFilter>>>,
     file: OnceLock<PathBuf>,
     /// Opened for the first filter.
-    kept: OnceLock<Kept>,
+    journal: OnceLock<RevocationJournal>,
 }
 
-impl Revocations {
+impl RevocationStore {
     /// The file that keeps what is revoked. The first one counts.
-    pub fn keep_in(&self, file: PathBuf) {
+    pub fn persist_to(&self, file: PathBuf) {
         self.file.get_or_init(|| file);
     }
 
     /// The filter of this size. A new one knows what the file has, and asks those before it as well.
-    fn filter(&self, size: Size) -> Arc<Filter> {
+    fn filter(&self, params: BloomFilterParams) -> Arc<RotatingBloomFilter> {
         let mut filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
         filters.retain(|filter| filter.strong_count() > 0);
         let alive: Vec<_> = filters.iter().filter_map(Weak::upgrade).collect();
-        if let Some(same) = alive.iter().find(|filter| filter.size == size) {
+        if let Some(same) = alive.iter().find(|filter| filter.params == params) {
             return same.clone();
         }
         let now = Instant::now();
-        let filter = Arc::new(Filter::new(size, alive, now));
-        if let Err(error) = self.tell(&filter, now) {
+        let filter = Arc::new(RotatingBloomFilter::new(params, alive, now));
+        if let Err(error) = self.replay_journal(&filter, now) {
             tracing::error!(%error, "auth/revoker cannot use its file: earlier revocations are missing, and new ones will be lost on restart");
         }
         filters.push(Arc::downgrade(&filter));
@@ -166,66 +178,74 @@ impl Revocations {
     }
 
     /// Tells a new filter what the file has.
-    fn tell(&self, filter: &Filter, now: Instant) -> io::Result<()> {
-        let kept = match (self.kept.get(), self.file.get()) {
-            (Some(kept), _) => kept,
+    fn replay_journal(&self, filter: &RotatingBloomFilter, now: Instant) -> io::Result<()> {
+        let journal = match (self.journal.get(), self.file.get()) {
+            (Some(journal), _) => journal,
             (None, Some(file)) => {
-                let opened = Kept::open(file.clone())?;
-                self.kept.get_or_init(|| opened)
+                let opened = RevocationJournal::open(file.clone())?;
+                self.journal.get_or_init(|| opened)
             }
             (None, None) => return Ok(()),
         };
-        let size = filter.size;
-        kept.read(size.forgets_after(), |revoked, age| match revoked {
-            Revoked::Claim(claim) => filter.add(claim, age, now),
-            Revoked::Filter(sent) => {
-                if let Ok(parts) = marshaled::read(sent, &size) {
-                    filter.unite(&parts, age, now);
+        let params = filter.params;
+        journal.replay(params.retention(), |revocation, age| match revocation {
+            RevocationRecord::Claim(claim) => filter.add(claim, age, now),
+            RevocationRecord::Filter(encoded) => {
+                if let Ok(partitions) = gob::decode_filter(encoded, &params) {
+                    filter.merge(&partitions, age, now);
                 }
             }
         })
     }
 
-    fn all(&self) -> Vec<Arc<Filter>> {
+    fn live_filters(&self) -> Vec<Arc<RotatingBloomFilter>> {
         let filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
         filters.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Revokes every token with one of these claims.
     pub fn add(&self, claims: &[&[u8]]) -> Result<(), RevokeError> {
-        let (all, now) = (self.all(), Instant::now());
-        if all.is_empty() {
+        let (live_filters, now) = (self.live_filters(), Instant::now());
+        if live_filters.is_empty() {
             return Err(RevokeError::NoRevoker);
         }
         for claim in claims {
-            all.iter()
+            live_filters
+                .iter()
                 .for_each(|filter| filter.add(claim, Duration::ZERO, now));
         }
-        let claims: Vec<_> = claims.iter().copied().map(Revoked::Claim).collect();
-        self.keep(&claims)
+        let claims: Vec<_> = claims
+            .iter()
+            .copied()
+            .map(RevocationRecord::Claim)
+            .collect();
+        self.persist(&claims)
     }
 
     /// Revokes what a whole filter does. Gives how full that of the configuration is, from 0 to 1.
-    pub fn unite(&self, sent: &[u8]) -> Result<f64, RevokeError> {
+    pub fn merge(&self, encoded: &[u8]) -> Result<f64, RevokeError> {
         let now = Instant::now();
         // The newest is the configuration's own.
-        let filter = self.all().pop().ok_or(RevokeError::NoRevoker)?;
-        let parts = marshaled::read(sent, &filter.size).map_err(RevokeError::OtherFilter)?;
-        let full = filter.unite(&parts, Duration::ZERO, now);
-        self.keep(&[Revoked::Filter(sent)])?;
-        Ok(full)
+        let filter = self.live_filters().pop().ok_or(RevokeError::NoRevoker)?;
+        let partitions =
+            gob::decode_filter(encoded, &filter.params).map_err(RevokeError::IncompatibleFilter)?;
+        let fill_ratio = filter.merge(&partitions, Duration::ZERO, now);
+        self.persist(&[RevocationRecord::Filter(encoded)])?;
+        Ok(fill_ratio)
     }
 
-    fn keep(&self, revoked: &[Revoked<'_>]) -> Result<(), RevokeError> {
-        match self.kept.get() {
-            Some(kept) => Ok(kept.add(revoked)?),
+    fn persist(&self, revocations: &[RevocationRecord<'_>]) -> Result<(), RevokeError> {
+        match self.journal.get() {
+            Some(journal) => Ok(journal.append(revocations)?),
             None => Ok(()),
         }
     }
 
-    pub fn has(&self, claim: &[u8]) -> bool {
+    pub fn is_revoked(&self, claim: &[u8]) -> bool {
         let now = Instant::now();
-        self.all().iter().any(|filter| filter.has(claim, now))
+        self.live_filters()
+            .iter()
+            .any(|filter| filter.contains(claim, now))
     }
 }
 
@@ -241,9 +261,9 @@ mod tests {
         let is_good = |name: &str, value: Value| {
             let mut options = good.clone();
             options[name] = value;
-            let mut notes = Notes::default();
-            check(&options, &mut notes);
-            notes.found.is_empty()
+            let mut diagnostics = Diagnostics::default();
+            check(&options, &mut diagnostics);
+            diagnostics.entries.is_empty()
         };
         assert!(is_good("N", json!(1000)));
         for (name, value) in [

@@ -5,10 +5,10 @@ use std::time::Duration;
 use krakend_document::SyntaxVersion;
 use serde_json::{Map, Value};
 
-use super::denied::Denied;
-use crate::json::Json;
+use super::error::TokenError;
+use crate::json::LazyJson;
 
-pub type Claims = Map<String, Value>;
+pub type JwtClaims = Map<String, Value>;
 
 /// Where a claim is: a name, or one in each object on the way.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,14 +34,14 @@ impl ClaimPath {
     }
 
     /// The path as a document of this syntax version means it.
-    pub fn in_syntax(self, syntax: SyntaxVersion) -> Self {
+    pub fn with_syntax(self, syntax: SyntaxVersion) -> Self {
         ClaimPath {
             has_selectors: syntax == SyntaxVersion::V4,
             ..self
         }
     }
 
-    fn find<'c>(&self, claims: &'c Claims) -> Option<&'c Value> {
+    fn find<'c>(&self, claims: &'c JwtClaims) -> Option<&'c Value> {
         let (first, rest) = self.steps.split_first()?;
         if !self.has_selectors {
             return rest.iter().try_fold(claims.get(first)?, |value, name| {
@@ -78,7 +78,7 @@ fn select<'c>(value: &'c Value, step: &str) -> Vec<&'c Value> {
     }
 }
 
-fn select_members<'c>(members: &'c Claims, step: &str) -> Vec<&'c Value> {
+fn select_members<'c>(members: &'c JwtClaims, step: &str) -> Vec<&'c Value> {
     if step == "*" {
         members.values().collect()
     } else {
@@ -88,7 +88,7 @@ fn select_members<'c>(members: &'c Claims, step: &str) -> Vec<&'c Value> {
 
 /// What every token must claim.
 #[derive(Debug, Default)]
-pub struct Expected {
+pub struct ExpectedClaims {
     /// Empty for any.
     pub issuer: String,
     /// All of them.
@@ -97,33 +97,33 @@ pub struct Expected {
     pub leeway: Duration,
 }
 
-impl Expected {
+impl ExpectedClaims {
     /// `now` is the time since 1970.
-    pub fn check(&self, claims: &Claims, now: Duration) -> Result<(), Denied> {
+    pub fn check(&self, claims: &JwtClaims, now: Duration) -> Result<(), TokenError> {
         for name in ["sub", "jti"] {
-            text(claims, name)?;
+            string_claim(claims, name)?;
         }
-        let issuer = text(claims, "iss")?;
+        let issuer = string_claim(claims, "iss")?;
         let audience = match claims.get("aud") {
             None => Vec::new(),
             Some(Value::String(one)) => vec![one.as_str()],
             Some(Value::Array(all)) => {
                 let all = all.iter().map(Value::as_str).collect::<Option<_>>();
-                all.ok_or(Denied::ClaimType("aud"))?
+                all.ok_or(TokenError::ClaimType("aud"))?
             }
-            Some(_) => return Err(Denied::ClaimType("aud")),
+            Some(_) => return Err(TokenError::ClaimType("aud")),
         };
-        let (not_before, expiry) = (date(claims, "nbf")?, date(claims, "exp")?);
-        let issued = date(claims, "iat")?;
+        let (not_before, expiry) = (date_claim(claims, "nbf")?, date_claim(claims, "exp")?);
+        let issued = date_claim(claims, "iat")?;
         if !self.issuer.is_empty() && issuer != self.issuer {
-            return Err(Denied::Issuer);
+            return Err(TokenError::Issuer);
         }
         if self
             .audience
             .iter()
             .any(|it| !audience.contains(&it.as_str()))
         {
-            return Err(Denied::Audience);
+            return Err(TokenError::Audience);
         }
         let nanos = |time: Duration| i128::try_from(time.as_nanos()).unwrap_or(i128::MAX);
         let (now, leeway) = (nanos(now), nanos(self.leeway));
@@ -132,57 +132,57 @@ impl Expected {
             .flatten()
             .any(|from| now + leeway < *from)
         {
-            return Err(Denied::TooEarly);
+            return Err(TokenError::NotYetValid);
         }
         match expiry.is_some_and(|until| now - leeway > until) {
-            true => Err(Denied::Expired),
+            true => Err(TokenError::Expired),
             false => Ok(()),
         }
     }
 }
 
-fn text<'c>(claims: &'c Claims, name: &'static str) -> Result<&'c str, Denied> {
+fn string_claim<'c>(claims: &'c JwtClaims, name: &'static str) -> Result<&'c str, TokenError> {
     match claims.get(name) {
         None | Some(Value::Null) => Ok(""),
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(Denied::ClaimType(name)),
+        Some(_) => Err(TokenError::ClaimType(name)),
     }
 }
 
 /// Nanoseconds since 1970; fractions of a second are cut off.
-fn date(claims: &Claims, name: &'static str) -> Result<Option<i128>, Denied> {
+fn date_claim(claims: &JwtClaims, name: &'static str) -> Result<Option<i128>, TokenError> {
     let number = match claims.get(name) {
         None | Some(Value::Null) => return Ok(None),
-        Some(value) => value.as_f64().ok_or(Denied::ClaimType(name))?,
+        Some(value) => value.as_f64().ok_or(TokenError::ClaimType(name))?,
     };
     // Beyond that Go's clock overflows.
     match number.abs() < 1e17 {
         true => Ok(Some(i128::from(number as i64) * 1_000_000_000)),
-        false => Err(Denied::ClaimType(name)),
+        false => Err(TokenError::ClaimType(name)),
     }
 }
 
 /// What a claim must hold some of.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct RequiredClaimValues {
     pub path: ClaimPath,
     pub names: Vec<String>,
 }
 
-impl Wanted {
+impl RequiredClaimValues {
     /// Whether one of the names is there. The claim is a list, or a text with blanks between its items.
-    pub fn has_any(&self, claims: &Claims) -> bool {
+    pub fn has_any(&self, claims: &JwtClaims) -> bool {
         self.items(claims)
             .is_some_and(|items| self.names.iter().any(|name| items.contains(&name.as_str())))
     }
 
-    pub fn has_all(&self, claims: &Claims) -> bool {
+    pub fn has_all(&self, claims: &JwtClaims) -> bool {
         self.items(claims)
             .is_some_and(|items| self.names.iter().all(|name| items.contains(&name.as_str())))
     }
 
     /// `None` also where an item is no text: KrakenD fails on that.
-    fn items<'c>(&self, claims: &'c Claims) -> Option<Vec<&'c str>> {
+    fn items<'c>(&self, claims: &'c JwtClaims) -> Option<Vec<&'c str>> {
         match self.path.find(claims)? {
             Value::String(text) => Some(text.split(' ').collect()),
             Value::Array(items) => items.iter().map(Value::as_str).collect(),
@@ -192,24 +192,24 @@ impl Wanted {
 }
 
 /// The values that a header gets for a claim; an absent one is an empty text, so that no client's own value stays.
-pub fn values(claims: &Claims, path: &ClaimPath) -> Vec<String> {
+pub fn header_values(claims: &JwtClaims, path: &ClaimPath) -> Vec<String> {
     match path.find(claims) {
         None => vec![String::new()],
-        Some(Value::Array(items)) => items.iter().map(printed).collect(),
-        Some(value) => vec![one(value)],
+        Some(Value::Array(items)) => items.iter().map(format_like_go).collect(),
+        Some(value) => vec![format_claim(value)],
     }
 }
 
 /// A claim as a single text, as KrakenD puts it into headers and paths.
-pub fn value(claims: &Claims, path: &ClaimPath) -> Option<String> {
+pub fn claim_text(claims: &JwtClaims, path: &ClaimPath) -> Option<String> {
     let value = path.find(claims)?;
     Some(match value {
-        Value::Array(_) => values(claims, path).join(","),
-        value => one(value),
+        Value::Array(_) => header_values(claims, path).join(","),
+        value => format_claim(value),
     })
 }
 
-fn one(value: &Value) -> String {
+fn format_claim(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Number(number) if !number.is_f64() => number.to_string(),
@@ -220,23 +220,25 @@ fn one(value: &Value) -> String {
                 false => format!("{number:.6}"),
             }
         }
-        value => String::from_utf8_lossy(&Json::of(value).to_bytes()).into_owned(),
+        value => {
+            String::from_utf8_lossy(&LazyJson::from_serializable(value).to_bytes()).into_owned()
+        }
     }
 }
 
 /// As Go prints any value.
-fn printed(value: &Value) -> String {
+fn format_like_go(value: &Value) -> String {
     let joined = |items: Vec<String>| items.join(" ");
     match value {
         Value::Null => "<nil>".to_owned(),
         Value::Bool(value) => value.to_string(),
         Value::String(text) => text.clone(),
-        Value::Number(number) => number_printed(number.as_f64().unwrap_or_default()),
-        Value::Array(items) => format!("[{}]", joined(items.iter().map(printed).collect())),
+        Value::Number(number) => format_go_float(number.as_f64().unwrap_or_default()),
+        Value::Array(items) => format!("[{}]", joined(items.iter().map(format_like_go).collect())),
         Value::Object(members) => {
             let members = members.iter();
             let mut members: Vec<_> = members
-                .map(|(name, value)| format!("{name}:{}", printed(value)))
+                .map(|(name, value)| format!("{name}:{}", format_like_go(value)))
                 .collect();
             members.sort();
             format!("map[{}]", joined(members))
@@ -245,7 +247,7 @@ fn printed(value: &Value) -> String {
 }
 
 /// Go writes numbers of seven digits and more with an exponent.
-fn number_printed(number: f64) -> String {
+fn format_go_float(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();

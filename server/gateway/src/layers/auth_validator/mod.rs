@@ -1,7 +1,7 @@
 //! `auth/validator`: only who brings a good token gets to the backends.
 
 mod claims;
-mod denied;
+mod error;
 mod json;
 mod options;
 mod token;
@@ -18,92 +18,99 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use serde_json::Value;
 
 use super::auth_keys::KeySource;
-use super::auth_revoker::Revoker;
-use super::validation_cel::TokenChecks;
-use super::{NamedLog, Notes, Place, ReadFile};
-use crate::config::{Endpoint, UrlPattern};
-use crate::engine::{Body, NextResponder, Params, Responder, Visit};
-use claims::{ClaimPath, Claims};
-use denied::Denied;
-use options::Settings;
-use token::Token;
+use super::auth_revoker::RevocationChecker;
+use super::validation_cel::CelTokenRules;
+use super::{BuildContext, Diagnostics, PrefixedLog, ReadFileFn};
+use crate::config::{EndpointConfig, UrlPattern};
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, PathParams, Responder};
+use claims::{ClaimPath, JwtClaims};
+use error::TokenError;
+use options::ValidatorSettings;
+use token::UnverifiedToken;
 
 /// What begins the parameters that a token fills.
-const PARAMETER: &str = "JWT.";
+const CLAIM_PARAM_PREFIX: &str = "JWT.";
 
-struct Validator {
-    settings: Settings,
+struct JwtValidator {
+    settings: ValidatorSettings,
     keys: KeySource,
-    revoker: Option<Revoker>,
+    revoker: Option<RevocationChecker>,
     /// Expressions of `validation/cel` that speak of the token.
-    expressions: Option<TokenChecks>,
+    expressions: Option<CelTokenRules>,
     /// The claims that backends' addresses hold, with their parameters.
-    parameters: Vec<(ClaimPath, String)>,
-    log: NamedLog,
+    claim_params: Vec<(ClaimPath, String)>,
+    log: PrefixedLog,
     next: NextResponder,
 }
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    Settings::read(options, notes);
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    ValidatorSettings::parse(options, diagnostics);
 }
 
-pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
-    if let Some(settings) = Settings::read(options, &mut Notes::default()) {
-        settings.keys.check_files(read, notes);
+pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
+    if let Some(settings) = ValidatorSettings::parse(options, &mut Diagnostics::default()) {
+        settings.keys.check_files(read_file, diagnostics);
     }
 }
 
 pub fn wrap(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
-    let mut notes = Notes::for_syntax(place.service.syntax);
-    let settings = Settings::read(options, &mut notes);
-    notes.refused()?;
+    let mut diagnostics = Diagnostics::for_syntax(context.service.syntax);
+    let settings = ValidatorSettings::parse(options, &mut diagnostics);
+    diagnostics.ensure_no_errors()?;
     let settings = settings.ok_or("it has no algorithm")?;
-    let expressions = place.endpoint.and_then(|it| it.extra.get("validation/cel"));
-    Ok(Arc::new(Validator {
-        revoker: Revoker::of(place),
-        log: place.log_of("JWTValidator"),
+    let expressions = context
+        .endpoint
+        .and_then(|it| it.extra.get("validation/cel"));
+    Ok(Arc::new(JwtValidator {
+        revoker: RevocationChecker::for_service(context),
+        log: context.layer_log("JWTValidator"),
         expressions: expressions
-            .map(|it| TokenChecks::of(it, place.log_of("CEL")))
+            .map(|it| CelTokenRules::from_options(it, context.layer_log("CEL")))
             .transpose()?
             .flatten(),
-        keys: settings.keys.open(place)?,
-        parameters: place.endpoint.map(parameters).unwrap_or_default(),
+        keys: settings.keys.open(context)?,
+        claim_params: context.endpoint.map(claim_params).unwrap_or_default(),
         settings,
         next,
     }))
 }
 
 /// The service's own options tune a cache that all endpoints share; here they always do.
-pub fn check_service(options: &Value, notes: &mut Notes) {
+pub fn check_service(options: &Value, diagnostics: &mut Diagnostics) {
     let endpoint_options = ["alg", "jwk_url", "jwk_local_path", "roles", "scopes"];
     if endpoint_options
         .iter()
         .any(|name| options.get(name).is_some())
     {
         let message = "in the service, \"auth/validator\" only configures the key cache and checks no token; move it to each endpoint";
-        notes.unprotected("", message);
+        diagnostics.unprotected("", message);
     }
 }
 
 pub fn wrap_service(
     _: &Value,
     next: NextResponder,
-    _: &Place<'_>,
+    _: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
     Ok(next)
 }
 
 /// The headers in which an endpoint's token, or its claims, can reach a backend.
-pub fn token_headers(endpoint: &Endpoint) -> Vec<HeaderName> {
+pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
     let options = endpoint.extra.get("auth/validator");
-    let Some(settings) = options.and_then(|it| Settings::read(it, &mut Notes::default())) else {
+    let Some(settings) =
+        options.and_then(|it| ValidatorSettings::parse(it, &mut Diagnostics::default()))
+    else {
         return Vec::new();
     };
-    let propagated = settings.to_headers.into_iter().map(|(_, header)| header);
+    let propagated = settings
+        .propagated_claims
+        .into_iter()
+        .map(|(_, header)| header);
     propagated.chain([settings.header]).collect()
 }
 
@@ -122,7 +129,7 @@ fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
     }
 }
 
-fn parameters(endpoint: &Endpoint) -> Vec<(ClaimPath, String)> {
+fn claim_params(endpoint: &EndpointConfig) -> Vec<(ClaimPath, String)> {
     let patterns = endpoint.backends.iter();
     let patterns = patterns.map(|backend| UrlPattern::compile(&backend.url_pattern));
     let mut names: Vec<String> = patterns
@@ -131,103 +138,112 @@ fn parameters(endpoint: &Endpoint) -> Vec<(ClaimPath, String)> {
     names.sort();
     names.dedup();
     let claims = names.into_iter().filter_map(|name| {
-        let claim = ClaimPath::flat(name.strip_prefix(PARAMETER)?);
+        let claim = ClaimPath::flat(name.strip_prefix(CLAIM_PARAM_PREFIX)?);
         Some((claim, name))
     });
     claims.collect()
 }
 
-impl Validator {
-    async fn admit(&self, headers: &HeaderMap) -> Result<Claims, Denied> {
+impl JwtValidator {
+    async fn authorize(&self, headers: &HeaderMap) -> Result<JwtClaims, TokenError> {
         let settings = &self.settings;
-        let text = token::of_client(headers, &settings.header, &settings.cookie)?;
-        let token = Token::read(text, settings.algorithm)?;
-        let by = settings.key_name;
-        let name = by.in_header(&token.header);
-        let key = self.keys.verifying(by, &name).await;
-        let key = key.ok_or_else(|| Denied::NoKey(name.into_owned()))?;
-        if !key.verify(settings.algorithm, token.signed, &token.signature) {
-            return Err(Denied::Signature);
+        let text = token::from_headers(headers, &settings.header, &settings.cookie)?;
+        let token = UnverifiedToken::parse(text, settings.algorithm)?;
+        let strategy = settings.key_id_strategy;
+        let key_id = strategy.id_in_header(&token.header);
+        let key = self.keys.verifying_key(strategy, &key_id).await;
+        let key = key.ok_or_else(|| TokenError::UnknownKey(key_id.into_owned()))?;
+        if !key.verify(settings.algorithm, token.signing_input, &token.signature) {
+            return Err(TokenError::Signature);
         }
         let claims = token.claims()?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         settings.expected.check(&claims, now)?;
-        if self.revoker.as_ref().is_some_and(|it| it.has(&claims)) {
-            return Err(Denied::Revoked);
+        if self
+            .revoker
+            .as_ref()
+            .is_some_and(|it| it.is_revoked(&claims))
+        {
+            return Err(TokenError::Revoked);
         }
         if let Some(expressions) = &self.expressions
-            && !Box::pin(expressions.pass(&Value::Object(claims.clone()))).await
+            && !Box::pin(expressions.accepts(&Value::Object(claims.clone()))).await
         {
-            return Err(Denied::Expression);
+            return Err(TokenError::Expression);
         }
         if settings
             .roles
             .as_ref()
             .is_some_and(|it| !it.has_any(&claims))
         {
-            return Err(Denied::Role);
+            return Err(TokenError::Role);
         }
-        let has_scopes = |wanted: &claims::Wanted| match settings.needs_all_scopes {
-            true => wanted.has_all(&claims),
-            false => wanted.has_any(&claims),
+        let has_scopes = |required: &claims::RequiredClaimValues| match settings.needs_all_scopes {
+            true => required.has_all(&claims),
+            false => required.has_any(&claims),
         };
         match settings.scopes.as_ref().is_none_or(has_scopes) {
             true => Ok(claims),
-            false => Err(Denied::Scope),
+            false => Err(TokenError::Scope),
         }
     }
 
     /// Replaces whatever the client sent in these headers.
-    fn tell_headers(&self, claims: &Claims, headers: &mut HeaderMap) -> Result<(), Denied> {
-        for (_, header) in &self.settings.to_headers {
+    fn propagate_to_headers(
+        &self,
+        claims: &JwtClaims,
+        headers: &mut HeaderMap,
+    ) -> Result<(), TokenError> {
+        for (_, header) in &self.settings.propagated_claims {
             remove_in_any_spelling(headers, header);
         }
-        for (path, header) in &self.settings.to_headers {
+        for (path, header) in &self.settings.propagated_claims {
             headers.remove(header);
-            let values = match self.settings.keeps_lists {
-                true => claims::values(claims, path),
-                false => vec![claims::value(claims, path).unwrap_or_default()],
+            let values = match self.settings.preserves_arrays {
+                true => claims::header_values(claims, path),
+                false => vec![claims::claim_text(claims, path).unwrap_or_default()],
             };
             for value in values {
                 let value = HeaderValue::from_bytes(value.as_bytes());
-                let value = value.map_err(|_| Denied::NoHeader(header.to_string()))?;
+                let value =
+                    value.map_err(|_| TokenError::InvalidHeaderValue(header.to_string()))?;
                 headers.append(header.clone(), value);
             }
         }
         Ok(())
     }
 
-    fn tell_parameters(&self, claims: &Claims, params: &mut Params) {
-        let found = self.parameters.iter();
+    fn propagate_to_params(&self, claims: &JwtClaims, params: &mut PathParams) {
+        let found = self.claim_params.iter();
         params.extend(found.filter_map(|(claim, name)| {
-            let value = claims::value(claims, claim)?;
+            let value = claims::claim_text(claims, claim)?;
             Some((name.clone(), value))
         }));
     }
 
-    async fn answer(&self, mut visit: Box<Visit>) -> Response<Body> {
-        let admitted = match self.admit(&visit.parts.headers).await {
+    async fn handle(&self, mut request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let result = match self.authorize(&request.parts.headers).await {
             Ok(claims) => {
-                self.tell_parameters(&claims, &mut visit.params);
-                self.tell_headers(&claims, &mut visit.parts.headers)
+                self.propagate_to_params(&claims, &mut request.params);
+                self.propagate_to_headers(&claims, &mut request.parts.headers)
             }
-            Err(denied) => Err(denied),
+            Err(error) => Err(error),
         };
-        match admitted {
-            Ok(()) => self.next.respond(visit).await,
-            Err(denied) => {
-                if self.settings.tells_reasons {
+        match result {
+            Ok(()) => self.next.respond(request).await,
+            Err(error) => {
+                if self.settings.logs_rejections {
                     self.log
-                        .error(format_args!("Unable to validate the token: {denied}"));
+                        .error(format_args!("Unable to validate the token: {error}"));
                 }
-                denied.response()
+                error.response()
             }
         }
     }
 }
 
-impl Responder for Validator {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        self.answer(visit).boxed()
+impl Responder for JwtValidator {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
     }
 }

@@ -6,15 +6,17 @@ use http::{HeaderName, header};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::claims::{ClaimPath, Expected, Wanted};
+use super::claims::{ClaimPath, ExpectedClaims, RequiredClaimValues};
 use crate::config::parse_duration;
-use crate::layers::Notes;
-use crate::layers::auth_keys::{Algorithm, KeyName, KeyOptions, REJECTS_ALL_REQUESTS, read};
+use crate::layers::Diagnostics;
+use crate::layers::auth_keys::{
+    JwsAlgorithm, KeyIdStrategy, KeySourceOptions, REJECTS_ALL_REQUESTS, decode_options,
+};
 
 /// KrakenD takes no less.
-const LEAST_LEEWAY: Duration = Duration::from_secs(1);
+const MIN_LEEWAY: Duration = Duration::from_secs(1);
 
-const NAMES: [&str; 20] = [
+const OPTION_NAMES: [&str; 20] = [
     "alg",
     "audience",
     "auth_header_name",
@@ -39,7 +41,7 @@ const NAMES: [&str; 20] = [
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct RawValidatorOptions {
     alg: String,
     audience: Vec<String>,
     auth_header_name: String,
@@ -57,153 +59,165 @@ struct Written {
     scopes_key: String,
     scopes_matcher: String,
     #[serde(flatten)]
-    keys: KeyOptions,
+    keys: KeySourceOptions,
 }
 
 /// Who gets in, and what the backends learn of them.
-pub struct Settings {
-    pub algorithm: Algorithm,
-    pub keys: KeyOptions,
-    pub key_name: KeyName,
+pub struct ValidatorSettings {
+    pub algorithm: JwsAlgorithm,
+    pub keys: KeySourceOptions,
+    pub key_id_strategy: KeyIdStrategy,
     pub header: HeaderName,
     pub cookie: String,
-    pub expected: Expected,
-    pub roles: Option<Wanted>,
-    pub scopes: Option<Wanted>,
+    pub expected: ExpectedClaims,
+    pub roles: Option<RequiredClaimValues>,
+    pub scopes: Option<RequiredClaimValues>,
     pub needs_all_scopes: bool,
-    pub to_headers: Vec<(ClaimPath, HeaderName)>,
-    pub keeps_lists: bool,
-    pub tells_reasons: bool,
+    pub propagated_claims: Vec<(ClaimPath, HeaderName)>,
+    pub preserves_arrays: bool,
+    pub logs_rejections: bool,
 }
 
-impl Settings {
+impl ValidatorSettings {
     /// `None` where there is no algorithm; whatever is wrong is noted.
-    pub fn read(options: &Value, notes: &mut Notes) -> Option<Self> {
-        let known = [&NAMES[..], &KeyOptions::NAMES[..]].concat();
-        let written: Written = read(options, &known, REJECTS_ALL_REQUESTS, notes)?;
-        let algorithm = Algorithm::named(&written.alg);
+    pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
+        let known = [&OPTION_NAMES[..], &KeySourceOptions::NAMES[..]].concat();
+        let raw: RawValidatorOptions =
+            decode_options(options, &known, REJECTS_ALL_REQUESTS, diagnostics)?;
+        let algorithm = JwsAlgorithm::from_name(&raw.alg);
         if algorithm.is_none() {
             // KrakenD gives up on an insecure key source before it looks at the algorithm.
-            let problem = if written.keys.is_source_allowed() {
+            let problem = if raw.keys.is_source_allowed() {
                 "does not start with"
             } else {
                 "does not know"
             };
             let message = format!(
                 "KrakenD {problem} the algorithm {:?}; \"alg\" is one of {}",
-                written.alg,
-                Algorithm::names()
+                raw.alg,
+                JwsAlgorithm::names()
             );
-            notes.error("/alg", message);
+            diagnostics.error("/alg", message);
         }
-        written.keys.judge(notes);
-        Some(Settings {
+        raw.keys.validate(diagnostics);
+        Some(ValidatorSettings {
             algorithm: algorithm?,
-            key_name: read_key_name(&written.key_identify_strategy, notes),
-            header: read_header(&written.auth_header_name, notes),
-            cookie: match written.cookie_key.as_str() {
+            key_id_strategy: parse_key_id_strategy(&raw.key_identify_strategy, diagnostics),
+            header: parse_header_name(&raw.auth_header_name, diagnostics),
+            cookie: match raw.cookie_key.as_str() {
                 "" => "access_token".to_owned(),
                 name => name.to_owned(),
             },
-            roles: read_roles(&written, notes),
-            scopes: read_scopes(&written, notes),
-            needs_all_scopes: written.scopes_matcher == "all",
-            to_headers: read_propagation(&written.propagate_claims, notes),
-            keeps_lists: written.propagate_claims_preserve_array,
-            tells_reasons: written.operation_debug,
-            expected: Expected {
-                issuer: written.issuer,
-                audience: written.audience,
-                leeway: parse_duration(&written.leeway)
-                    .unwrap_or(LEAST_LEEWAY)
-                    .max(LEAST_LEEWAY),
+            roles: parse_roles(&raw, diagnostics),
+            scopes: parse_scopes(&raw, diagnostics),
+            needs_all_scopes: raw.scopes_matcher == "all",
+            propagated_claims: parse_propagated_claims(&raw.propagate_claims, diagnostics),
+            preserves_arrays: raw.propagate_claims_preserve_array,
+            logs_rejections: raw.operation_debug,
+            expected: ExpectedClaims {
+                issuer: raw.issuer,
+                audience: raw.audience,
+                leeway: parse_duration(&raw.leeway)
+                    .unwrap_or(MIN_LEEWAY)
+                    .max(MIN_LEEWAY),
             },
-            keys: written.keys,
+            keys: raw.keys,
         })
     }
 }
 
-fn read_key_name(strategy: &str, notes: &mut Notes) -> KeyName {
-    let found = KeyName::ALL.iter().find(|(name, _)| *name == strategy);
+fn parse_key_id_strategy(strategy: &str, diagnostics: &mut Diagnostics) -> KeyIdStrategy {
+    let found = KeyIdStrategy::ALL
+        .iter()
+        .find(|(name, _)| *name == strategy);
     if found.is_none() && !strategy.is_empty() {
         let message = format!("KrakenD treats the key_identify_strategy {strategy:?} as \"kid\"");
-        notes.warn("/key_identify_strategy", message);
+        diagnostics.warn("/key_identify_strategy", message);
     }
-    found.map(|(_, by)| *by).unwrap_or_default()
+    found.map(|(_, it)| *it).unwrap_or_default()
 }
 
-fn read_header(name: &str, notes: &mut Notes) -> HeaderName {
+fn parse_header_name(name: &str, diagnostics: &mut Diagnostics) -> HeaderName {
     if name.is_empty() {
         return header::AUTHORIZATION;
     }
     HeaderName::from_bytes(name.as_bytes()).unwrap_or_else(|_| {
         let message =
             format!("{name:?} is not a valid header name, so every request would be refused");
-        notes.error("/auth_header_name", message);
+        diagnostics.error("/auth_header_name", message);
         header::AUTHORIZATION
     })
 }
 
-fn read_roles(written: &Written, notes: &mut Notes) -> Option<Wanted> {
-    let key = match written.roles_key.as_str() {
+fn parse_roles(
+    raw: &RawValidatorOptions,
+    diagnostics: &mut Diagnostics,
+) -> Option<RequiredClaimValues> {
+    let key = match raw.roles_key.as_str() {
         "" => "roles",
         key => key,
     };
-    let names = written.roles.clone();
+    let names = raw.roles.clone();
     let is_nested = key.contains('.') && !key.starts_with("http");
-    if is_nested && !written.roles_key_is_nested && !names.is_empty() {
+    if is_nested && !raw.roles_key_is_nested && !names.is_empty() {
         let message = format!(
             "KrakenD looks for one claim with the name {key:?}; add \"roles_key_is_nested\": true if the dots mean nested objects"
         );
-        notes.warn("/roles_key", message);
+        diagnostics.warn("/roles_key", message);
     }
-    let path = match is_nested && written.roles_key_is_nested {
-        true => ClaimPath::nested(key).in_syntax(notes.syntax),
+    let path = match is_nested && raw.roles_key_is_nested {
+        true => ClaimPath::nested(key).with_syntax(diagnostics.syntax),
         false => ClaimPath::flat(key),
     };
-    (!names.is_empty()).then_some(Wanted { path, names })
+    (!names.is_empty()).then_some(RequiredClaimValues { path, names })
 }
 
-fn read_scopes(written: &Written, notes: &mut Notes) -> Option<Wanted> {
-    if written.scopes.is_empty() {
+fn parse_scopes(
+    raw: &RawValidatorOptions,
+    diagnostics: &mut Diagnostics,
+) -> Option<RequiredClaimValues> {
+    if raw.scopes.is_empty() {
         return None;
     }
-    if written.scopes_key.is_empty() {
+    if raw.scopes_key.is_empty() {
         let message = "without a scopes_key KrakenD checks no scopes; add \"scopes_key\": \"scope\", or the name of your claim";
-        notes.unprotected("/scopes", message);
+        diagnostics.unprotected("/scopes", message);
         return None;
     }
-    if !["", "any", "all"].contains(&written.scopes_matcher.as_str()) {
+    if !["", "any", "all"].contains(&raw.scopes_matcher.as_str()) {
         let message = format!(
             "KrakenD treats the scopes_matcher {:?} as \"any\"; write \"any\" or \"all\"",
-            written.scopes_matcher
+            raw.scopes_matcher
         );
-        notes.unprotected("/scopes_matcher", message);
+        diagnostics.unprotected("/scopes_matcher", message);
     }
-    Some(Wanted {
-        path: ClaimPath::nested(&written.scopes_key).in_syntax(notes.syntax),
-        names: written.scopes.clone(),
+    Some(RequiredClaimValues {
+        path: ClaimPath::nested(&raw.scopes_key).with_syntax(diagnostics.syntax),
+        names: raw.scopes.clone(),
     })
 }
 
-fn read_propagation(written: &[Vec<String>], notes: &mut Notes) -> Vec<(ClaimPath, HeaderName)> {
-    let mut to_headers = Vec::new();
-    for (at, pair) in written.iter().enumerate() {
+fn parse_propagated_claims(
+    raw: &[Vec<String>],
+    diagnostics: &mut Diagnostics,
+) -> Vec<(ClaimPath, HeaderName)> {
+    let mut propagated_claims = Vec::new();
+    for (index, pair) in raw.iter().enumerate() {
         let header = match &pair[..] {
             [_, header] => HeaderName::from_bytes(header.as_bytes()).ok(),
             _ => None,
         };
         let (Some(header), Some(claim)) = (header, pair.first()) else {
             let message = "each entry needs a claim and a header, or a client's own header would get through; for example [\"sub\", \"x-user\"]";
-            notes.unprotected(format!("/propagate_claims/{at}"), message);
+            diagnostics.unprotected(format!("/propagate_claims/{index}"), message);
             continue;
         };
         // KrakenD 3.0 splits a URL at its dots too, and then sends an empty header.
         let path = match claim.starts_with("http") {
             true => ClaimPath::flat(claim),
-            false => ClaimPath::nested(claim).in_syntax(notes.syntax),
+            false => ClaimPath::nested(claim).with_syntax(diagnostics.syntax),
         };
-        to_headers.push((path, header));
+        propagated_claims.push((path, header));
     }
-    to_headers
+    propagated_claims
 }

@@ -2,24 +2,24 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::claims::{ClaimPath, Expected, Wanted, value, values};
-use super::denied::Denied;
-use super::json::object;
-use super::options::Settings;
-use super::token::Token;
-use crate::layers::auth_keys::{Algorithm, encode};
-use crate::layers::{Notes, Weight};
+use super::claims::{ClaimPath, ExpectedClaims, RequiredClaimValues, claim_text, header_values};
+use super::error::TokenError;
+use super::json::parse_object;
+use super::options::ValidatorSettings;
+use super::token::UnverifiedToken;
+use crate::layers::auth_keys::{JwsAlgorithm, encode};
+use crate::layers::{DiagnosticSeverity, Diagnostics};
 
 const NOW: u64 = 1_800_000_000;
 
-fn claims(text: &str) -> super::Claims {
-    object(text.as_bytes()).unwrap()
+fn claims(text: &str) -> super::JwtClaims {
+    parse_object(text.as_bytes()).unwrap()
 }
 
 #[test]
-fn registered_claims_count_as_krakend_counts_them() {
-    let judge = |leeway: u64, text: &str| {
-        let expected = Expected {
+fn registered_claims_are_validated_as_in_krakend() {
+    let validate = |leeway: u64, text: &str| {
+        let expected = ExpectedClaims {
             issuer: "me".into(),
             audience: vec!["a".into(), "b".into()],
             leeway: Duration::from_secs(leeway),
@@ -31,81 +31,93 @@ fn registered_claims_count_as_krakend_counts_them() {
         expected
             .check(&claims, now)
             .err()
-            .map(|denied| denied.to_string())
+            .map(|error| error.to_string())
     };
-    let told = |denied: Denied| Some(denied.to_string());
-    for (leeway, text, answer) in [
+    let rejected = |error: TokenError| Some(error.to_string());
+    for (leeway, text, expected_error) in [
         (1, r#"{}"#.to_owned(), None),
-        (1, r#"{"iss": "you"}"#.to_owned(), told(Denied::Issuer)),
-        (1, r#"{"iss": null}"#.to_owned(), told(Denied::Issuer)),
+        (
+            1,
+            r#"{"iss": "you"}"#.to_owned(),
+            rejected(TokenError::Issuer),
+        ),
+        (
+            1,
+            r#"{"iss": null}"#.to_owned(),
+            rejected(TokenError::Issuer),
+        ),
         (
             1,
             r#"{"iss": 1}"#.to_owned(),
-            told(Denied::ClaimType("iss")),
+            rejected(TokenError::ClaimType("iss")),
         ),
         (
             1,
             r#"{"sub": 1}"#.to_owned(),
-            told(Denied::ClaimType("sub")),
+            rejected(TokenError::ClaimType("sub")),
         ),
-        (1, r#"{"aud": "a"}"#.to_owned(), told(Denied::Audience)),
+        (
+            1,
+            r#"{"aud": "a"}"#.to_owned(),
+            rejected(TokenError::Audience),
+        ),
         (
             1,
             r#"{"aud": ["a", 1]}"#.to_owned(),
-            told(Denied::ClaimType("aud")),
+            rejected(TokenError::ClaimType("aud")),
         ),
         (
             1,
             r#"{"aud": null}"#.to_owned(),
-            told(Denied::ClaimType("aud")),
+            rejected(TokenError::ClaimType("aud")),
         ),
         (1, format!(r#"{{"exp": {NOW}}}"#), None),
         (
             1,
             format!(r#"{{"exp": {}}}"#, NOW - 1),
-            told(Denied::Expired),
+            rejected(TokenError::Expired),
         ),
         (9, format!(r#"{{"exp": {}}}"#, NOW - 8), None),
         (
             9,
             format!(r#"{{"exp": {}}}"#, NOW - 9),
-            told(Denied::Expired),
+            rejected(TokenError::Expired),
         ),
         (
             1,
             format!(r#"{{"exp": {}.9}}"#, NOW - 1),
-            told(Denied::Expired),
+            rejected(TokenError::Expired),
         ),
         (
             1,
             format!(r#"{{"exp": "{}"}}"#, NOW + 9),
-            told(Denied::ClaimType("exp")),
+            rejected(TokenError::ClaimType("exp")),
         ),
         (
             1,
             r#"{"exp": 1e300}"#.to_owned(),
-            told(Denied::ClaimType("exp")),
+            rejected(TokenError::ClaimType("exp")),
         ),
-        (1, r#"{"exp": 0}"#.to_owned(), told(Denied::Expired)),
+        (1, r#"{"exp": 0}"#.to_owned(), rejected(TokenError::Expired)),
         (1, r#"{"exp": null}"#.to_owned(), None),
         (1, format!(r#"{{"nbf": {}}}"#, NOW + 1), None),
         (
             1,
             format!(r#"{{"nbf": {}}}"#, NOW + 2),
-            told(Denied::TooEarly),
+            rejected(TokenError::NotYetValid),
         ),
         (
             1,
             format!(r#"{{"iat": {}}}"#, NOW + 2),
-            told(Denied::TooEarly),
+            rejected(TokenError::NotYetValid),
         ),
     ] {
-        assert_eq!(judge(leeway, &text), answer, "{text}");
+        assert_eq!(validate(leeway, &text), expected_error, "{text}");
     }
 }
 
 #[test]
-fn roles_and_scopes_are_lists_or_words() {
+fn roles_and_scopes_are_lists_or_space_separated_strings() {
     let claims = claims(
         r#"{"l": ["a", "b"], "w": "a b", "n": 1, "m": ["a", 1], "o": {"l": ["c"]}, "o.l": "d", "e": []}"#,
     );
@@ -123,11 +135,11 @@ fn roles_and_scopes_are_lists_or_words() {
         (ClaimPath::nested("l.a"), vec!["a"], false, false),
     ] {
         let names = names.into_iter().map(str::to_owned).collect();
-        let wanted = Wanted { path, names };
+        let required = RequiredClaimValues { path, names };
         assert_eq!(
-            (wanted.has_any(&claims), wanted.has_all(&claims)),
+            (required.has_any(&claims), required.has_all(&claims)),
             (any, all),
-            "{wanted:?}"
+            "{required:?}"
         );
     }
 }
@@ -149,58 +161,63 @@ fn claims_are_written_as_go_writes_them() {
         ("e", ""),
     ] {
         assert_eq!(
-            value(&claims, &ClaimPath::flat(name)).as_deref(),
+            claim_text(&claims, &ClaimPath::flat(name)).as_deref(),
             Some(text),
             "{name}"
         );
     }
-    assert_eq!(value(&claims, &ClaimPath::flat("x")), None);
-    assert_eq!(values(&claims, &ClaimPath::flat("x")), [""]);
-    assert_eq!(values(&claims, &ClaimPath::nested("o.a")), ["<"]);
-    assert!(values(&claims, &ClaimPath::flat("e")).is_empty());
+    assert_eq!(claim_text(&claims, &ClaimPath::flat("x")), None);
+    assert_eq!(header_values(&claims, &ClaimPath::flat("x")), [""]);
+    assert_eq!(header_values(&claims, &ClaimPath::nested("o.a")), ["<"]);
+    assert!(header_values(&claims, &ClaimPath::flat("e")).is_empty());
 }
 
 #[test]
-fn only_whole_tokens_of_the_right_algorithm_are_looked_at() {
+fn only_well_formed_tokens_with_the_right_algorithm_are_parsed() {
     let good = format!("{}.{}.AAAA", encode(r#"{"alg":"HS256"}"#), encode("{}"));
-    let read = |text: &str| Token::read(text, Algorithm::Hs256).and_then(|token| token.claims());
-    assert!(read(&good).is_ok());
-    let with = |header: &str| format!("{}.{}.AAAA", encode(header), encode("{}"));
+    let parse = |text: &str| {
+        UnverifiedToken::parse(text, JwsAlgorithm::Hs256).and_then(|token| token.claims())
+    };
+    assert!(parse(&good).is_ok());
+    let with_header = |header: &str| format!("{}.{}.AAAA", encode(header), encode("{}"));
     for bad in [
         String::new(),
         "a".to_owned(),
         "a.b".to_owned(),
         format!("{good}.AAAA"),
         format!("{good}*"),
-        with(r#"{"alg":"none"}"#),
-        with(r#"{"alg":"RS256"}"#),
-        with(r#"{"alg":"hs256"}"#),
-        with(r#"{"ALG":"HS256"}"#),
-        with(r#"{}"#),
-        with(r#"["alg"]"#),
-        with(r#"{"alg":"none","alg":"HS256"}"#),
-        with(r#"{"alg":"HS256","crit":["exp"],"exp":1}"#),
-        with(r#"{"alg":"HS256","b64":false}"#),
+        with_header(r#"{"alg":"none"}"#),
+        with_header(r#"{"alg":"RS256"}"#),
+        with_header(r#"{"alg":"hs256"}"#),
+        with_header(r#"{"ALG":"HS256"}"#),
+        with_header(r#"{}"#),
+        with_header(r#"["alg"]"#),
+        with_header(r#"{"alg":"none","alg":"HS256"}"#),
+        with_header(r#"{"alg":"HS256","crit":["exp"],"exp":1}"#),
+        with_header(r#"{"alg":"HS256","b64":false}"#),
         good.replace(&encode("{}"), &encode("null")),
         good.replace(&encode("{}"), &encode(r#"{"a":{"b":1,"b":2}}"#)),
     ] {
-        assert!(read(&bad).is_err(), "{bad}");
+        assert!(parse(&bad).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn options_that_do_not_do_what_was_meant_are_told() {
-    let told = |options: serde_json::Value| {
+fn options_with_an_unintended_effect_are_reported() {
+    let first_problem = |options: serde_json::Value| {
         let mut all = json!({"alg": "RS256", "jwk_url": "https://id.example.com/keys"});
         let members = all.as_object_mut().unwrap();
         members.extend(options.as_object().unwrap().clone());
-        let mut notes = Notes::default();
-        Settings::read(&all, &mut notes);
-        let mut found = notes.found.into_iter();
-        let told = found.find(|note| note.weight != Weight::Warning);
-        told.map(|note| note.message).unwrap_or_default()
+        let mut diagnostics = Diagnostics::default();
+        ValidatorSettings::parse(&all, &mut diagnostics);
+        let mut found = diagnostics.entries.into_iter();
+        let first_problem =
+            found.find(|diagnostic| diagnostic.severity != DiagnosticSeverity::Warning);
+        first_problem
+            .map(|diagnostic| diagnostic.message)
+            .unwrap_or_default()
     };
-    for (options, words) in [
+    for (options, expected) in [
         (json!({}), ""),
         (
             json!({"ALG": "ES512", "cache": true, "cache_duration": 60, "@comment": 1}),
@@ -265,10 +282,10 @@ fn options_that_do_not_do_what_was_meant_are_told() {
             "not a valid header name",
         ),
     ] {
-        let told = told(options.clone());
+        let first_problem = first_problem(options.clone());
         assert!(
-            told.contains(words) && told.is_empty() == words.is_empty(),
-            "{options}: {told}"
+            first_problem.contains(expected) && first_problem.is_empty() == expected.is_empty(),
+            "{options}: {first_problem}"
         );
     }
 }
@@ -287,7 +304,7 @@ fn claim_paths_of_version_4_take_indexes_and_wildcards_that_match_one_value() {
         ("*.*.id", None, Some("x")),
         ("app.0.id", Some("x"), Some("x")),
     ] {
-        let found = |syntax| value(claims, &ClaimPath::nested(path).in_syntax(syntax));
+        let found = |syntax| claim_text(claims, &ClaimPath::nested(path).with_syntax(syntax));
         assert_eq!(found(SyntaxVersion::V3).as_deref(), in_3, "{path}");
         assert_eq!(found(SyntaxVersion::V4).as_deref(), in_4, "{path}");
     }

@@ -3,72 +3,72 @@
 use http::header::{COOKIE, HeaderMap, HeaderName};
 use serde_json::{Map, Value};
 
-use super::denied::Denied;
-use super::json::object;
+use super::error::TokenError;
+use super::json::parse_object;
 use crate::header_values;
-use crate::layers::auth_keys::{Algorithm, decode};
+use crate::layers::auth_keys::{JwsAlgorithm, decode};
 
 /// A token that nobody has verified yet.
-pub struct Token<'t> {
+pub struct UnverifiedToken<'t> {
     pub header: Map<String, Value>,
     /// Header and payload as they were signed.
-    pub signed: &'t [u8],
+    pub signing_input: &'t [u8],
     payload: Vec<u8>,
     pub signature: Vec<u8>,
 }
 
-impl<'t> Token<'t> {
+impl<'t> UnverifiedToken<'t> {
     /// Takes a token apart that says to be signed with this algorithm.
-    pub fn read(text: &'t str, algorithm: Algorithm) -> Result<Self, Denied> {
-        let (signed, signature) = text.rsplit_once('.').ok_or(Denied::Malformed)?;
-        let (header, payload) = signed.split_once('.').ok_or(Denied::Malformed)?;
+    pub fn parse(text: &'t str, algorithm: JwsAlgorithm) -> Result<Self, TokenError> {
+        let (signing_input, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let (header, payload) = signing_input.split_once('.').ok_or(TokenError::Malformed)?;
         if payload.contains('.') {
-            return Err(Denied::Malformed);
+            return Err(TokenError::Malformed);
         }
-        let part = |text| decode(text).ok_or(Denied::Malformed);
-        let header = object(&part(header)?).map_err(Denied::Json)?;
+        let decode_part = |text| decode(text).ok_or(TokenError::Malformed);
+        let header = parse_object(&decode_part(header)?).map_err(TokenError::Json)?;
         // Extensions change what was signed, or what it means (RFC 7515, section 4.1.11).
         if header.contains_key("crit") || header.contains_key("b64") {
-            return Err(Denied::Extension);
+            return Err(TokenError::Extension);
         }
         if header.get("alg").and_then(Value::as_str) != Some(algorithm.name()) {
-            return Err(Denied::Algorithm(algorithm.name()));
+            return Err(TokenError::Algorithm(algorithm.name()));
         }
-        Ok(Token {
+        Ok(UnverifiedToken {
             header,
-            signed: signed.as_bytes(),
-            payload: part(payload)?,
-            signature: part(signature)?,
+            signing_input: signing_input.as_bytes(),
+            payload: decode_part(payload)?,
+            signature: decode_part(signature)?,
         })
     }
 
     /// What it claims; for tokens whose signature is right.
-    pub fn claims(&self) -> Result<Map<String, Value>, Denied> {
-        object(&self.payload).map_err(Denied::Json)
+    pub fn claims(&self) -> Result<Map<String, Value>, TokenError> {
+        parse_object(&self.payload).map_err(TokenError::Json)
     }
 }
 
 /// The client's token: in the header, and only where that has none, in the cookie.
-pub fn of_client<'h>(
+pub fn from_headers<'h>(
     headers: &'h HeaderMap,
     header: &HeaderName,
     cookie: &str,
-) -> Result<&'h str, Denied> {
-    let sent = match headers.get(header) {
-        Some(value) => value.to_str().map_err(|_| Denied::Malformed)?.trim(),
+) -> Result<&'h str, TokenError> {
+    let header_value = match headers.get(header) {
+        Some(value) => value.to_str().map_err(|_| TokenError::Malformed)?.trim(),
         None => "",
     };
-    let token = match sent.split_at_checked(7) {
+    let token = match header_value.split_at_checked(7) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer ") => token.trim(),
-        _ => sent,
+        _ => header_value,
     };
     match token {
-        "" => in_cookie(headers, cookie).ok_or(Denied::NoToken),
+        "" => from_cookie(headers, cookie).ok_or(TokenError::NoToken),
         token => Ok(token),
     }
 }
 
-fn in_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn from_cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let pairs = header_values::items(headers, COOKIE, b';');
     let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok());
     let value = pairs.find_map(|pair| {

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::failure::SEPARATOR;
+use super::errors::SEPARATOR;
 use crate::cores::MAX_BLOCKING_THREADS;
 
 /// The slots of one script, so that one that never ends leaves threads to all others.
@@ -14,29 +14,29 @@ pub const MAX_RUNNING: usize = 64;
 /// While [`WAITING`] is used up, so many runs of each script may wait in their slots. A script whose server is healthy needs few.
 const MAX_WAITING_IN_SLOTS: usize = 8;
 /// The waiting runs of all scripts together, which must leave threads to DNS and to large bodies.
-static WAITING: Semaphore = Semaphore::const_new(MAX_BLOCKING_THREADS / 2);
+static IO_WAIT_PERMITS: Semaphore = Semaphore::const_new(MAX_BLOCKING_THREADS / 2);
 
 thread_local!(static SLOT: RefCell<Option<OwnedSemaphorePermit>> = const { RefCell::new(None) });
 
 /// Holds one of a script's slots for the current thread.
-pub struct SlotGuard(());
+pub struct ScriptSlotGuard(());
 
-impl SlotGuard {
+impl ScriptSlotGuard {
     pub fn new(slot: OwnedSemaphorePermit) -> Self {
         SLOT.set(Some(slot));
         Self(())
     }
 }
 
-impl Drop for SlotGuard {
+impl Drop for ScriptSlotGuard {
     fn drop(&mut self) {
         SLOT.set(None);
     }
 }
 
 /// Blocks a script's thread on I/O. With too many waiting runs it fails the script with 503, without beginning the I/O.
-pub fn wait_for<T>(runtime: &Handle, io: impl Future<Output = T>) -> mlua::Result<T> {
-    let Ok(_waiting) = WAITING.try_acquire() else {
+pub fn block_on_io<T>(runtime: &Handle, io: impl Future<Output = T>) -> mlua::Result<T> {
+    let Ok(_waiting) = IO_WAIT_PERMITS.try_acquire() else {
         let free = SLOT.with_borrow(|it| it.as_ref().map(|it| it.semaphore().available_permits()));
         if free.is_some_and(|it| MAX_RUNNING - it > MAX_WAITING_IN_SLOTS) {
             let message = format!("too many scripts are waiting for the network{SEPARATOR}503");
@@ -59,14 +59,14 @@ mod tests {
     #[test]
     fn with_too_many_waiting_runs_only_a_script_that_has_few_may_wait() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let _all = WAITING.try_acquire_many(WAITING.available_permits() as u32);
+        let _all = IO_WAIT_PERMITS.try_acquire_many(IO_WAIT_PERMITS.available_permits() as u32);
         for (others, may_wait) in [
             (MAX_WAITING_IN_SLOTS - 1, true),
             (MAX_WAITING_IN_SLOTS, false),
         ] {
             let slots = Arc::new(Semaphore::new(MAX_RUNNING - others));
-            let _slot = SlotGuard::new(slots.try_acquire_owned().unwrap());
-            assert_eq!(wait_for(runtime.handle(), async {}).is_ok(), may_wait);
+            let _slot = ScriptSlotGuard::new(slots.try_acquire_owned().unwrap());
+            assert_eq!(block_on_io(runtime.handle(), async {}).is_ok(), may_wait);
         }
     }
 }

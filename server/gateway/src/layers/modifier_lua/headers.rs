@@ -4,16 +4,16 @@ use http::HeaderMap;
 use http::header::{HOST, HeaderName, HeaderValue};
 use mlua::{Lua, Value};
 
-use super::raise;
-use super::tree::Tree;
-use super::values::{name, push, text, texts};
+use super::script_error;
+use super::value_tree::ValueTree;
+use super::values::{bytes_arg, string_arg, strings, to_lua};
 use crate::layers::go_names;
 
 /// `headers()`: all of them, the first value of one, or one's new value, where `nil` removes it.
 pub fn headers(
     lua: &Lua,
     headers: &mut HeaderMap,
-    tree: &mut Tree,
+    tree: &mut ValueTree,
     args: &[Value],
 ) -> mlua::Result<Value> {
     if args.is_empty() {
@@ -21,12 +21,15 @@ pub fn headers(
         let names = headers.keys().filter(|name| **name != HOST);
         let members = names.map(|name| {
             let values = headers.get_all(name).iter().map(HeaderValue::as_bytes);
-            (go_names::header(name.as_str()).into(), texts(tree, values))
+            (
+                go_names::header(name.as_str()).into(),
+                strings(tree, values),
+            )
         });
         let members: Vec<_> = members.collect();
-        return push(lua, tree.table(members));
+        return to_lua(lua, tree.table(members));
     }
-    let name = header(lua, args)?;
+    let name = header_name_arg(lua, args)?;
     match args.get(1) {
         None => {
             let value = headers.get(&name).filter(|_| name != HOST);
@@ -38,7 +41,7 @@ pub fn headers(
             Ok(Value::Nil)
         }
         Some(_) => {
-            headers.insert(&name, value(lua, &name, &text(lua, args, 1)?)?);
+            headers.insert(&name, header_value(lua, &name, &bytes_arg(lua, args, 1)?)?);
             Ok(Value::Nil)
         }
     }
@@ -48,37 +51,37 @@ pub fn headers(
 pub fn header_list(
     lua: &Lua,
     headers: &mut HeaderMap,
-    tree: &mut Tree,
+    tree: &mut ValueTree,
     args: &[Value],
 ) -> mlua::Result<Value> {
-    let name = header(lua, args)?;
-    let Some(given) = args.get(1) else {
+    let name = header_name_arg(lua, args)?;
+    let Some(list) = args.get(1) else {
         let values = headers.get_all(&name).iter().map(HeaderValue::as_bytes);
-        let values = texts(tree, values);
-        return push(lua, values);
+        let values = strings(tree, values);
+        return to_lua(lua, values);
     };
-    let Some(items) = super::values::items(tree, given) else {
-        return Err(raise(lua, "invalid header value, must be a luaList"));
+    let Some(items) = super::values::string_items(tree, list) else {
+        return Err(script_error(lua, "invalid header value, must be a luaList"));
     };
     headers.remove(&name);
     for item in items {
-        headers.append(&name, value(lua, &name, item.as_bytes())?);
+        headers.append(&name, header_value(lua, &name, item.as_bytes())?);
     }
     Ok(Value::Nil)
 }
 
-fn header(lua: &Lua, args: &[Value]) -> mlua::Result<HeaderName> {
+fn header_name_arg(lua: &Lua, args: &[Value]) -> mlua::Result<HeaderName> {
     if args.is_empty() {
-        return Err(raise(lua, "need arguments"));
+        return Err(script_error(lua, "need arguments"));
     }
-    let name = name(lua, args, 0)?;
-    let invalid = |_| raise(lua, &format!("{name:?} is not a valid header name"));
+    let name = string_arg(lua, args, 0)?;
+    let invalid = |_| script_error(lua, &format!("{name:?} is not a valid header name"));
     HeaderName::from_bytes(name.as_bytes()).map_err(invalid)
 }
 
-fn value(lua: &Lua, name: &HeaderName, value: &[u8]) -> mlua::Result<HeaderValue> {
-    let invalid = |_| raise(lua, &format!("the header {name} cannot have this value"));
-    HeaderValue::from_bytes(value).map_err(invalid)
+fn header_value(lua: &Lua, name: &HeaderName, header_value: &[u8]) -> mlua::Result<HeaderValue> {
+    let invalid = |_| script_error(lua, &format!("the header {name} cannot have this value"));
+    HeaderValue::from_bytes(header_value).map_err(invalid)
 }
 
 /// Whether the script named a header as Go keeps it: an answer's headers are found under no other spelling.

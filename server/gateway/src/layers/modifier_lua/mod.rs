@@ -3,21 +3,21 @@
 //! Scripts find what KrakenD gives them. Each request has globals of its own, in a state that it shares with none while it is
 //! served; a script runs on a thread that may be blocked, and ends with its endpoint's time.
 
-mod calls;
 mod concurrency;
-mod failure;
+mod context;
+mod errors;
 mod headers;
+mod http_response;
 mod messages;
 mod options;
 mod pattern;
 mod random;
-mod run;
 mod script;
-mod state;
 mod string_library;
 mod syntax_check;
-mod tree;
+mod value_tree;
 mod values;
+mod vm;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,22 +29,23 @@ use http::{Response, StatusCode};
 use serde_json::Value;
 use tokio::time::Instant;
 
-pub use options::{check, check_entry};
-use run::{Reply, Run};
-use script::{Moment, Script, lost};
-use state::Side;
+use context::{ScriptContext, ScriptResponse};
+pub use options::{check, check_endpoint};
+use script::{LuaScript, ScriptPhase, aborted_error};
 pub use syntax_check::check_files;
+use vm::ScriptKind;
 
-use super::{Failures, NamedLog, Place};
+use super::{AccessLogErrors, BuildContext, PrefixedLog};
 use crate::engine::{
-    Answer, Body, CallError, HttpClient, NextProxy, NextResponder, Proxy, Request, Responder, Visit,
+    BackendCallError, ClientRequest, GatewayBody, HttpClient, NextProxy, NextResponder, Proxy,
+    ProxyRequest, ProxyResponse, Responder,
 };
 
 /// The service's script gets the longest timeout of any endpoint, because it may read that endpoint's uploads, and at least this.
 const MIN_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An error that a script can catch, as KrakenD words it.
-fn raise(lua: &mlua::Lua, message: &str) -> mlua::Error {
+fn script_error(lua: &mlua::Lua, message: &str) -> mlua::Error {
     // Between a function and the script may be `pcall`.
     let line = (1..=4).find_map(|level| {
         let line = lua.inspect_stack(level, |caller| {
@@ -57,8 +58,8 @@ fn raise(lua: &mlua::Lua, message: &str) -> mlua::Error {
     mlua::Error::runtime(format!("<string>:{line}: {message}"))
 }
 
-struct AroundBackends {
-    script: Arc<Script>,
+struct LuaProxyLayer {
+    script: Arc<LuaScript>,
     /// Whether the answer's script looks at the request.
     needs_request: bool,
     client: HttpClient,
@@ -69,67 +70,73 @@ struct AroundBackends {
 pub fn wrap_proxy(
     options: &Value,
     next: NextProxy,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextProxy, String> {
-    let script = Script::read(options, Side::Backends)?;
-    Ok(Arc::new(AroundBackends {
-        needs_request: script.options.ends() && script.options.mentions("request"),
+    let script = LuaScript::load(options, ScriptKind::Proxy)?;
+    Ok(Arc::new(LuaProxyLayer {
+        needs_request: script.options.has_post_phase() && script.options.mentions("request"),
         script,
-        client: place.client.clone(),
+        client: context.client.clone(),
         next,
     }))
 }
 
-impl AroundBackends {
-    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
+impl LuaProxyLayer {
+    async fn handle(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let options = &self.script.options;
-        let mut run = Run::new(&self.client, request.deadline);
-        run.request = Some(request);
-        let mut held = None;
-        if options.begins() {
-            let (state, after) = self.script.run(None, run, Moment::Before).await?;
-            (held, run) = (Some(state), after);
+        let mut context = ScriptContext::new(&self.client, request.deadline);
+        context.request = Some(request);
+        let mut vm = None;
+        if options.has_pre_phase() {
+            let (used_vm, updated) = self.script.run(None, context, ScriptPhase::Pre).await?;
+            (vm, context) = (Some(used_vm), updated);
         }
-        let Some(request) = run.request.take() else {
-            return Err(lost());
+        let Some(request) = context.request.take() else {
+            return Err(aborted_error());
         };
-        run.request = self.needs_request.then(|| request.copy());
-        run.reply = Some(match options.skips_next {
-            true => Reply::empty(),
+        context.request = self.needs_request.then(|| request.copy());
+        context.response = Some(match options.skips_next {
+            true => ScriptResponse::empty(),
             false => {
-                let answer = self.next.call(request).await?;
-                if !answer.errors.is_empty() {
+                let response = self.next.call(request).await?;
+                if !response.errors.is_empty() {
                     // KrakenD's scripts do not see an answer of which a part is missing.
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                Reply::of(answer)
+                ScriptResponse::new(response)
             }
         });
-        if options.ends() {
-            (held, run) = {
-                let (state, after) = self.script.run(held, run, Moment::After).await?;
-                (Some(state), after)
+        if options.has_post_phase() {
+            (vm, context) = {
+                let (used_vm, updated) = self.script.run(vm, context, ScriptPhase::Post).await?;
+                (Some(used_vm), updated)
             };
         }
-        drop(held);
-        let answer = run.reply.take().map(|reply| reply.into_answer(&run.tree));
-        let answer = answer.ok_or_else(lost)?;
-        answer.map_err(|error| CallError::Decode(error.to_string()))
+        drop(vm);
+        let response = context
+            .response
+            .take()
+            .map(|it| it.into_response(&context.tree));
+        let response = response.ok_or_else(aborted_error)?;
+        response.map_err(|error| BackendCallError::Decode(error.to_string()))
     }
 }
 
-impl Proxy for AroundBackends {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        self.pass(request).boxed()
+impl Proxy for LuaProxyLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        self.handle(request).boxed()
     }
 }
 
-struct BeforeEndpoint {
-    script: Arc<Script>,
+struct LuaEndpointLayer {
+    script: Arc<LuaScript>,
     client: HttpClient,
     timeout: Duration,
-    is_of_endpoint: bool,
-    log: NamedLog,
+    is_endpoint_level: bool,
+    log: PrefixedLog,
     next: NextResponder,
 }
 
@@ -137,44 +144,44 @@ struct BeforeEndpoint {
 pub fn wrap_responder(
     options: &Value,
     next: NextResponder,
-    place: &Place<'_>,
+    context: &BuildContext<'_>,
 ) -> Result<NextResponder, String> {
-    let timeouts = place.service.endpoints.iter().map(|it| it.timeout);
+    let timeouts = context.service.endpoints.iter().map(|it| it.timeout);
     let longest = || timeouts.fold(MIN_SERVICE_TIMEOUT, Duration::max);
-    Ok(Arc::new(BeforeEndpoint {
-        script: Script::read(options, Side::Client)?,
-        client: place.client.clone(),
-        timeout: place.endpoint.map_or_else(longest, |it| it.timeout),
-        is_of_endpoint: place.endpoint.is_some(),
-        log: place.log_of("Lua"),
+    Ok(Arc::new(LuaEndpointLayer {
+        script: LuaScript::load(options, ScriptKind::Endpoint)?,
+        client: context.client.clone(),
+        timeout: context.endpoint.map_or_else(longest, |it| it.timeout),
+        is_endpoint_level: context.endpoint.is_some(),
+        log: context.layer_log("Lua"),
         next,
     }))
 }
 
-impl BeforeEndpoint {
-    async fn answer(&self, visit: Box<Visit>) -> Response<Body> {
-        let mut run = Run::new(&self.client, Instant::now() + self.timeout);
-        run.visit = Some(visit);
-        let visit = match self.script.run(None, run, Moment::Before).await {
-            Ok((_, mut run)) => run.visit.take(),
-            Err(error) => return self.refused(&error),
+impl LuaEndpointLayer {
+    async fn handle(&self, request: Box<ClientRequest>) -> Response<GatewayBody> {
+        let mut context = ScriptContext::new(&self.client, Instant::now() + self.timeout);
+        context.client_request = Some(request);
+        let request = match self.script.run(None, context, ScriptPhase::Pre).await {
+            Ok((_, mut context)) => context.client_request.take(),
+            Err(error) => return self.error_response(&error),
         };
-        match visit {
-            Some(visit) => self.next.respond(visit).await,
-            None => self.refused(&lost()),
+        match request {
+            Some(request) => self.next.respond(request).await,
+            None => self.error_response(&aborted_error()),
         }
     }
 
-    fn refused(&self, error: &CallError) -> Response<Body> {
-        let mut response = Response::new(Body::full(""));
-        Failures::of([error]).travel_with(&mut response);
+    fn error_response(&self, error: &BackendCallError) -> Response<GatewayBody> {
+        let mut response = Response::new(GatewayBody::full(""));
+        AccessLogErrors::new([error]).attach_to(&mut response);
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         // The service's scripts have no status of their own.
-        if let CallError::Refused(refusal) = error
-            && self.is_of_endpoint
+        if let BackendCallError::Rejected(rejection) = error
+            && self.is_endpoint_level
         {
-            *response.status_mut() = refusal.status;
-            if let Some(value) = &refusal.content_type {
+            *response.status_mut() = rejection.status;
+            if let Some(value) = &rejection.content_type {
                 response.headers_mut().insert(CONTENT_TYPE, value.clone());
             }
         }
@@ -186,8 +193,8 @@ impl BeforeEndpoint {
     }
 }
 
-impl Responder for BeforeEndpoint {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        self.answer(visit).boxed()
+impl Responder for LuaEndpointLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        self.handle(request).boxed()
     }
 }

@@ -5,13 +5,13 @@ use std::path::Path;
 use md5::{Digest as _, Md5};
 use serde_json::Value;
 
-use super::failure::Part;
+use super::errors::ScriptSection;
 use super::syntax_check;
-use crate::layers::{Notes, OptionNames};
+use crate::layers::{Diagnostics, OptionNames};
 
 /// What a script of a configuration is.
 #[derive(Debug, Default)]
-pub struct Options {
+pub struct LuaScriptOptions {
     /// Names of files with their contents, in the configuration's order.
     pub sources: Vec<(String, String)>,
     pub pre: String,
@@ -22,7 +22,7 @@ pub struct Options {
     pub skips_next: bool,
 }
 
-const NAMES: OptionNames<'_> = OptionNames {
+const OPTION_NAMES: OptionNames<'_> = OptionNames {
     known: &[
         "allow_open_libs",
         "live",
@@ -36,11 +36,11 @@ const NAMES: OptionNames<'_> = OptionNames {
 };
 
 /// KrakenD ignores what has the wrong type, and then a script that was meant to run does not.
-pub fn check(options: &Value, notes: &mut Notes) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     let Some(members) = options.as_object() else {
-        return notes.unprotected("", "no script runs: its options must be an object");
+        return diagnostics.unprotected("", "no script runs: its options must be an object");
     };
-    notes.unknown_options(options, &NAMES);
+    diagnostics.unknown_options(options, &OPTION_NAMES);
     for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
         let is_file_list = || {
             value
@@ -54,23 +54,23 @@ pub fn check(options: &Value, notes: &mut Notes) {
             "md5" if !value.is_object() => "an object with the checksum of each file",
             _ => continue,
         };
-        notes.ignored(
+        diagnostics.ignored(
             format!("/{name}"),
             format!("{name:?} must be {expected}; KrakenD ignores anything else"),
         );
-        if NAMES.restricting.contains(&name.as_str()) {
-            notes.mark_last_as_unprotected();
+        if OPTION_NAMES.restricting.contains(&name.as_str()) {
+            diagnostics.mark_last_as_unprotected();
         }
     }
     for name in ["pre", "post"] {
         if let Some(error) = options[name].as_str().and_then(syntax_check::compile_error) {
-            error.note(format!("/{name}"), "the script", notes);
+            error.report(format!("/{name}"), "the script", diagnostics);
         }
     }
     for (file, expected) in checksums(options) {
         let is_source = source_paths(options).any(|(_, path)| path == file);
         if !is_source && check_md5(file, b"", expected).is_err() {
-            notes.error(
+            diagnostics.error(
                 "/md5",
                 format!(
                     "{file:?} has a checksum but is not in \"sources\", so KrakenD runs no script"
@@ -100,33 +100,33 @@ pub fn checksums(options: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), String> {
-    let found: String = Md5::digest(content)
+    let actual: String = Md5::digest(content)
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect();
-    if expected.as_str() == Some(&found) {
+    if expected.as_str() == Some(&actual) {
         Ok(())
     } else {
-        Err(format!("the md5 of {file:?} is {found}, not {expected}"))
+        Err(format!("the md5 of {file:?} is {actual}, not {expected}"))
     }
 }
 
 /// The same for `modifier/lua-endpoint`.
-pub fn check_entry(options: &Value, notes: &mut Notes) {
-    check(options, notes);
+pub fn check_endpoint(options: &Value, diagnostics: &mut Diagnostics) {
+    check(options, diagnostics);
     for name in ["post", "skip_next"] {
         if options.get(name).is_some() {
             let message = format!(
                 "{name:?} has no effect here: KrakenD runs only \"sources\" and \"pre\" of modifier/lua-endpoint"
             );
-            notes.warn(format!("/{name}"), message);
+            diagnostics.warn(format!("/{name}"), message);
         }
     }
 }
 
-impl Options {
+impl LuaScriptOptions {
     /// Reads the files; fails with the reason when one is not there, or not the one that was meant.
-    pub fn read(options: &Value) -> Result<Self, String> {
+    pub fn load(options: &Value) -> Result<Self, String> {
         let text = |name: &str| {
             options
                 .get(name)
@@ -151,7 +151,7 @@ impl Options {
             ));
         }
         let live = flag("live");
-        Ok(Options {
+        Ok(LuaScriptOptions {
             sources,
             pre: text("pre").to_owned(),
             post: text("post").to_owned(),
@@ -162,7 +162,7 @@ impl Options {
     }
 
     /// All files as one text, as KrakenD runs them.
-    pub fn source(&self) -> Result<String, String> {
+    pub fn joined_sources(&self) -> Result<String, String> {
         let texts = self.sources.iter().map(|(name, content)| match self.live {
             true => read_file(name),
             false => Ok(content.clone()),
@@ -171,11 +171,11 @@ impl Options {
     }
 
     /// A line as an error names it, such as `factorial.lua:L3`.
-    pub fn place(&self, part: Part, mut line: usize) -> String {
-        let name = match part {
-            Part::Pre => "pre-script",
-            Part::Post => "post-script",
-            Part::Sources => {
+    pub fn format_location(&self, section: ScriptSection, mut line: usize) -> String {
+        let name = match section {
+            ScriptSection::Pre => "pre-script",
+            ScriptSection::Post => "post-script",
+            ScriptSection::Sources => {
                 let mut name = "sources";
                 for (file, content) in &self.sources {
                     let file = Path::new(file).file_name();
@@ -193,12 +193,12 @@ impl Options {
     }
 
     /// Whether something runs before the next layer is asked.
-    pub fn begins(&self) -> bool {
+    pub fn has_pre_phase(&self) -> bool {
         !self.sources.is_empty() || !self.pre.trim().is_empty()
     }
 
     /// Whether something runs on the answer.
-    pub fn ends(&self) -> bool {
+    pub fn has_post_phase(&self) -> bool {
         !self.post.trim().is_empty()
     }
 

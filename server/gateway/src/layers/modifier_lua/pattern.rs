@@ -11,7 +11,7 @@ const STEPS_PER_DEADLINE_CHECK: usize = 1 << 16;
 
 /// Except for the timeout, the messages are Lua's, because scripts may compare them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PatternError {
+pub enum LuaPatternError {
     #[error("malformed pattern (ends with '%')")]
     TrailingEscape,
     #[error("malformed pattern (missing ']')")]
@@ -34,7 +34,7 @@ pub enum PatternError {
 
 /// A part of the subject that a match has captured.
 #[derive(Clone, Debug)]
-pub enum Capture {
+pub enum PatternCapture {
     Text(Range<usize>),
     Position(usize),
     Unclosed,
@@ -42,16 +42,16 @@ pub enum Capture {
 
 /// A class of bytes as it is written: `a`, `.`, `%d` or `[^,]`.
 #[derive(Clone, Copy)]
-struct Class<'p>(&'p [u8]);
+struct ByteClass<'p>(&'p [u8]);
 
 #[derive(Clone, Copy)]
-enum Item<'p> {
+enum PatternItem<'p> {
     Greedy {
-        class: Class<'p>,
+        class: ByteClass<'p>,
         min: usize,
         max: usize,
     },
-    Lazy(Class<'p>),
+    Lazy(ByteClass<'p>),
     OpenCapture(usize),
     CloseCapture(usize),
     PositionCapture(usize),
@@ -60,27 +60,27 @@ enum Item<'p> {
         open: u8,
         close: u8,
     },
-    Frontier(Class<'p>),
+    Frontier(ByteClass<'p>),
     EndAnchor,
     /// Lua reports a mistake only when a match reaches it.
-    Invalid(PatternError),
+    Invalid(LuaPatternError),
 }
 
-impl<'p> Class<'p> {
+impl<'p> ByteClass<'p> {
     /// Parses the class at the start of `pattern`, which is not empty.
-    fn parse(pattern: &'p [u8]) -> Result<Self, PatternError> {
+    fn parse(pattern: &'p [u8]) -> Result<Self, LuaPatternError> {
         let length = match pattern {
-            [b'%'] => return Err(PatternError::TrailingEscape),
+            [b'%'] => return Err(LuaPatternError::TrailingEscape),
             [b'%', ..] => 2,
             [b'[', rest @ ..] => {
                 // The first member may be a `]`.
                 let first = 1 + usize::from(rest.starts_with(b"^"));
-                let mut at = first;
+                let mut position = first;
                 loop {
-                    match pattern.get(at).ok_or(PatternError::UnclosedSet)? {
-                        b']' if at > first => break at + 1,
-                        b'%' => at += 2,
-                        _ => at += 1,
+                    match pattern.get(position).ok_or(LuaPatternError::UnclosedSet)? {
+                        b']' if position > first => break position + 1,
+                        b'%' => position += 2,
+                        _ => position += 1,
                     }
                 }
             }
@@ -133,61 +133,61 @@ fn is_in_set(mut members: &[u8], byte: u8) -> bool {
 }
 
 #[derive(Default)]
-struct Parser {
+struct PatternParser {
     captures: usize,
     open_captures: Vec<usize>,
 }
 
-impl Parser {
+impl PatternParser {
     /// The item at the start of `pattern`, and its length.
-    fn item<'p>(&mut self, pattern: &'p [u8]) -> Result<(Item<'p>, usize), PatternError> {
+    fn item<'p>(&mut self, pattern: &'p [u8]) -> Result<(PatternItem<'p>, usize), LuaPatternError> {
         Ok(match *pattern {
-            [b'(', b')', ..] => (Item::PositionCapture(self.add_capture()?), 2),
+            [b'(', b')', ..] => (PatternItem::PositionCapture(self.add_capture()?), 2),
             [b'(', ..] => {
                 let index = self.add_capture()?;
                 self.open_captures.push(index);
-                (Item::OpenCapture(index), 1)
+                (PatternItem::OpenCapture(index), 1)
             }
             [b')', ..] => {
                 let index = self.open_captures.pop();
                 (
-                    Item::CloseCapture(index.ok_or(PatternError::UnopenedCapture)?),
+                    PatternItem::CloseCapture(index.ok_or(LuaPatternError::UnopenedCapture)?),
                     1,
                 )
             }
-            [b'$'] => (Item::EndAnchor, 1),
-            [b'%', b'b', open, close, ..] => (Item::Balanced { open, close }, 4),
-            [b'%', b'b', ..] => return Err(PatternError::MissingDelimiters),
+            [b'$'] => (PatternItem::EndAnchor, 1),
+            [b'%', b'b', open, close, ..] => (PatternItem::Balanced { open, close }, 4),
+            [b'%', b'b', ..] => return Err(LuaPatternError::MissingDelimiters),
             [b'%', b'f', b'[', ..] => {
-                let set = Class::parse(&pattern[2..])?;
-                (Item::Frontier(set), 2 + set.0.len())
+                let set = ByteClass::parse(&pattern[2..])?;
+                (PatternItem::Frontier(set), 2 + set.0.len())
             }
-            [b'%', b'f', ..] => return Err(PatternError::FrontierWithoutSet),
+            [b'%', b'f', ..] => return Err(LuaPatternError::FrontierWithoutSet),
             [b'%', digit @ b'0'..=b'9', ..] => {
                 let index = usize::from(digit.wrapping_sub(b'1'));
                 if index >= self.captures || self.open_captures.contains(&index) {
-                    return Err(PatternError::InvalidCaptureIndex);
+                    return Err(LuaPatternError::InvalidCaptureIndex);
                 }
-                (Item::BackReference(index), 2)
+                (PatternItem::BackReference(index), 2)
             }
             _ => {
-                let class = Class::parse(pattern)?;
+                let class = ByteClass::parse(pattern)?;
                 let length = class.0.len();
-                let greedy = |min, max| Item::Greedy { class, min, max };
+                let greedy = |min, max| PatternItem::Greedy { class, min, max };
                 match pattern.get(length) {
                     Some(b'?') => (greedy(0, 1), length + 1),
                     Some(b'*') => (greedy(0, usize::MAX), length + 1),
                     Some(b'+') => (greedy(1, usize::MAX), length + 1),
-                    Some(b'-') => (Item::Lazy(class), length + 1),
+                    Some(b'-') => (PatternItem::Lazy(class), length + 1),
                     _ => (greedy(1, 1), length),
                 }
             }
         })
     }
 
-    fn add_capture(&mut self) -> Result<usize, PatternError> {
+    fn add_capture(&mut self) -> Result<usize, LuaPatternError> {
         if self.captures == MAX_CAPTURES {
-            return Err(PatternError::TooManyCaptures);
+            return Err(LuaPatternError::TooManyCaptures);
         }
         self.captures += 1;
         Ok(self.captures - 1)
@@ -195,38 +195,39 @@ impl Parser {
 }
 
 /// A repetition that could match another number of bytes.
-struct Repetition {
+struct BacktrackPoint {
     item: usize,
     end: usize,
     min_end: usize,
 }
 
 /// Searches one subject for one pattern.
-pub struct Matcher<'a> {
+pub struct PatternMatcher<'a> {
     subject: &'a [u8],
-    items: Vec<Item<'a>>,
+    items: Vec<PatternItem<'a>>,
     /// A pattern has no alternatives, so every match writes all of these in order, and backtracking need not restore them.
-    captures: Vec<Capture>,
+    captures: Vec<PatternCapture>,
     capture_starts: [usize; MAX_CAPTURES],
-    repetitions: Vec<Repetition>,
+    repetitions: Vec<BacktrackPoint>,
     deadline: Instant,
     steps: usize,
 }
 
-impl<'a> Matcher<'a> {
+impl<'a> PatternMatcher<'a> {
     /// A leading `^` is an ordinary byte here. Callers anchor a match with [`Matcher::match_at`].
     pub fn new(subject: &'a [u8], mut pattern: &'a [u8], deadline: Instant) -> Self {
-        let (mut parser, mut items) = (Parser::default(), Vec::new());
+        let (mut parser, mut items) = (PatternParser::default(), Vec::new());
         while !pattern.is_empty() {
             let parsed = parser.item(pattern);
-            let (item, length) = parsed.unwrap_or_else(|it| (Item::Invalid(it), pattern.len()));
+            let (item, length) =
+                parsed.unwrap_or_else(|it| (PatternItem::Invalid(it), pattern.len()));
             items.push(item);
             pattern = &pattern[length..];
         }
         Self {
             subject,
             items,
-            captures: vec![Capture::Unclosed; parser.captures],
+            captures: vec![PatternCapture::Unclosed; parser.captures],
             capture_starts: [0; MAX_CAPTURES],
             repetitions: Vec::new(),
             deadline,
@@ -235,19 +236,19 @@ impl<'a> Matcher<'a> {
     }
 
     /// The captures of the latest match.
-    pub fn captures(&self) -> &[Capture] {
+    pub fn captures(&self) -> &[PatternCapture] {
         &self.captures
     }
 
     /// The first match that begins at `from` or later.
-    pub fn find(&mut self, from: usize) -> Result<Option<Range<usize>>, PatternError> {
+    pub fn find(&mut self, from: usize) -> Result<Option<Range<usize>>, LuaPatternError> {
         let mut starts = from..=self.subject.len();
         starts
             .find_map(|it| self.match_at(it).transpose())
             .transpose()
     }
 
-    pub fn match_at(&mut self, start: usize) -> Result<Option<Range<usize>>, PatternError> {
+    pub fn match_at(&mut self, start: usize) -> Result<Option<Range<usize>>, LuaPatternError> {
         self.repetitions.clear();
         let (mut item, mut position) = (0, start);
         while item < self.items.len() {
@@ -262,53 +263,57 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the position after the item, if it matches.
-    fn match_item(&mut self, item: usize, at: usize) -> Result<Option<usize>, PatternError> {
-        let (before, rest) = self.subject.split_at(at);
+    fn match_item(
+        &mut self,
+        item: usize,
+        position: usize,
+    ) -> Result<Option<usize>, LuaPatternError> {
+        let (before, rest) = self.subject.split_at(position);
         let length = match self.items[item] {
-            Item::Greedy { class, min, max } => {
+            PatternItem::Greedy { class, min, max } => {
                 let length = rest
                     .iter()
                     .take(max)
                     .take_while(|it| class.contains(**it))
                     .count();
                 if length > min {
-                    let (end, min_end) = (at + length, at + min);
-                    self.repetitions.push(Repetition { item, end, min_end });
+                    let (end, min_end) = (position + length, position + min);
+                    self.repetitions.push(BacktrackPoint { item, end, min_end });
                 }
                 (length >= min).then_some(length)
             }
-            Item::Lazy(_) => {
-                let (end, min_end) = (at, at);
-                self.repetitions.push(Repetition { item, end, min_end });
+            PatternItem::Lazy(_) => {
+                let (end, min_end) = (position, position);
+                self.repetitions.push(BacktrackPoint { item, end, min_end });
                 Some(0)
             }
-            Item::OpenCapture(index) => {
-                self.capture_starts[index] = at;
+            PatternItem::OpenCapture(index) => {
+                self.capture_starts[index] = position;
                 Some(0)
             }
-            Item::CloseCapture(index) => {
-                self.captures[index] = Capture::Text(self.capture_starts[index]..at);
+            PatternItem::CloseCapture(index) => {
+                self.captures[index] = PatternCapture::Text(self.capture_starts[index]..position);
                 Some(0)
             }
-            Item::PositionCapture(index) => {
-                self.captures[index] = Capture::Position(at);
+            PatternItem::PositionCapture(index) => {
+                self.captures[index] = PatternCapture::Position(position);
                 Some(0)
             }
-            Item::BackReference(index) => self.repeated_capture_length(index, rest),
-            Item::Balanced { open, close } => self.balanced_length(rest, open, close),
-            Item::Frontier(set) => {
+            PatternItem::BackReference(index) => self.repeated_capture_length(index, rest),
+            PatternItem::Balanced { open, close } => self.balanced_length(rest, open, close),
+            PatternItem::Frontier(set) => {
                 let contains = |byte: Option<&u8>| set.contains(*byte.unwrap_or(&0));
                 (!contains(before.last()) && contains(rest.first())).then_some(0)
             }
-            Item::EndAnchor => rest.is_empty().then_some(0),
-            Item::Invalid(error) => return Err(error),
+            PatternItem::EndAnchor => rest.is_empty().then_some(0),
+            PatternItem::Invalid(error) => return Err(error),
         };
         self.steps += length.unwrap_or(0);
-        Ok(length.map(|it| at + it))
+        Ok(length.map(|it| position + it))
     }
 
     fn repeated_capture_length(&mut self, index: usize, text: &[u8]) -> Option<usize> {
-        let Capture::Text(range) = &self.captures[index] else {
+        let PatternCapture::Text(range) = &self.captures[index] else {
             return None;
         };
         self.steps += range.len();
@@ -334,7 +339,7 @@ impl<'a> Matcher<'a> {
     fn backtrack(&mut self) -> Option<(usize, usize)> {
         loop {
             let last = self.repetitions.last_mut()?;
-            let end = if let Item::Lazy(class) = self.items[last.item] {
+            let end = if let PatternItem::Lazy(class) = self.items[last.item] {
                 let next = self.subject.get(last.end);
                 next.filter(|it| class.contains(**it)).map(|_| last.end + 1)
             } else {
@@ -348,12 +353,12 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn check_deadline(&mut self) -> Result<(), PatternError> {
+    fn check_deadline(&mut self) -> Result<(), LuaPatternError> {
         self.steps += 1;
         if self.steps >= STEPS_PER_DEADLINE_CHECK {
             self.steps = 0;
             if Instant::now() >= self.deadline {
-                return Err(PatternError::Timeout);
+                return Err(LuaPatternError::Timeout);
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use mlua::{Lua, Result, Table};
 
-use super::raise;
+use super::script_error;
 
 pub fn register(lua: &Lua, math: &Table) -> Result<()> {
     let random = |lua: &Lua, bounds: (Option<f64>, Option<f64>)| {
@@ -13,7 +13,10 @@ pub fn register(lua: &Lua, math: &Table) -> Result<()> {
             (None, _) => return Ok(rand::random()),
         };
         if range.is_empty() {
-            return Err(raise(lua, "bad argument to 'random' (interval is empty)"));
+            return Err(script_error(
+                lua,
+                "bad argument to 'random' (interval is empty)",
+            ));
         }
         Ok(rand::random_range(range) as f64)
     };

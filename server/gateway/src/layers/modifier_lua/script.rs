@@ -5,125 +5,131 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-use super::concurrency::{MAX_RUNNING, SlotGuard};
-use super::failure::refusal;
-use super::options::Options;
-use super::run::Run;
-use super::state::{Side, State};
-use crate::engine::{CallError, Refusal};
+use super::concurrency::{MAX_RUNNING, ScriptSlotGuard};
+use super::context::ScriptContext;
+use super::errors::rejection;
+use super::options::LuaScriptOptions;
+use super::vm::{LuaVm, ScriptKind};
+use crate::engine::{BackendCallError, RejectionError};
 
 /// States that wait for a request.
-const MAX_IDLE: usize = 64;
+const MAX_IDLE_VMS: usize = 64;
 
-pub struct Script {
-    pub options: Options,
-    side: Side,
-    idle: Mutex<Vec<State>>,
-    turns: Arc<Semaphore>,
+pub struct LuaScript {
+    pub options: LuaScriptOptions,
+    kind: ScriptKind,
+    idle: Mutex<Vec<LuaVm>>,
+    slots: Arc<Semaphore>,
 }
 
 /// When a script runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
-    Before,
-    After,
+pub enum ScriptPhase {
+    Pre,
+    Post,
 }
 
 /// A state that serves a request. Goes back to the others when it is dropped.
-pub struct Held {
-    script: Arc<Script>,
-    state: Option<State>,
+pub struct PooledLuaVm {
+    script: Arc<LuaScript>,
+    vm: Option<LuaVm>,
 }
 
-impl Script {
+impl LuaScript {
     /// Fails with the reason where a file is missing, or the script is no Lua.
-    pub fn read(options: &serde_json::Value, side: Side) -> Result<Arc<Self>, String> {
-        let options = Options::read(options)?;
-        let first = State::new(&options, side)?;
-        Ok(Arc::new(Script {
+    pub fn load(options: &serde_json::Value, kind: ScriptKind) -> Result<Arc<Self>, String> {
+        let options = LuaScriptOptions::load(options)?;
+        let first = LuaVm::new(&options, kind)?;
+        Ok(Arc::new(LuaScript {
             options,
-            side,
+            kind,
             idle: Mutex::new(vec![first]),
-            turns: Arc::new(Semaphore::new(MAX_RUNNING)),
+            slots: Arc::new(Semaphore::new(MAX_RUNNING)),
         }))
     }
 
     /// Runs on a thread that may be blocked, until the exchange's time is up.
     pub async fn run(
         self: &Arc<Self>,
-        held: Option<Held>,
-        run: Run,
-        moment: Moment,
-    ) -> Result<(Held, Run), CallError> {
-        let deadline = run.deadline;
-        let turn = timeout_at(deadline, self.turns.clone().acquire_owned());
-        let turn = turn.await.map_err(|_| CallError::Timeout)?;
+        vm: Option<PooledLuaVm>,
+        context: ScriptContext,
+        phase: ScriptPhase,
+    ) -> Result<(PooledLuaVm, ScriptContext), BackendCallError> {
+        let deadline = context.deadline;
+        let permit = timeout_at(deadline, self.slots.clone().acquire_owned());
+        let permit = permit.await.map_err(|_| BackendCallError::Timeout)?;
         let script = self.clone();
-        let work = tokio::task::spawn_blocking(move || {
-            let _slot = turn.map(SlotGuard::new);
-            let mut held = match held {
-                Some(held) => held,
-                None => script.hold()?,
+        let task = tokio::task::spawn_blocking(move || {
+            let _slot = permit.map(ScriptSlotGuard::new);
+            let mut vm = match vm {
+                Some(vm) => vm,
+                None => script.acquire_vm()?,
             };
-            let run = held.run(run, moment)?;
-            Ok((held, run))
+            let context = vm.run(context, phase)?;
+            Ok((vm, context))
         });
-        match timeout_at(deadline, work).await {
-            Ok(Ok(done)) => done,
-            Ok(Err(_)) => Err(lost()),
-            Err(_) => Err(CallError::Timeout),
+        match timeout_at(deadline, task).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(aborted_error()),
+            Err(_) => Err(BackendCallError::Timeout),
         }
     }
 
-    fn hold(self: &Arc<Self>) -> Result<Held, CallError> {
+    fn acquire_vm(self: &Arc<Self>) -> Result<PooledLuaVm, BackendCallError> {
         let idle = self.idle.lock();
         let idle = idle.unwrap_or_else(PoisonError::into_inner).pop();
-        let state = match idle {
-            Some(state) => state,
-            None => State::new(&self.options, self.side).map_err(broken)?,
+        let vm = match idle {
+            Some(vm) => vm,
+            None => LuaVm::new(&self.options, self.kind).map_err(internal_error)?,
         };
-        Ok(Held {
+        Ok(PooledLuaVm {
             script: self.clone(),
-            state: Some(state),
+            vm: Some(vm),
         })
     }
 }
 
 /// The script's thread gave nothing back.
-pub fn lost() -> CallError {
-    broken("the script was aborted".to_owned())
+pub fn aborted_error() -> BackendCallError {
+    internal_error("the script was aborted".to_owned())
 }
 
-fn broken(why: String) -> CallError {
-    let refusal = Refusal::new(http::StatusCode::INTERNAL_SERVER_ERROR, why);
-    CallError::Refused(Box::new(refusal))
+fn internal_error(reason: String) -> BackendCallError {
+    let rejection = RejectionError::new(http::StatusCode::INTERNAL_SERVER_ERROR, reason);
+    BackendCallError::Rejected(Box::new(rejection))
 }
 
-impl Held {
-    fn run(&mut self, run: Run, moment: Moment) -> Result<Run, CallError> {
+impl PooledLuaVm {
+    fn run(
+        &mut self,
+        context: ScriptContext,
+        phase: ScriptPhase,
+    ) -> Result<ScriptContext, BackendCallError> {
         let options = &self.script.options;
-        let mut run = Some(run);
-        let Some(state) = &mut self.state else {
-            return Err(broken("the script has no state".to_owned()));
+        let mut context = Some(context);
+        let Some(vm) = &mut self.vm else {
+            return Err(internal_error("the script has no state".to_owned()));
         };
-        let done = state.with(&mut run, |state| match moment {
-            Moment::Before => state.begin(options),
-            Moment::After => state.end(),
+        let result = vm.with_context(&mut context, |vm| match phase {
+            ScriptPhase::Pre => vm.run_pre(options),
+            ScriptPhase::Post => vm.run_post(),
         });
-        done.map_err(|(error, part)| CallError::Refused(Box::new(refusal(&error, part, options))))?;
-        run.ok_or_else(lost)
+        result.map_err(|(error, section)| {
+            BackendCallError::Rejected(Box::new(rejection(&error, section, options)))
+        })?;
+        context.ok_or_else(aborted_error)
     }
 }
 
-impl Drop for Held {
+impl Drop for PooledLuaVm {
     fn drop(&mut self) {
         let idle = self.script.idle.lock();
         let mut idle = idle.unwrap_or_else(PoisonError::into_inner);
-        if let Some(mut state) = self.state.take()
-            && state.forget()
-            && idle.len() < MAX_IDLE
+        if let Some(mut vm) = self.vm.take()
+            && vm.recycle()
+            && idle.len() < MAX_IDLE_VMS
         {
-            idle.push(state);
+            idle.push(vm);
         }
     }
 }

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::pattern::{Capture, Matcher, PatternError};
-use super::raise;
-use super::state::MAX_MEMORY_BYTES;
-use super::values::Args;
+use super::pattern::{LuaPatternError, PatternCapture, PatternMatcher};
+use super::script_error;
+use super::values::LuaArgs;
+use super::vm::MAX_MEMORY_BYTES;
 
 /// A pattern's items take 50 times its size, outside Lua's memory limit.
 const MAX_PATTERN_BYTES: usize = 64 * 1024;
@@ -32,14 +32,14 @@ end";
 thread_local!(static NESTED_CALLS: Cell<usize> = const { Cell::new(0) });
 
 /// Returns the deadline of the running script.
-type Deadline = fn(&Lua) -> Result<Instant>;
+type DeadlineFn = fn(&Lua) -> Result<Instant>;
 
-pub fn register(lua: &Lua, string: &Table, deadline: Deadline) -> Result<()> {
-    let function = |name: &'static str, body: fn(&Call<'_>) -> Result<Vec<Value>>| {
-        lua.create_function(move |lua, values: Args| {
-            let arguments = Arguments { lua, name, values };
+pub fn register(lua: &Lua, string: &Table, deadline: DeadlineFn) -> Result<()> {
+    let function = |name: &'static str, body: fn(&PatternCall<'_>) -> Result<Vec<Value>>| {
+        lua.create_function(move |lua, values: LuaArgs| {
+            let arguments = CallArguments { lua, name, values };
             let (subject, pattern) = (arguments.string(0)?, arguments.string(1)?);
-            let call = Call {
+            let call = PatternCall {
                 lua,
                 subject: &subject.as_bytes(),
                 pattern: &pattern.as_bytes(),
@@ -48,7 +48,7 @@ pub fn register(lua: &Lua, string: &Table, deadline: Deadline) -> Result<()> {
             };
             let depth = NESTED_CALLS.get();
             if depth == MAX_NESTED_CALLS {
-                return Err(raise(lua, "stack overflow"));
+                return Err(script_error(lua, "stack overflow"));
             }
             NESTED_CALLS.set(depth + 1);
             let results = body(&call);
@@ -68,13 +68,13 @@ pub fn register(lua: &Lua, string: &Table, deadline: Deadline) -> Result<()> {
     string.set("gmatch", gmatch)
 }
 
-struct Arguments<'a> {
+struct CallArguments<'a> {
     lua: &'a Lua,
     name: &'static str,
-    values: Args,
+    values: LuaArgs,
 }
 
-impl Arguments<'_> {
+impl CallArguments<'_> {
     fn get(&self, index: usize) -> Value {
         self.values.get(index).cloned().unwrap_or(Value::Nil)
     }
@@ -98,20 +98,20 @@ impl Arguments<'_> {
         let got = self.values.get(index).map_or("no value", Value::type_name);
         let message =
             format!("bad argument #{number} to '{name}' ({expected} expected, got {got})");
-        raise(self.lua, &message)
+        script_error(self.lua, &message)
     }
 }
 
 /// One call of a pattern function.
-struct Call<'a> {
+struct PatternCall<'a> {
     lua: &'a Lua,
     subject: &'a [u8],
     pattern: &'a [u8],
-    arguments: Arguments<'a>,
+    arguments: CallArguments<'a>,
     deadline: Instant,
 }
 
-impl Call<'_> {
+impl PatternCall<'_> {
     /// The third argument counts from 1, or backwards from the end if it is negative.
     fn start_offset(&self) -> Result<usize> {
         let (start, length) = (self.arguments.integer(2, 1)?, self.subject.len() as i64);
@@ -123,28 +123,28 @@ impl Call<'_> {
         self.pattern.starts_with(b"^")
     }
 
-    fn search(&self, is_anchored: bool) -> Result<Search<'_>> {
+    fn search(&self, is_anchored: bool) -> Result<PatternSearch<'_>> {
         if self.pattern.len() > MAX_PATTERN_BYTES {
             let message = format!("the pattern is longer than {MAX_PATTERN_BYTES} bytes");
-            return Err(raise(self.lua, &message));
+            return Err(script_error(self.lua, &message));
         }
         let pattern = &self.pattern[usize::from(is_anchored)..];
-        Ok(Search {
+        Ok(PatternSearch {
             call: self,
-            matcher: Matcher::new(self.subject, pattern, self.deadline),
+            matcher: PatternMatcher::new(self.subject, pattern, self.deadline),
             is_anchored,
             matched: 0..0,
         })
     }
 
-    fn error(&self, error: PatternError) -> Error {
-        raise(self.lua, &error.to_string())
+    fn error(&self, error: LuaPatternError) -> Error {
+        script_error(self.lua, &error.to_string())
     }
 
     /// Appends to a result, which is outside Lua's memory limit until it is complete.
     fn append(&self, output: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         if output.len() + bytes.len() > MAX_MEMORY_BYTES / 2 {
-            return Err(raise(self.lua, "not enough memory"));
+            return Err(script_error(self.lua, "not enough memory"));
         }
         output.extend_from_slice(bytes);
         Ok(())
@@ -152,14 +152,14 @@ impl Call<'_> {
 }
 
 /// A call's matcher and its latest match.
-struct Search<'a> {
-    call: &'a Call<'a>,
-    matcher: Matcher<'a>,
+struct PatternSearch<'a> {
+    call: &'a PatternCall<'a>,
+    matcher: PatternMatcher<'a>,
     is_anchored: bool,
     matched: Range<usize>,
 }
 
-impl Search<'_> {
+impl PatternSearch<'_> {
     fn advance(&mut self, from: usize) -> Result<bool> {
         let found = if self.is_anchored {
             self.matcher.match_at(from)
@@ -182,11 +182,13 @@ impl Search<'_> {
     /// The whole match is the first capture of a pattern that has none.
     fn capture(&self, index: usize) -> Result<Value> {
         let text = match self.matcher.captures().get(index) {
-            Some(Capture::Text(range)) => &self.call.subject[range.clone()],
-            Some(Capture::Position(offset)) => return Ok(number(offset + 1)),
-            Some(Capture::Unclosed) => return Err(self.call.error(PatternError::UnclosedCapture)),
+            Some(PatternCapture::Text(range)) => &self.call.subject[range.clone()],
+            Some(PatternCapture::Position(offset)) => return Ok(number(offset + 1)),
+            Some(PatternCapture::Unclosed) => {
+                return Err(self.call.error(LuaPatternError::UnclosedCapture));
+            }
             None if index == 0 => self.matched_text(),
-            None => return Err(self.call.error(PatternError::InvalidCaptureIndex)),
+            None => return Err(self.call.error(LuaPatternError::InvalidCaptureIndex)),
         };
         self.call.lua.create_string(text).map(Value::String)
     }
@@ -201,22 +203,24 @@ impl Search<'_> {
             return self.call.append(output, self.matched_text());
         }
         let (lua, type_name) = (self.call.lua, value.type_name());
-        let invalid = || raise(lua, &format!("invalid replacement value (a {type_name})"));
+        let invalid = || script_error(lua, &format!("invalid replacement value (a {type_name})"));
         let text = lua.coerce_string(value)?.ok_or_else(invalid)?;
         self.call.append(output, &text.as_bytes())
     }
 
     fn append_template(&self, output: &mut Vec<u8>, mut template: &[u8]) -> Result<()> {
-        while let Some(at) = memchr::memchr(b'%', template).filter(|at| at + 1 < template.len()) {
-            self.call.append(output, &template[..at])?;
-            match template[at + 1] {
+        while let Some(offset) =
+            memchr::memchr(b'%', template).filter(|offset| offset + 1 < template.len())
+        {
+            self.call.append(output, &template[..offset])?;
+            match template[offset + 1] {
                 b'0' => self.call.append(output, self.matched_text())?,
                 digit @ b'1'..=b'9' => {
                     self.append_value(output, self.capture(usize::from(digit - b'1'))?)?
                 }
                 escaped => output.push(escaped),
             }
-            template = &template[at + 2..];
+            template = &template[offset + 2..];
         }
         self.call.append(output, template)
     }
@@ -230,7 +234,7 @@ fn is_true(value: &Value) -> bool {
     !matches!(value, Value::Nil | Value::Boolean(false))
 }
 
-fn find(call: &Call<'_>) -> Result<Vec<Value>> {
+fn find(call: &PatternCall<'_>) -> Result<Vec<Value>> {
     let from = call.start_offset()?;
     let bounds = |start: usize, length: usize| vec![number(start + 1), number(start + length)];
     let is_literal = || !call.pattern.iter().any(|it| SPECIAL_BYTES.contains(it));
@@ -238,7 +242,7 @@ fn find(call: &Call<'_>) -> Result<Vec<Value>> {
         let found = memchr::memmem::find(&call.subject[from..], call.pattern);
         return Ok(found.map_or_else(
             || vec![Value::Nil],
-            |at| bounds(from + at, call.pattern.len()),
+            |offset| bounds(from + offset, call.pattern.len()),
         ));
     }
     let mut search = call.search(call.is_anchored())?;
@@ -250,7 +254,7 @@ fn find(call: &Call<'_>) -> Result<Vec<Value>> {
     Ok(results)
 }
 
-fn first_match(call: &Call<'_>) -> Result<Vec<Value>> {
+fn first_match(call: &PatternCall<'_>) -> Result<Vec<Value>> {
     let mut search = call.search(call.is_anchored())?;
     if !search.advance(call.start_offset()?)? {
         return Ok(vec![Value::Nil]);
@@ -259,7 +263,7 @@ fn first_match(call: &Call<'_>) -> Result<Vec<Value>> {
 }
 
 /// One step of `gmatch`: the offset for the next step, and the captures.
-fn next_match(call: &Call<'_>) -> Result<Vec<Value>> {
+fn next_match(call: &PatternCall<'_>) -> Result<Vec<Value>> {
     let mut search = call.search(false)?;
     if !search.advance(call.arguments.integer(2, 0)? as usize)? {
         return Ok(Vec::new());
@@ -269,17 +273,17 @@ fn next_match(call: &Call<'_>) -> Result<Vec<Value>> {
     Ok(results)
 }
 
-enum Replacement {
+enum GsubReplacement {
     Template(Vec<u8>),
     Table(Table),
     Function(Function),
 }
 
-fn gsub(call: &Call<'_>) -> Result<Vec<Value>> {
+fn gsub(call: &PatternCall<'_>) -> Result<Vec<Value>> {
     let replacement = match call.arguments.get(2) {
-        Value::Table(table) => Replacement::Table(table),
-        Value::Function(function) => Replacement::Function(function),
-        _ => Replacement::Template(call.arguments.string(2)?.as_bytes().to_vec()),
+        Value::Table(table) => GsubReplacement::Table(table),
+        Value::Function(function) => GsubReplacement::Function(function),
+        _ => GsubReplacement::Template(call.arguments.string(2)?.as_bytes().to_vec()),
     };
     let possible = if call.is_anchored() { 1 } else { i64::MAX };
     let max_count = call.arguments.integer(3, possible)?.clamp(0, possible) as usize;
@@ -288,11 +292,11 @@ fn gsub(call: &Call<'_>) -> Result<Vec<Value>> {
     while count < max_count && search.advance(from)? {
         call.append(&mut output, &call.subject[copied..search.matched.start])?;
         match &replacement {
-            Replacement::Template(template) => search.append_template(&mut output, template)?,
-            Replacement::Table(table) => {
+            GsubReplacement::Template(template) => search.append_template(&mut output, template)?,
+            GsubReplacement::Table(table) => {
                 search.append_value(&mut output, table.get(search.capture(0)?)?)?
             }
-            Replacement::Function(function) => {
+            GsubReplacement::Function(function) => {
                 let captures = MultiValue::from_vec(search.captures(1)?);
                 search.append_value(&mut output, function.call(captures)?)?;
             }
@@ -337,7 +341,7 @@ mod tests {
     while record(pcall(iterator)) do end
     return table.concat(lines, ' ; ')";
 
-    fn library(lua: &Lua, deadline: Deadline) -> Table {
+    fn library(lua: &Lua, deadline: DeadlineFn) -> Table {
         let library = lua.create_table().unwrap();
         register(lua, &library, deadline).unwrap();
         library
@@ -361,14 +365,14 @@ mod tests {
             let subject = random_text(rng, "a,a,a,b,B,1, ,(,),],-,^,.,\0,\x0b,é", 8);
             let pattern = random_text(rng, PATTERN_PARTS, 5);
             let n = rng.random_bool(0.3).then(|| rng.random_range(-10..10));
-            let of = |it: &Table| {
+            let results_of = |it: &Table| {
                 results
                     .call::<LuaString>((it, &*subject, &*pattern, n))
                     .unwrap()
             };
             assert_eq!(
-                of(&ours),
-                of(&original),
+                results_of(&ours),
+                results_of(&original),
                 "seed {seed}: {subject:?} {pattern:?} {n:?}"
             );
         }

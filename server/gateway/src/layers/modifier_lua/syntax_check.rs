@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::Value;
 
-use super::failure::line_of;
+use super::errors::split_line_number;
 use super::options::{check_md5, checksums, source_paths};
-use super::state::compiles;
-use crate::layers::{Notes, ReadFile};
+use super::vm::check_syntax;
+use crate::layers::{Diagnostics, ReadFileFn};
 
 /// A `goto` statement or a label, which gopher-lua has and Lua 5.1 lacks.
 static JUMP: LazyLock<Option<Regex>> =
@@ -23,43 +23,43 @@ const STRICTER_THAN_KRAKEND: [&str; 4] = [
 ];
 
 /// Why a script does not compile.
-pub struct CompileError {
+pub struct LuaCompileError {
     /// Begins with `<string>:LINE:`.
     message: String,
     /// Whether KrakenD cannot compile the script either.
     is_broken: bool,
 }
 
-pub fn compile_error(code: &str) -> Option<CompileError> {
-    let message = compiles(code).err()?;
+pub fn compile_error(code: &str) -> Option<LuaCompileError> {
+    let message = check_syntax(code).err()?;
     let without_jumps = JUMP
         .as_ref()
         .map_or(code.into(), |jump| jump.replace_all(code, "do end"));
-    Some(match compiles(&without_jumps) {
+    Some(match check_syntax(&without_jumps) {
         Err(message)
             if !STRICTER_THAN_KRAKEND
                 .iter()
                 .any(|part| message.contains(part)) =>
         {
-            CompileError {
+            LuaCompileError {
                 message,
                 is_broken: true,
             }
         }
-        _ => CompileError {
+        _ => LuaCompileError {
             message,
             is_broken: false,
         },
     })
 }
 
-impl CompileError {
+impl LuaCompileError {
     /// Notes the error. `script` names the code in the message.
-    pub fn note(&self, pointer: String, script: &str, notes: &mut Notes) {
-        let (line, problem) = line_of(&self.message);
+    pub fn report(&self, pointer: String, script: &str, diagnostics: &mut Diagnostics) {
+        let (line, problem) = split_line_number(&self.message);
         let line = line.map_or(String::new(), |line| format!("line {line}: "));
         if self.is_broken {
-            notes.broken(
+            diagnostics.fatal(
                 pointer,
                 format!("{script} is not valid Lua: {line}{problem}"),
             );
@@ -67,23 +67,23 @@ impl CompileError {
             let message = format!(
                 "{script} is not valid Lua 5.1, which has no goto and is stricter than KrakenD's Lua: {line}{problem}; rewrite it, or run this fleet on KrakenD"
             );
-            notes.lacks(pointer, message);
+            diagnostics.unsupported(pointer, message);
         }
     }
 }
 
 /// Notes source files that are missing, do not compile, or do not match their checksums.
-pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
+pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
     let mut sources = Vec::new();
     for (index, path) in source_paths(options) {
         let pointer = format!("/sources/{index}");
-        let Some(content) = notes.read_file(&pointer, path, read) else {
+        let Some(content) = diagnostics.read_file(&pointer, path, read_file) else {
             continue;
         };
         if let Some((_, expected)) = checksums(options).find(|(name, _)| *name == path)
             && let Err(message) = check_md5(path, &content, expected)
         {
-            notes.broken(pointer.clone(), message);
+            diagnostics.fatal(pointer.clone(), message);
         }
         sources.push((
             pointer,
@@ -93,19 +93,20 @@ pub fn check_files(options: &Value, read: ReadFile<'_>, notes: &mut Notes) {
     }
     // The files run as one chunk, so only that must compile. Compiling them one by one finds the file to blame.
     let texts: Vec<_> = sources.iter().map(|(_, _, text)| text.as_str()).collect();
-    let Some(whole) = compile_error(&texts.join("\n")) else {
+    let Some(combined_error) = compile_error(&texts.join("\n")) else {
         return;
     };
     let culprit = sources.iter().find_map(|(pointer, path, text)| {
-        let error = compile_error(text).filter(|error| error.is_broken == whole.is_broken)?;
+        let error =
+            compile_error(text).filter(|error| error.is_broken == combined_error.is_broken)?;
         Some((pointer, path, error))
     });
     match culprit {
-        Some((pointer, path, error)) => error.note(pointer.clone(), path, notes),
-        None => whole.note(
+        Some((pointer, path, error)) => error.report(pointer.clone(), path, diagnostics),
+        None => combined_error.report(
             "/sources".to_owned(),
             "the concatenation of the sources",
-            notes,
+            diagnostics,
         ),
     }
 }

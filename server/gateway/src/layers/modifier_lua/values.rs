@@ -2,18 +2,18 @@
 
 use mlua::{Lua, Table, UserData, UserDataMethods, Value, Variadic};
 
-use super::raise;
-use super::run::Run;
-use super::tree::{List, Node, Tree, TreeError};
-use crate::json::Json;
+use super::context::ScriptContext;
+use super::script_error;
+use super::value_tree::{ListSlice, ValueNode, ValueTree, ValueTreeError};
+use crate::json::LazyJson;
 
 /// Deeper tables are taken for ones that hold themselves.
 const MAX_DEPTH: usize = 100;
 
-pub type Args = Variadic<Value>;
+pub type LuaArgs = Variadic<Value>;
 
 pub struct LuaTable(usize);
-pub struct LuaList(List);
+pub struct LuaList(ListSlice);
 pub struct LuaNil;
 
 /// `new` of each of them, as globals.
@@ -23,26 +23,30 @@ pub fn register(lua: &Lua, globals: &Table) -> mlua::Result<()> {
         table.set("new", new)?;
         Ok::<_, mlua::Error>(table)
     };
-    let new_table = lua.create_function(|lua, _: Args| {
-        let table = Run::of(lua)?.tree.table([]);
-        push(lua, table)
+    let new_table = lua.create_function(|lua, _: LuaArgs| {
+        let table = ScriptContext::current(lua)?.tree.table([]);
+        to_lua(lua, table)
     })?;
-    let new_list = lua.create_function(|lua, _: Args| {
-        let list = Run::of(lua)?.tree.list(Vec::new());
-        push(lua, list)
+    let new_list = lua.create_function(|lua, _: LuaArgs| {
+        let list = ScriptContext::current(lua)?.tree.list(Vec::new());
+        to_lua(lua, list)
     })?;
-    let new_nil = lua.create_function(|lua, _: Args| lua.create_userdata(LuaNil))?;
+    let new_nil = lua.create_function(|lua, _: LuaArgs| lua.create_userdata(LuaNil))?;
     globals.set("luaTable", with_new(new_table)?)?;
     globals.set("luaList", with_new(new_list)?)?;
     globals.set("luaNil", with_new(new_nil)?)
 }
 
 /// A value for the script.
-pub fn push(lua: &Lua, node: Node) -> mlua::Result<Value> {
+pub fn to_lua(lua: &Lua, node: ValueNode) -> mlua::Result<Value> {
     let json = match node {
-        Node::Table(table) => return lua.create_userdata(LuaTable(table)).map(Value::UserData),
-        Node::List(list) => return lua.create_userdata(LuaList(list)).map(Value::UserData),
-        Node::Leaf(json) => json,
+        ValueNode::Table(table) => {
+            return lua.create_userdata(LuaTable(table)).map(Value::UserData);
+        }
+        ValueNode::ListSlice(list) => {
+            return lua.create_userdata(LuaList(list)).map(Value::UserData);
+        }
+        ValueNode::Leaf(json) => json,
     };
     if let Some(text) = json.as_str() {
         return lua.create_string(text.as_bytes()).map(Value::String);
@@ -57,20 +61,21 @@ pub fn push(lua: &Lua, node: Node) -> mlua::Result<Value> {
 }
 
 /// A list of texts, such as a header's values.
-pub fn texts<'t>(tree: &mut Tree, texts: impl Iterator<Item = &'t [u8]>) -> Node {
-    let items = texts.map(|text| Node::Leaf(Json::string(&String::from_utf8_lossy(text))));
+pub fn strings<'t>(tree: &mut ValueTree, strings: impl Iterator<Item = &'t [u8]>) -> ValueNode {
+    let items =
+        strings.map(|text| ValueNode::Leaf(LazyJson::string(&String::from_utf8_lossy(text))));
     tree.list(items.collect())
 }
 
 /// The items of a list that a script gives, as texts; `None` for anything else.
-pub fn items(tree: &mut Tree, given: &Value) -> Option<Vec<String>> {
-    let Value::UserData(data) = given else {
+pub fn string_items(tree: &mut ValueTree, value: &Value) -> Option<Vec<String>> {
+    let Value::UserData(data) = value else {
         return None;
     };
     let list = data.borrow::<LuaList>().ok()?.0;
-    let items = (0..list.len()).filter_map(|at| tree.item(list, at));
+    let items = (0..list.len()).filter_map(|position| tree.item(list, position));
     let items = items.map(|node| match node {
-        Node::Leaf(json) => match json.as_str() {
+        ValueNode::Leaf(json) => match json.as_str() {
             Some(text) => text.into_owned(),
             None => String::from_utf8_lossy(&json.to_bytes()).into_owned(),
         },
@@ -80,12 +85,15 @@ pub fn items(tree: &mut Tree, given: &Value) -> Option<Vec<String>> {
 }
 
 /// The text that an argument must be; numbers are taken for theirs.
-pub fn text(lua: &Lua, args: &[Value], at: usize) -> mlua::Result<Vec<u8>> {
+pub fn bytes_arg(lua: &Lua, args: &[Value], position: usize) -> mlua::Result<Vec<u8>> {
     let expected = |got: &str| {
-        let message = format!("bad argument #{} (string expected, got {got})", at + 2);
-        Err(raise(lua, &message))
+        let message = format!(
+            "bad argument #{} (string expected, got {got})",
+            position + 2
+        );
+        Err(script_error(lua, &message))
     };
-    match args.get(at) {
+    match args.get(position) {
         Some(Value::String(text)) => Ok(text.as_bytes().to_vec()),
         Some(Value::Integer(number)) => Ok(number.to_string().into_bytes()),
         Some(Value::Number(number)) => Ok(number_text(*number).into_bytes()),
@@ -94,37 +102,44 @@ pub fn text(lua: &Lua, args: &[Value], at: usize) -> mlua::Result<Vec<u8>> {
     }
 }
 
-pub fn name(lua: &Lua, args: &[Value], at: usize) -> mlua::Result<String> {
-    let text = text(lua, args, at)?;
+pub fn string_arg(lua: &Lua, args: &[Value], position: usize) -> mlua::Result<String> {
+    let text = bytes_arg(lua, args, position)?;
     Ok(String::from_utf8(text).unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into()))
 }
 
-pub fn number(lua: &Lua, args: &[Value], at: usize) -> mlua::Result<f64> {
-    let text = match args.get(at) {
+pub fn number_arg(lua: &Lua, args: &[Value], position: usize) -> mlua::Result<f64> {
+    let text = match args.get(position) {
         Some(Value::Integer(number)) => return Ok(*number as f64),
         Some(Value::Number(number)) => return Ok(*number),
         Some(Value::String(text)) => text.to_string_lossy(),
         _ => String::new(),
     };
-    let message = || format!("bad argument #{} (number expected)", at + 2);
-    text.trim().parse().map_err(|_| raise(lua, &message()))
+    let message = || format!("bad argument #{} (number expected)", position + 2);
+    text.trim()
+        .parse()
+        .map_err(|_| script_error(lua, &message()))
 }
 
-fn index(lua: &Lua, args: &[Value]) -> mlua::Result<Option<usize>> {
-    let at = number(lua, args, 0)?;
-    Ok((at > -1.0).then_some(at as usize))
+fn index_arg(lua: &Lua, args: &[Value]) -> mlua::Result<Option<usize>> {
+    let position = number_arg(lua, args, 0)?;
+    Ok((position > -1.0).then_some(position as usize))
 }
 
 /// A script's value as data. `None` for what data cannot hold, such as a function, which is passed over.
-fn node(lua: &Lua, tree: &mut Tree, value: &Value, depth: usize) -> mlua::Result<Option<Node>> {
+fn to_node(
+    lua: &Lua,
+    tree: &mut ValueTree,
+    value: &Value,
+    depth: usize,
+) -> mlua::Result<Option<ValueNode>> {
     if depth > MAX_DEPTH {
-        return Err(raise(lua, &TreeError::TooDeep.to_string()));
+        return Err(script_error(lua, &ValueTreeError::TooDeep.to_string()));
     }
     Ok(Some(match value {
-        Value::String(text) => Node::Leaf(Json::string_of(&text.as_bytes())),
-        Value::Boolean(flag) => Node::Leaf(Json::of(flag)),
-        Value::Integer(number) => Node::Leaf(number_json(*number as f64)),
-        Value::Number(number) => Node::Leaf(number_json(*number)),
+        Value::String(text) => ValueNode::Leaf(LazyJson::string_from_bytes(&text.as_bytes())),
+        Value::Boolean(flag) => ValueNode::Leaf(LazyJson::from_serializable(flag)),
+        Value::Integer(number) => ValueNode::Leaf(number_json(*number as f64)),
+        Value::Number(number) => ValueNode::Leaf(number_json(*number)),
         Value::Table(table) => {
             let mut members = Vec::new();
             for pair in table.pairs::<Value, Value>() {
@@ -136,9 +151,9 @@ fn node(lua: &Lua, tree: &mut Tree, value: &Value, depth: usize) -> mlua::Result
                     Value::Boolean(key) => key.to_string(),
                     other => other.type_name().to_owned(),
                 };
-                let charged = tree.charge(key.len() + size_of::<Node>());
-                charged.map_err(|error| raise(lua, &error.to_string()))?;
-                if let Some(value) = node(lua, tree, &value, depth + 1)? {
+                let charged = tree.charge(key.len() + size_of::<ValueNode>());
+                charged.map_err(|error| script_error(lua, &error.to_string()))?;
+                if let Some(value) = to_node(lua, tree, &value, depth + 1)? {
                     members.push((key, value));
                 }
             }
@@ -152,67 +167,74 @@ fn node(lua: &Lua, tree: &mut Tree, value: &Value, depth: usize) -> mlua::Result
                 false => tree.table(members.into_iter().map(|it| (it.0.into(), it.1))),
             }
         }
-        Value::UserData(data) if data.is::<LuaTable>() => Node::Table(data.borrow::<LuaTable>()?.0),
-        Value::UserData(data) if data.is::<LuaList>() => Node::List(data.borrow::<LuaList>()?.0),
-        Value::UserData(data) if data.is::<LuaNil>() => Node::Leaf(Json::null()),
+        Value::UserData(data) if data.is::<LuaTable>() => {
+            ValueNode::Table(data.borrow::<LuaTable>()?.0)
+        }
+        Value::UserData(data) if data.is::<LuaList>() => {
+            ValueNode::ListSlice(data.borrow::<LuaList>()?.0)
+        }
+        Value::UserData(data) if data.is::<LuaNil>() => ValueNode::Leaf(LazyJson::null()),
         _ => return Ok(None),
     }))
 }
 
 /// KrakenD's functions take as many values as they need and no more: `set("a", text:gsub("b", "c"))` gives one too many.
-fn exactly(lua: &Lua, args: &[Value], count: usize) -> mlua::Result<()> {
+fn require_arg_count(lua: &Lua, args: &[Value], count: usize) -> mlua::Result<()> {
     match args.len() == count {
         true => Ok(()),
-        false => Err(raise(lua, "need arguments")),
+        false => Err(script_error(lua, "need arguments")),
     }
 }
 
-fn given(lua: &Lua, tree: &mut Tree, args: &[Value]) -> mlua::Result<Option<Node>> {
+fn value_arg(lua: &Lua, tree: &mut ValueTree, args: &[Value]) -> mlua::Result<Option<ValueNode>> {
     match args.get(1) {
-        Some(value) => node(lua, tree, value, 0),
-        None => Err(raise(lua, "need arguments")),
+        Some(value) => to_node(lua, tree, value, 0),
+        None => Err(script_error(lua, "need arguments")),
     }
 }
 
 impl UserData for LuaTable {
     fn add_methods<M: UserDataMethods<Self>>(methods: &mut M) {
-        methods.add_method("get", |lua, this, args: Args| {
-            exactly(lua, &args, 1)?;
-            let name = name(lua, &args, 0)?;
-            let node = Run::of(lua)?.tree.get(this.0, &name);
-            node.map_or(Ok(Value::Nil), |node| push(lua, node))
+        methods.add_method("get", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 1)?;
+            let name = string_arg(lua, &args, 0)?;
+            let node = ScriptContext::current(lua)?.tree.get(this.0, &name);
+            node.map_or(Ok(Value::Nil), |node| to_lua(lua, node))
         });
-        methods.add_method("set", |lua, this, args: Args| {
-            exactly(lua, &args, 2)?;
-            let name = name(lua, &args, 0)?;
-            let tree = &mut Run::of(lua)?.tree;
-            let Some(value) = given(lua, tree, &args)? else {
+        methods.add_method("set", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 2)?;
+            let name = string_arg(lua, &args, 0)?;
+            let tree = &mut ScriptContext::current(lua)?.tree;
+            let Some(value) = value_arg(lua, tree, &args)? else {
                 return Ok(());
             };
-            let set = tree.set(this.0, name, value);
-            set.map_err(|error| raise(lua, &error.to_string()))
+            let result = tree.set(this.0, name, value);
+            result.map_err(|error| script_error(lua, &error.to_string()))
         });
-        methods.add_method("len", |lua, this, _: Args| {
-            Ok(Run::of(lua)?.tree.members(this.0).map_or(0, |it| it.len()))
+        methods.add_method("len", |lua, this, _: LuaArgs| {
+            Ok(ScriptContext::current(lua)?
+                .tree
+                .members(this.0)
+                .map_or(0, |it| it.len()))
         });
-        methods.add_method("del", |lua, this, args: Args| {
-            exactly(lua, &args, 1)?;
-            let name = name(lua, &args, 0)?;
-            Run::of(lua)?.tree.remove(this.0, &name);
+        methods.add_method("del", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 1)?;
+            let name = string_arg(lua, &args, 0)?;
+            ScriptContext::current(lua)?.tree.remove(this.0, &name);
             Ok(())
         });
-        methods.add_method("keys", |lua, this, _: Args| {
-            let tree = &mut Run::of(lua)?.tree;
+        methods.add_method("keys", |lua, this, _: LuaArgs| {
+            let tree = &mut ScriptContext::current(lua)?.tree;
             let names = tree.members(this.0).into_iter().flatten();
-            let names = names.map(|(name, _)| Node::Leaf(Json::string(name)));
+            let names = names.map(|(name, _)| ValueNode::Leaf(LazyJson::string(name)));
             let names = names.collect();
-            push(lua, tree.list(names))
+            to_lua(lua, tree.list(names))
         });
-        methods.add_method("keyExists", |lua, this, args: Args| {
-            exactly(lua, &args, 1)?;
-            let name = name(lua, &args, 0)?;
-            let run = Run::of(lua)?;
-            let members = run.tree.members(this.0);
+        methods.add_method("keyExists", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 1)?;
+            let name = string_arg(lua, &args, 0)?;
+            let context = ScriptContext::current(lua)?;
+            let members = context.tree.members(this.0);
             Ok(members.is_some_and(|members| members.contains_key(name.as_str())))
         });
     }
@@ -220,28 +242,32 @@ impl UserData for LuaTable {
 
 impl UserData for LuaList {
     fn add_methods<M: UserDataMethods<Self>>(methods: &mut M) {
-        methods.add_method("get", |lua, this, args: Args| {
-            exactly(lua, &args, 1)?;
-            let Some(at) = index(lua, &args)? else {
+        methods.add_method("get", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 1)?;
+            let Some(position) = index_arg(lua, &args)? else {
                 return Ok(Value::Nil);
             };
-            let node = Run::of(lua)?.tree.item(this.0, at);
-            node.map_or(Ok(Value::Nil), |node| push(lua, node))
+            let node = ScriptContext::current(lua)?.tree.item(this.0, position);
+            node.map_or(Ok(Value::Nil), |node| to_lua(lua, node))
         });
-        methods.add_method_mut("set", |lua, this, args: Args| {
-            exactly(lua, &args, 2)?;
-            let tree = &mut Run::of(lua)?.tree;
-            let (Some(at), Some(value)) = (index(lua, &args)?, given(lua, tree, &args)?) else {
+        methods.add_method_mut("set", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 2)?;
+            let tree = &mut ScriptContext::current(lua)?.tree;
+            let (Some(position), Some(value)) =
+                (index_arg(lua, &args)?, value_arg(lua, tree, &args)?)
+            else {
                 return Ok(());
             };
-            let set = tree.set_item(&mut this.0, at, value);
-            set.map_err(|error| raise(lua, &error.to_string()))
+            let result = tree.set_item(&mut this.0, position, value);
+            result.map_err(|error| script_error(lua, &error.to_string()))
         });
-        methods.add_method("len", |_, this, _: Args| Ok(this.0.len()));
-        methods.add_method_mut("del", |lua, this, args: Args| {
-            exactly(lua, &args, 1)?;
-            if let Some(at) = index(lua, &args)? {
-                Run::of(lua)?.tree.remove_item(&mut this.0, at);
+        methods.add_method("len", |_, this, _: LuaArgs| Ok(this.0.len()));
+        methods.add_method_mut("del", |lua, this, args: LuaArgs| {
+            require_arg_count(lua, &args, 1)?;
+            if let Some(position) = index_arg(lua, &args)? {
+                ScriptContext::current(lua)?
+                    .tree
+                    .remove_item(&mut this.0, position);
             }
             Ok(())
         });
@@ -251,19 +277,19 @@ impl UserData for LuaList {
 impl UserData for LuaNil {}
 
 /// A number as Go's JSON encoder writes it.
-fn number_json(number: f64) -> Json {
-    let size = number.abs();
-    match size == 0.0 || (1e-6..1e21).contains(&size) {
-        _ if !number.is_finite() => Json::null(),
-        true => Json::Float(number.to_string().into()),
-        false => Json::Float(exponent(number, 1).into()),
+fn number_json(number: f64) -> LazyJson {
+    let magnitude = number.abs();
+    match magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {
+        _ if !number.is_finite() => LazyJson::null(),
+        true => LazyJson::Float(number.to_string().into()),
+        false => LazyJson::Float(exponent(number, 1).into()),
     }
 }
 
 /// A number as text, as Go's Lua has it.
 fn number_text(number: f64) -> String {
-    let size = number.abs();
-    match size == 0.0 || (1e-4..1e21).contains(&size) || !number.is_finite() {
+    let magnitude = number.abs();
+    match magnitude == 0.0 || (1e-4..1e21).contains(&magnitude) || !number.is_finite() {
         true => format!("{number}"),
         false => exponent(number, 2),
     }
@@ -297,8 +323,8 @@ mod tests {
             (0.00001, "0.00001", "1e-05"),
             (1.5e-7, "1.5e-7", "1.5e-07"),
         ] {
-            let written = number_json(number).to_bytes();
-            assert_eq!(written, json);
+            let serialized = number_json(number).to_bytes();
+            assert_eq!(serialized, json);
             assert_eq!(number_text(number), text);
         }
     }

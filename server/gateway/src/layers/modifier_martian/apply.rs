@@ -5,144 +5,170 @@ use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Response, Uri};
 
-use super::{Condition, Modifier, NewBody, Sent, Step, UrlParts};
-use crate::engine::{ClientBody, Request, escape};
+use super::{
+    BackendRequestHead, FilterCondition, MartianModifier, ModifierAction, ReplacementBody, UrlParts,
+};
+use crate::engine::{ClientBody, ProxyRequest, escape};
 use crate::layers::url_query;
 
-impl Modifier {
+impl MartianModifier {
     /// Changes what goes to the backend. What answers need to know of it comes back.
-    pub fn change_request(&self, request: &mut Request) -> Option<Sent> {
+    pub fn modify_request(&self, request: &mut ProxyRequest) -> Option<BackendRequestHead> {
         let url = request.url.take()?;
-        let mut sent = Sent {
+        let mut request_head = BackendRequestHead {
             url,
             headers: std::mem::take(&mut request.headers),
         };
         let mut body = None;
-        self.request(&mut sent, &mut body);
-        if sent.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
-            sent.headers.remove(HOST);
+        self.apply_to_request(&mut request_head, &mut body);
+        if request_head
+            .headers
+            .get(HOST)
+            .is_some_and(HeaderValue::is_empty)
+        {
+            request_head.headers.remove(HOST);
         }
         if let Some(body) = body {
             request.body = ClientBody::full(body);
         }
-        request.url = Some(sent.url.clone());
-        request.headers = sent.headers.clone();
-        self.on_answer.then_some(sent)
+        request.url = Some(request_head.url.clone());
+        request.headers = request_head.headers.clone();
+        self.on_response.then_some(request_head)
     }
 
-    fn request(&self, sent: &mut Sent, new_body: &mut Option<Bytes>) {
+    fn apply_to_request(
+        &self,
+        request_head: &mut BackendRequestHead,
+        new_body: &mut Option<Bytes>,
+    ) {
         if !self.on_request {
             return;
         }
-        match &self.step {
-            Step::SetQuery(name, value) => {
-                let mut query = url_query::of(&sent.url);
+        match &self.action {
+            ModifierAction::SetQuery(name, value) => {
+                let mut query = url_query::from_uri(&request_head.url);
                 url_query::set(&mut query, name.clone(), value.clone());
-                let changed = url_query::with(&sent.url, &url_query::encoded(&query));
-                sent.url = changed.unwrap_or_else(|| sent.url.clone());
+                let changed = url_query::replace_in(&request_head.url, &url_query::encode(&query));
+                request_head.url = changed.unwrap_or_else(|| request_head.url.clone());
             }
-            Step::CopyHeader { from, to } if from == HOST => {
-                let host = sent.host();
-                sent.headers.insert(to, host);
+            ModifierAction::CopyHeader { from, to } if from == HOST => {
+                let host = request_head.host();
+                request_head.headers.insert(to, host);
             }
-            Step::SetUrl(parts) => {
-                let changed = parts.put_into(&sent.url);
-                sent.url = changed.unwrap_or_else(|| sent.url.clone());
+            ModifierAction::SetUrl(parts) => {
+                let changed = parts.apply_to(&request_head.url);
+                request_head.url = changed.unwrap_or_else(|| request_head.url.clone());
             }
-            Step::SetPort(port) => {
-                let host = sent.url.host().unwrap_or_default();
+            ModifierAction::SetPort(port) => {
+                let host = request_head.url.host().unwrap_or_default();
                 let parts = UrlParts {
                     scheme: String::new(),
                     host: format!("{host}:{port}"),
                     path: String::new(),
                     query: String::new(),
                 };
-                let changed = parts.put_into(&sent.url);
-                sent.url = changed.unwrap_or_else(|| sent.url.clone());
+                let changed = parts.apply_to(&request_head.url);
+                request_head.url = changed.unwrap_or_else(|| request_head.url.clone());
             }
-            Step::Stash(name) => {
-                if let Ok(url) = HeaderValue::from_str(&sent.url.to_string()) {
-                    sent.headers.insert(name, url);
+            ModifierAction::Stash(name) => {
+                if let Ok(url) = HeaderValue::from_str(&request_head.url.to_string()) {
+                    request_head.headers.insert(name, url);
                 }
             }
-            Step::SetBody { content_type, body } => {
-                sent.headers.insert(CONTENT_TYPE, content_type.clone());
-                sent.headers.remove(CONTENT_ENCODING);
-                sent.headers.insert(CONTENT_LENGTH, body.len().into());
+            ModifierAction::SetBody { content_type, body } => {
+                request_head
+                    .headers
+                    .insert(CONTENT_TYPE, content_type.clone());
+                request_head.headers.remove(CONTENT_ENCODING);
+                request_head
+                    .headers
+                    .insert(CONTENT_LENGTH, body.len().into());
                 *new_body = Some(body.clone());
             }
-            Step::Group(all) => all.iter().for_each(|it| it.request(sent, new_body)),
-            Step::Filter(condition, then, otherwise) => {
-                match condition.holds(&sent.headers, sent) {
-                    true => then.request(sent, new_body),
-                    false => otherwise.iter().for_each(|it| it.request(sent, new_body)),
+            ModifierAction::Group(modifiers) => modifiers
+                .iter()
+                .for_each(|it| it.apply_to_request(request_head, new_body)),
+            ModifierAction::Filter(condition, then, otherwise) => {
+                match condition.matches(&request_head.headers, request_head) {
+                    true => then.apply_to_request(request_head, new_body),
+                    false => otherwise
+                        .iter()
+                        .for_each(|it| it.apply_to_request(request_head, new_body)),
                 }
             }
-            step => step.change_headers(&mut sent.headers),
+            action => action.modify_headers(&mut request_head.headers),
         }
     }
 
     /// Changes what came back; a new body lies beside the old one, as [`NewBody`].
-    pub fn change_answer<B>(&self, answer: &mut Response<B>, sent: &Sent) {
-        if !self.on_answer {
+    pub fn modify_response<B>(
+        &self,
+        response: &mut Response<B>,
+        request_head: &BackendRequestHead,
+    ) {
+        if !self.on_response {
             return;
         }
-        match &self.step {
-            Step::SetBody { content_type, body } => {
-                let headers = answer.headers_mut();
+        match &self.action {
+            ModifierAction::SetBody { content_type, body } => {
+                let headers = response.headers_mut();
                 headers.insert(CONTENT_TYPE, content_type.clone());
-                for of_the_old_one in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE] {
-                    headers.remove(of_the_old_one);
+                for stale_header in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE] {
+                    headers.remove(stale_header);
                 }
-                answer.extensions_mut().insert(NewBody(body.clone()));
+                response
+                    .extensions_mut()
+                    .insert(ReplacementBody(body.clone()));
             }
-            Step::SetStatus(status) => *answer.status_mut() = *status,
-            Step::Group(all) => all.iter().for_each(|it| it.change_answer(answer, sent)),
-            Step::Filter(condition, then, otherwise) => {
-                match condition.holds(answer.headers(), sent) {
-                    true => then.change_answer(answer, sent),
+            ModifierAction::SetStatus(status) => *response.status_mut() = *status,
+            ModifierAction::Group(modifiers) => modifiers
+                .iter()
+                .for_each(|it| it.modify_response(response, request_head)),
+            ModifierAction::Filter(condition, then, otherwise) => {
+                match condition.matches(response.headers(), request_head) {
+                    true => then.modify_response(response, request_head),
                     false => otherwise
                         .iter()
-                        .for_each(|it| it.change_answer(answer, sent)),
+                        .for_each(|it| it.modify_response(response, request_head)),
                 }
             }
-            step => step.change_headers(answer.headers_mut()),
+            action => action.modify_headers(response.headers_mut()),
         }
     }
 }
 
-impl Sent {
+impl BackendRequestHead {
     /// The `Host` header that the backend gets.
     fn host(&self) -> HeaderValue {
         let authority = self.url.authority().map_or("", Authority::as_str);
-        let of_url = || HeaderValue::from_str(authority.rsplit('@').next()?).ok();
-        let host = self.headers.get(HOST).cloned().or_else(of_url);
+        let from_url = || HeaderValue::from_str(authority.rsplit('@').next()?).ok();
+        let host = self.headers.get(HOST).cloned().or_else(from_url);
         host.unwrap_or(HeaderValue::from_static(""))
     }
 }
 
-impl Step {
-    fn change_headers(&self, headers: &mut HeaderMap) {
+impl ModifierAction {
+    fn modify_headers(&self, headers: &mut HeaderMap) {
         match self {
-            Step::SetHeader(name, value) => {
+            ModifierAction::SetHeader(name, value) => {
                 headers.insert(name, value.clone());
             }
-            Step::AddHeader(name, value) if name == HOST => {
+            ModifierAction::AddHeader(name, value) if name == HOST => {
                 headers.entry(name).or_insert(value.clone());
             }
-            Step::AddHeader(name, value) => {
+            ModifierAction::AddHeader(name, value) => {
                 headers.append(name, value.clone());
             }
-            Step::CopyHeader { from, to } => {
+            ModifierAction::CopyHeader { from, to } => {
                 let value = headers.get(from).cloned();
                 headers.insert(to, value.unwrap_or(HeaderValue::from_static("")));
             }
-            Step::SetId(name) if headers.get(name).is_none_or(HeaderValue::is_empty) => {
+            ModifierAction::SetId(name) if headers.get(name).is_none_or(HeaderValue::is_empty) => {
                 if let Ok(id) = HeaderValue::try_from(random_uuid()) {
                     headers.insert(name, id);
                 }
             }
-            Step::DropHeaders(names) => names.iter().for_each(|name| {
+            ModifierAction::DropHeaders(names) => names.iter().for_each(|name| {
                 // There is no request without a host.
                 if *name != HOST {
                     headers.remove(name);
@@ -153,35 +179,37 @@ impl Step {
     }
 }
 
-impl Condition {
+impl FilterCondition {
     /// `headers` are those of the message that is changed.
-    fn holds(&self, headers: &HeaderMap, sent: &Sent) -> bool {
+    fn matches(&self, headers: &HeaderMap, request_head: &BackendRequestHead) -> bool {
         match self {
-            Condition::Header(name, value) if name == HOST => sent.host() == value.as_str(),
-            Condition::Header(name, value) => {
+            FilterCondition::Header(name, value) if name == HOST => {
+                request_head.host() == value.as_str()
+            }
+            FilterCondition::Header(name, value) => {
                 let mut values = headers.get_all(name).iter();
                 values.any(|it| it.as_bytes() == value.as_bytes())
             }
-            Condition::HeaderMatches(name, regex) => {
-                let value = sent.headers.get(name).map(HeaderValue::as_bytes);
+            FilterCondition::HeaderMatches(name, regex) => {
+                let value = request_head.headers.get(name).map(HeaderValue::as_bytes);
                 let value = String::from_utf8_lossy(value.unwrap_or_default());
                 !value.is_empty() && regex.is_match(&value)
             }
-            Condition::Query(name, value) => {
-                let mut query = url_query::of(&sent.url).into_iter();
+            FilterCondition::Query(name, value) => {
+                let mut query = url_query::from_uri(&request_head.url).into_iter();
                 query.any(|it| it.0 == *name && (value.is_empty() || it.1 == *value))
             }
-            Condition::Url(parts) => parts.are_in(&sent.url),
-            Condition::UrlMatches(regex) => regex.is_match(&sent.url.to_string()),
+            FilterCondition::Url(parts) => parts.matches(&request_head.url),
+            FilterCondition::UrlMatches(regex) => regex.is_match(&request_head.url.to_string()),
         }
     }
 }
 
 impl UrlParts {
-    fn put_into(&self, url: &Uri) -> Option<Uri> {
-        let or = |given: &str, present: Option<&str>| match given.is_empty() {
-            true => present.unwrap_or_default().to_owned(),
-            false => given.to_owned(),
+    fn apply_to(&self, url: &Uri) -> Option<Uri> {
+        let or = |configured: &str, current: Option<&str>| match configured.is_empty() {
+            true => current.unwrap_or_default().to_owned(),
+            false => configured.to_owned(),
         };
         let mut parts = url.clone().into_parts();
         let authority = url.authority().map(Authority::as_str);
@@ -199,7 +227,7 @@ impl UrlParts {
         Uri::from_parts(parts).ok()
     }
 
-    fn are_in(&self, url: &Uri) -> bool {
+    fn matches(&self, url: &Uri) -> bool {
         let authority = url.authority().map(Authority::as_str);
         [
             (&self.scheme, url.scheme_str()),
@@ -208,7 +236,7 @@ impl UrlParts {
             (&self.query, url.query()),
         ]
         .into_iter()
-        .all(|(wanted, found)| wanted.is_empty() || Some(wanted.as_str()) == found)
+        .all(|(expected, actual)| expected.is_empty() || Some(expected.as_str()) == actual)
     }
 }
 
@@ -247,10 +275,10 @@ mod tests {
 
     use super::*;
 
-    fn request(url: &str) -> Request {
+    fn request(url: &str) -> ProxyRequest {
         let mut headers = HeaderMap::new();
         headers.insert("x-a", HeaderValue::from_static("1"));
-        Request {
+        ProxyRequest {
             method: Method::GET,
             path: "/".to_owned(),
             params: Vec::new(),
@@ -264,10 +292,11 @@ mod tests {
     }
 
     /// The address, and the headers as one text.
-    fn changed(options: Value) -> (String, String) {
-        let modifier = Modifier::read(&options).unwrap_or_else(|why| panic!("{options}: {why}"));
+    fn modified_request(options: Value) -> (String, String) {
+        let modifier =
+            MartianModifier::parse(&options).unwrap_or_else(|error| panic!("{options}: {error}"));
         let mut request = request("http://h:1/a%20b?q=1&p=2");
-        modifier.change_request(&mut request);
+        modifier.modify_request(&mut request);
         let headers = request.headers.iter();
         let headers = headers.map(|(name, value)| format!("{name}={}", value.to_str().unwrap()));
         let headers: Vec<_> = headers.collect();
@@ -331,29 +360,32 @@ mod tests {
                 "x-a=1 x-b=filter x-b=else",
             ),
         ] {
-            let told = options.to_string();
+            let label = options.to_string();
             let expected = (expected_url.to_owned(), headers.to_owned());
-            assert_eq!(changed(options), expected, "{told}");
+            assert_eq!(modified_request(options), expected, "{label}");
         }
     }
 
     #[test]
     fn a_request_without_an_id_gets_a_random_uuid() {
-        let id = || changed(json!({"header.Id": {"scope": ["request"]}})).1;
+        let id = || modified_request(json!({"header.Id": {"scope": ["request"]}})).1;
         let uuid = "^x-a=1 x-krakend-id=[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$";
         assert!(regex::Regex::new(uuid).unwrap().is_match(&id()), "{}", id());
         assert_ne!(id(), id());
-        assert_eq!(changed(json!({"header.Id": {"header": "X-A"}})).1, "x-a=1");
+        assert_eq!(
+            modified_request(json!({"header.Id": {"header": "X-A"}})).1,
+            "x-a=1"
+        );
         assert!(
-            changed(json!({"header.Id": {"header": "X-B"}}))
+            modified_request(json!({"header.Id": {"header": "X-B"}}))
                 .1
                 .starts_with("x-a=1 x-b=")
         );
     }
 
     #[test]
-    fn what_is_not_there_is_refused_by_its_name() {
-        for (options, words) in [
+    fn an_unsupported_modifier_is_rejected_by_name() {
+        for (options, expected) in [
             (json!({"cookie.Modifier": {}}), "cookie.Modifier"),
             (json!({"fifo.Group": {}, "header.Id": {}}), "not 2"),
             (
@@ -365,9 +397,9 @@ mod tests {
                 "port.Filter",
             ),
         ] {
-            let refused = Modifier::read(&options);
+            let result = MartianModifier::parse(&options);
             assert!(
-                refused.is_err_and(|why| why.to_string().contains(words)),
+                result.is_err_and(|error| error.to_string().contains(expected)),
                 "{options}"
             );
         }

@@ -3,7 +3,7 @@
 //! The modifiers run where the backend is asked. What is not here is refused by its name.
 
 mod apply;
-mod read;
+mod parse;
 
 use std::sync::Arc;
 
@@ -12,20 +12,20 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use regex::Regex;
 use serde_json::Value;
 
-use super::{Notes, Place};
+use super::{BuildContext, Diagnostics};
 use crate::engine::NextProxy;
-use read::ModifierError;
+use parse::ModifierError;
 
 /// One modifier, with what it works on.
 #[derive(Debug)]
-pub struct Modifier {
+pub struct MartianModifier {
     on_request: bool,
-    on_answer: bool,
-    step: Step,
+    on_response: bool,
+    action: ModifierAction,
 }
 
 #[derive(Debug)]
-enum Step {
+enum ModifierAction {
     SetHeader(HeaderName, HeaderValue),
     AddHeader(HeaderName, HeaderValue),
     CopyHeader {
@@ -46,9 +46,13 @@ enum Step {
     },
     SetStatus(StatusCode),
     /// All of them, in this order.
-    Group(Vec<Modifier>),
+    Group(Vec<MartianModifier>),
     /// The first where the condition holds, else the second.
-    Filter(Condition, Box<Modifier>, Option<Box<Modifier>>),
+    Filter(
+        FilterCondition,
+        Box<MartianModifier>,
+        Option<Box<MartianModifier>>,
+    ),
 }
 
 /// Parts of an address; empty ones are not meant.
@@ -61,7 +65,7 @@ struct UrlParts {
 }
 
 #[derive(Debug)]
-enum Condition {
+enum FilterCondition {
     Header(HeaderName, String),
     /// Of the request in any case.
     HeaderMatches(HeaderName, Regex),
@@ -73,38 +77,38 @@ enum Condition {
 
 /// What was sent: conditions for the answer ask about it.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct BackendRequestHead {
     url: Uri,
     headers: HeaderMap,
 }
 
 /// What an answer's body becomes.
 #[derive(Clone, Debug)]
-pub struct NewBody(pub Bytes);
+pub struct ReplacementBody(pub Bytes);
 
-pub fn check(options: &Value, notes: &mut Notes) {
-    match Modifier::read(options) {
+pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
+    match MartianModifier::parse(options) {
         Ok(_) => {}
-        Err(ModifierError::Invalid(why)) => notes.ignored(
+        Err(ModifierError::Invalid(reason)) => diagnostics.ignored(
             "",
-            format!("KrakenD applies none of these modifiers: {why}"),
+            format!("KrakenD applies none of these modifiers: {reason}"),
         ),
-        Err(ModifierError::Unsupported(why)) => notes.error("", why),
+        Err(ModifierError::Unsupported(reason)) => diagnostics.error("", reason),
     }
 }
 
 /// The modifiers are no layer: see [`Modifier::of`].
-pub fn wrap(options: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
-    match Modifier::read(options) {
-        Err(ModifierError::Unsupported(why)) => Err(why),
+pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
+    match MartianModifier::parse(options) {
+        Err(ModifierError::Unsupported(reason)) => Err(reason),
         Ok(_) | Err(ModifierError::Invalid(_)) => Ok(next),
     }
 }
 
-impl Modifier {
+impl MartianModifier {
     /// What a backend's configuration asks for.
-    pub fn of(backend: &crate::config::Backend) -> Option<Arc<Self>> {
+    pub fn for_backend(backend: &crate::config::BackendConfig) -> Option<Arc<Self>> {
         let options = backend.extra.get("modifier/martian")?;
-        Self::read(options).ok().map(Arc::new)
+        Self::parse(options).ok().map(Arc::new)
     }
 }

@@ -16,23 +16,24 @@ pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]> {
 
 /// Splits at the commas outside quoted strings. A quote that is never closed must not hide a `private`, so all commas count then.
 fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let is_balanced = line.iter().fold(Quoting::Outside, Quoting::after) == Quoting::Outside;
-    let mut state = Quoting::Outside;
+    let is_balanced =
+        line.iter().fold(QuoteState::Outside, QuoteState::after) == QuoteState::Outside;
+    let mut state = QuoteState::Outside;
     line.split(move |byte| {
         state = state.after(byte);
-        *byte == b',' && (state == Quoting::Outside || !is_balanced)
+        *byte == b',' && (state == QuoteState::Outside || !is_balanced)
     })
 }
 
 /// The position relative to a quoted string (RFC 9110, 5.6.4).
 #[derive(Clone, Copy, PartialEq)]
-enum Quoting {
+enum QuoteState {
     Outside,
     Inside,
     AfterBackslash,
 }
 
-impl Quoting {
+impl QuoteState {
     fn after(self, byte: &u8) -> Self {
         match (self, byte) {
             (Self::Outside, b'"') | (Self::AfterBackslash, _) => Self::Inside,

@@ -10,7 +10,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use super::cache_control::{directive, has_directive, parse_seconds, seconds};
 use crate::content_coding;
 use crate::header_values::{self, detached};
-use crate::memory_budget::{Reservation, UNCOUNTED_BYTES};
+use crate::memory_budget::{MemoryReservation, UNCOUNTED_BYTES};
 
 /// Estimates of the memory beside the texts, for an entry and for each of its headers.
 const ENTRY_OVERHEAD_BYTES: usize = 300;
@@ -20,19 +20,19 @@ const CACHEABLE_BY_DEFAULT: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405,
 
 /// Whose `Authorization` a backend gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Credentials {
-    OfClient,
+pub enum CredentialSource {
+    Client,
     /// The same for all clients, so its responses are no client's own.
-    OfGateway,
+    Gateway,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Freshness {
+pub enum CacheFreshness {
     Fresh,
     /// The backend must validate it.
     Stale,
     /// The client demands a new response.
-    Unwanted,
+    Bypass,
 }
 
 /// Owns all its data: a slice of a head would keep that head alive, uncounted.
@@ -46,7 +46,7 @@ pub struct CachedResponse {
     varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     received: SystemTime,
     /// Shared by the responses that are sending the body.
-    in_use: Mutex<Weak<Reservation>>,
+    in_use: Mutex<Weak<MemoryReservation>>,
 }
 
 impl CachedResponse {
@@ -55,7 +55,7 @@ impl CachedResponse {
         request: &HeaderMap,
         status: StatusCode,
         headers: &HeaderMap,
-        credentials: Credentials,
+        credentials: CredentialSource,
     ) -> bool {
         let has_any = |names: &[&str]| names.iter().any(|it| has_directive(headers, it));
         let is_forbidden = has_directive(request, "no-store")
@@ -64,7 +64,7 @@ impl CachedResponse {
             || header_values::is_event_stream(headers)
             || header_values::items(headers, header::VARY, b',').any(|it| it == b"*")
             || matches!(status.as_u16(), ..200 | 206 | 304 | 412);
-        let is_personal = credentials == Credentials::OfClient
+        let is_personal = credentials == CredentialSource::Client
             && request.contains_key(header::AUTHORIZATION)
             && !has_any(&["public", "s-maxage", "must-revalidate"]);
         let is_permitted = CACHEABLE_BY_DEFAULT.contains(&status.as_u16())
@@ -78,12 +78,12 @@ impl CachedResponse {
         request: &HeaderMap,
         status: StatusCode,
         headers: &HeaderMap,
-        credentials: Credentials,
+        credentials: CredentialSource,
     ) -> Self {
         let names = header_values::items(headers, header::VARY, b',');
         let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
         // Another backend of a shared cache may call the same URL without these credentials.
-        let implied = (credentials == Credentials::OfGateway).then_some(header::AUTHORIZATION);
+        let implied = (credentials == CredentialSource::Gateway).then_some(header::AUTHORIZATION);
         let varied = names.chain(implied).map(|it| with_values(it, request));
         let headers = headers.iter();
         Self {
@@ -115,14 +115,14 @@ impl CachedResponse {
 
     /// Counts the body against the buffer budget, once for all its clients: they keep it in memory even if the cache evicts it.
     /// `None` if there is no memory to spare.
-    pub fn reserve_body(&self) -> Option<Arc<Reservation>> {
+    pub fn reserve_body(&self) -> Option<Arc<MemoryReservation>> {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         in_use.upgrade().or_else(|| {
             let bytes = self.body.len();
-            if bytes > UNCOUNTED_BYTES && !Reservation::default().has_spare_room(bytes) {
+            if bytes > UNCOUNTED_BYTES && !MemoryReservation::default().has_spare_room(bytes) {
                 return None;
             }
-            let reservation = Arc::new(Reservation::of(bytes).ok()?);
+            let reservation = Arc::new(MemoryReservation::try_new(bytes).ok()?);
             *in_use = Arc::downgrade(&reservation);
             Some(reservation)
         })
@@ -168,9 +168,9 @@ impl CachedResponse {
     }
 
     /// Whether a request can get it without a call to the backend.
-    pub fn freshness(&self, request: &HeaderMap, now: SystemTime) -> Freshness {
+    pub fn freshness(&self, request: &HeaderMap, now: SystemTime) -> CacheFreshness {
         if has_directive(request, "no-cache") {
-            return Freshness::Unwanted;
+            return CacheFreshness::Bypass;
         }
         let age = self.age(now);
         let is_too_old = seconds(request, "max-age").is_some_and(|it| age >= it);
@@ -182,9 +182,9 @@ impl CachedResponse {
         let needed = age.saturating_add(seconds(request, "min-fresh").unwrap_or_default());
         let is_fresh = self.lifetime().saturating_add(tolerated) > needed;
         if is_fresh && !is_too_old && !has_directive(&self.headers, "no-cache") {
-            Freshness::Fresh
+            CacheFreshness::Fresh
         } else {
-            Freshness::Stale
+            CacheFreshness::Stale
         }
     }
 
@@ -262,8 +262,8 @@ fn with_values(name: HeaderName, request: &HeaderMap) -> (HeaderName, Vec<Header
 mod tests {
     use std::time::UNIX_EPOCH;
 
-    use super::Credentials::{OfClient, OfGateway};
-    use super::Freshness::{Fresh, Stale, Unwanted};
+    use super::CacheFreshness::{Bypass, Fresh, Stale};
+    use super::CredentialSource::{Client, Gateway};
     use super::*;
 
     /// Lines are separated by `|`. One without a name is a `Cache-Control`.
@@ -282,7 +282,7 @@ mod tests {
     /// A response that is 30 seconds old at the returned time.
     fn aged(lines: &str) -> (CachedResponse, SystemTime) {
         let lines = headers(&format!("{lines}|date: Thu, 01 Jan 1970 00:01:00 GMT"));
-        let response = CachedResponse::new(&HeaderMap::new(), StatusCode::OK, &lines, OfClient);
+        let response = CachedResponse::new(&HeaderMap::new(), StatusCode::OK, &lines, Client);
         (response, UNIX_EPOCH + Duration::from_secs(90))
     }
 
@@ -290,21 +290,21 @@ mod tests {
     fn no_response_is_stored_that_may_belong_to_one_client() {
         let login = "authorization: alice";
         for (request, status, response, credentials, expected) in [
-            ("", 200, "max-age=9", OfClient, true),
-            ("", 200, "max-age=9|Private", OfClient, false),
-            ("", 200, "private=\"x\", city=Zürich", OfClient, false),
-            ("", 200, "public|set-cookie: s=1", OfClient, false),
-            ("", 200, "max-age=9|vary: a, *", OfClient, false),
-            ("", 200, "content-type: text/event-stream", OfClient, false),
-            ("", 200, "no-store", OfClient, false),
-            ("no-store", 200, "max-age=9", OfClient, false),
-            ("", 304, "max-age=9", OfClient, false),
-            ("", 500, "", OfClient, false),
-            ("", 500, "max-age=9", OfClient, true),
-            (login, 200, "max-age=9", OfClient, false),
-            (login, 200, "public, max-age=9", OfClient, true),
-            (login, 200, "s-maxage=9", OfClient, true),
-            (login, 200, "max-age=9", OfGateway, true),
+            ("", 200, "max-age=9", Client, true),
+            ("", 200, "max-age=9|Private", Client, false),
+            ("", 200, "private=\"x\", city=Zürich", Client, false),
+            ("", 200, "public|set-cookie: s=1", Client, false),
+            ("", 200, "max-age=9|vary: a, *", Client, false),
+            ("", 200, "content-type: text/event-stream", Client, false),
+            ("", 200, "no-store", Client, false),
+            ("no-store", 200, "max-age=9", Client, false),
+            ("", 304, "max-age=9", Client, false),
+            ("", 500, "", Client, false),
+            ("", 500, "max-age=9", Client, true),
+            (login, 200, "max-age=9", Client, false),
+            (login, 200, "public, max-age=9", Client, true),
+            (login, 200, "s-maxage=9", Client, true),
+            (login, 200, "max-age=9", Gateway, true),
         ] {
             let status = StatusCode::from_u16(status).expect("a status");
             let (sent, received) = (headers(request), headers(response));
@@ -323,7 +323,7 @@ mod tests {
             ("", "only-if-cached", Stale),
             (expires, "max-stale=1", Fresh),
             (expires, "", Stale),
-            ("max-age=90", "no-cache", Unwanted),
+            ("max-age=90", "no-cache", Bypass),
             ("max-age=90", "max-age=9", Stale),
             ("max-age=9", "max-age=90", Stale),
             ("max-age=90", "min-fresh=70", Stale),
@@ -368,7 +368,7 @@ mod tests {
     fn a_response_is_only_for_requests_with_the_headers_that_it_depends_on() {
         let request = "accept-language: en|authorization: gateway";
         let vary = headers("vary: Accept, accept-language");
-        let cached = CachedResponse::new(&headers(request), StatusCode::OK, &vary, OfGateway);
+        let cached = CachedResponse::new(&headers(request), StatusCode::OK, &vary, Gateway);
         assert!(cached.matches(&headers(request)));
         for other in [
             "accept-language: en",
@@ -385,7 +385,7 @@ mod tests {
         let lines: HeaderMap = [(header::VARY, value.clone()), (header::ACCEPT, value)]
             .into_iter()
             .collect();
-        let cached = CachedResponse::new(&lines, StatusCode::OK, &lines, OfClient);
+        let cached = CachedResponse::new(&lines, StatusCode::OK, &lines, Client);
         drop(lines);
         assert!(head.is_unique() && cached.varied.len() == 1);
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use http::header::{HOST, HeaderMap, HeaderName, TRANSFER_ENCODING};
 use opentelemetry::{Array, Key, KeyValue, StringValue, Value};
 
-use super::options::Attribute;
+use super::options::StaticAttribute;
 use crate::config;
-use crate::layers::telemetry_measure::route;
+use crate::layers::telemetry_measure::gin_route;
 
 pub const METHOD: &str = "http.request.method";
 pub const ROUTE: &str = "http.route";
@@ -15,14 +15,14 @@ pub const STATUS: &str = "http.response.status_code";
 pub const STAGE: &str = "krakend.stage";
 
 /// Attributes of the author's own.
-pub fn authors(attributes: &[Attribute]) -> impl Iterator<Item = KeyValue> + '_ {
-    let whole = |it: &&Attribute| !it.key.is_empty() && !it.value.is_empty();
-    let attributes = attributes.iter().filter(whole);
+pub fn from_config(attributes: &[StaticAttribute]) -> impl Iterator<Item = KeyValue> + '_ {
+    let is_complete = |it: &&StaticAttribute| !it.key.is_empty() && !it.value.is_empty();
+    let attributes = attributes.iter().filter(is_complete);
     attributes.map(|it| KeyValue::new(it.key.clone(), it.value.clone()))
 }
 
 /// As series are told apart: sorted, each name once, the last one counts.
-pub fn set(attributes: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
+pub fn normalize(attributes: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
     let attributes = attributes.into_iter().map(|it| (it.key, it.value));
     let attributes: BTreeMap<Key, Value> = attributes.collect();
     let attributes = attributes.into_iter();
@@ -31,24 +31,27 @@ pub fn set(attributes: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
         .collect()
 }
 
-pub fn of_endpoint(endpoint: &config::Endpoint) -> [KeyValue; 2] {
+pub fn for_endpoint(endpoint: &config::EndpointConfig) -> [KeyValue; 2] {
     [
         KeyValue::new(METHOD, endpoint.method.clone()),
-        KeyValue::new(ROUTE, route(&endpoint.endpoint)),
+        KeyValue::new(ROUTE, gin_route(&endpoint.endpoint)),
     ]
 }
 
-pub fn of_backend(endpoint: &config::Endpoint, backend: &config::Backend) -> [KeyValue; 4] {
+pub fn for_backend(
+    endpoint: &config::EndpointConfig,
+    backend: &config::BackendConfig,
+) -> [KeyValue; 4] {
     [
         KeyValue::new(METHOD, backend.method.clone()),
-        KeyValue::new(ROUTE, pattern(backend)),
-        KeyValue::new("krakend.endpoint.route", route(&endpoint.endpoint)),
+        KeyValue::new(ROUTE, backend_route(backend)),
+        KeyValue::new("krakend.endpoint.route", gin_route(&endpoint.endpoint)),
         KeyValue::new("krakend.endpoint.method", endpoint.method.clone()),
     ]
 }
 
 /// A backend's pattern as krakend-otel writes it: parameters in small letters.
-pub fn pattern(backend: &config::Backend) -> String {
+pub fn backend_route(backend: &config::BackendConfig) -> String {
     let mut parts = backend.url_pattern.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -61,7 +64,7 @@ pub fn pattern(backend: &config::Backend) -> String {
 }
 
 /// Go does not have these among the headers.
-const APART: [HeaderName; 2] = [HOST, TRANSFER_ENCODING];
+const EXCLUDED_HEADERS: [HeaderName; 2] = [HOST, TRANSFER_ENCODING];
 
 /// One for each header that is not skipped. `kind` is `request` or `response`.
 pub fn headers<'h>(
@@ -69,11 +72,12 @@ pub fn headers<'h>(
     headers: &'h HeaderMap,
     skipped: &'h [String],
 ) -> impl Iterator<Item = KeyValue> + 'h {
-    let is_told = move |name: &&HeaderName| {
+    let is_reported = move |name: &&HeaderName| {
         let mut skipped = skipped.iter();
-        !APART.contains(name) && !skipped.any(|it| it.eq_ignore_ascii_case(name.as_str()))
+        !EXCLUDED_HEADERS.contains(name)
+            && !skipped.any(|it| it.eq_ignore_ascii_case(name.as_str()))
     };
-    headers.keys().filter(is_told).map(move |name| {
+    headers.keys().filter(is_reported).map(move |name| {
         let values = headers.get_all(name).iter();
         let values = values.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
         let values: Vec<StringValue> = values.map(StringValue::from).collect();
@@ -89,19 +93,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_skipped_header_is_told_to_nobody_however_it_is_written() {
+    fn a_skipped_header_is_not_reported_whatever_its_case() {
         let mut all = HeaderMap::new();
         all.insert("authorization", "secret".parse().expect("a value"));
         all.insert("x-a", "1".parse().expect("a value"));
         let skipped = ["Authorization".to_owned()];
-        let told: Vec<_> = headers("request", &all, &skipped).collect();
-        assert_eq!(told.len(), 1);
-        assert_eq!(told[0].key.as_str(), "http.request.header.x-a");
+        let reported: Vec<_> = headers("request", &all, &skipped).collect();
+        assert_eq!(reported.len(), 1);
+        assert_eq!(reported[0].key.as_str(), "http.request.header.x-a");
     }
 
     #[test]
     fn of_two_attributes_with_one_name_the_last_counts() {
-        let all = set([
+        let all = normalize([
             KeyValue::new("b", 1_i64),
             KeyValue::new("a", 2_i64),
             KeyValue::new("b", 3_i64),

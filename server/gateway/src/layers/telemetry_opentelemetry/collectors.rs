@@ -22,20 +22,20 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::export::{ExportError, ExportWatcher, retry_policy};
-use super::options::{Collector, Options};
-use super::post::Post;
-use super::recorded::Recorded;
-use crate::layers::Log;
-use crate::layers::telemetry_logging::Level;
+use super::metric_store::MetricStore;
+use super::options::{CollectorOptions, OtelOptions};
+use super::otlp_http::OtlpHttpClient;
+use crate::layers::GatewayLog;
+use crate::layers::telemetry_logging::LogLevel;
 
 /// Spans that may wait for a collector, and those that it gets at a time, as with KrakenD.
-const MAX_WAITING: usize = 2_048;
-const MAX_AT_ONCE: usize = 512;
-const GATHERED_FOR: Duration = Duration::from_secs(5);
+const MAX_QUEUED_SPANS: usize = 2_048;
+const MAX_BATCH_SPANS: usize = 512;
+const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// For one delivery, with its repetitions.
-const SENT_WITHIN: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// For everything that is left when a configuration ends.
-pub const ENDED_WITHIN: Duration = Duration::from_secs(5);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 const METRICS: u8 = 1;
 const SPANS: u8 = 2;
@@ -46,16 +46,16 @@ macro_rules! exporter {
         match $collector.use_http {
             true => $kind::builder()
                 .with_http()
-                .with_http_client(Post::default())
+                .with_http_client(OtlpHttpClient::default())
                 .with_protocol(Protocol::HttpBinary)
                 .with_endpoint($collector.address() + $path)
-                .with_timeout(SENT_WITHIN)
+                .with_timeout(EXPORT_TIMEOUT)
                 .with_retry_policy(retry_policy())
                 .build(),
             false => $kind::builder()
                 .with_tonic()
                 .with_endpoint($collector.address())
-                .with_timeout(SENT_WITHIN)
+                .with_timeout(EXPORT_TIMEOUT)
                 .with_retry_policy(retry_policy())
                 .build(),
         }
@@ -63,37 +63,37 @@ macro_rules! exporter {
 }
 
 /// How a collector does. One outage is one line in the log.
-struct Health {
+struct CollectorHealth {
     name: String,
     address: String,
-    log: Arc<Log>,
+    log: Arc<GatewayLog>,
     /// What it does not take.
-    refused: AtomicU8,
+    failing_signals: AtomicU8,
 }
 
-impl Health {
-    fn new(collector: &Collector, log: &Arc<Log>) -> Arc<Self> {
-        Arc::new(Health {
+impl CollectorHealth {
+    fn new(collector: &CollectorOptions, log: &Arc<GatewayLog>) -> Arc<Self> {
+        Arc::new(CollectorHealth {
             name: collector.name.clone(),
             address: collector.address(),
             log: log.clone(),
-            refused: AtomicU8::new(0),
+            failing_signals: AtomicU8::new(0),
         })
     }
 
-    fn is_bad(&self, what: u8, why: impl Display) {
-        if self.refused.fetch_or(what, Ordering::Relaxed) == 0 {
+    fn record_failure(&self, signals: u8, reason: impl Display) {
+        if self.failing_signals.fetch_or(signals, Ordering::Relaxed) == 0 {
             self.log.warning(format_args!(
-                "[SERVICE: OpenTelemetry] the collector {:?} at {} is not accepting all data, and the rest is dropped: {why}",
+                "[SERVICE: OpenTelemetry] the collector {:?} at {} is not accepting all data, and the rest is dropped: {reason}",
                 self.name, self.address
             ));
         }
     }
 
-    fn is_good(&self, what: u8) {
-        if self.refused.fetch_and(!what, Ordering::Relaxed) == what {
+    fn record_success(&self, signals: u8) {
+        if self.failing_signals.fetch_and(!signals, Ordering::Relaxed) == signals {
             self.log.write(
-                Level::Info,
+                LogLevel::Info,
                 format_args!(
                     "[SERVICE: OpenTelemetry] the collector {:?} at {} is accepting all data again",
                     self.name, self.address
@@ -102,34 +102,34 @@ impl Health {
         }
     }
 
-    fn heard(&self, what: u8, sent: Result<(), ExportError>) {
-        match sent {
-            Ok(()) => self.is_good(what),
-            Err(error) => self.is_bad(what, error),
+    fn record_result(&self, signals: u8, result: Result<(), ExportError>) {
+        match result {
+            Ok(()) => self.record_success(signals),
+            Err(error) => self.record_failure(signals, error),
         }
     }
 }
 
 /// Begins to send to every collector. Gives the queues of those that want spans.
 pub fn start(
-    options: &Options,
-    recorded: Option<&Recorded>,
+    options: &OtelOptions,
+    store: Option<&MetricStore>,
     resource: &Resource,
-    configuration: &watch::Sender<()>,
-    log: &Arc<Log>,
-) -> Vec<Queue> {
+    shutdown: &watch::Sender<()>,
+    log: &Arc<GatewayLog>,
+) -> Vec<SpanQueue> {
     let mut queues = Vec::new();
     // Without a runtime nobody could send anything.
     let can_send = Handle::try_current().is_ok();
     for collector in options.exporters.otlp.iter().filter(|_| can_send) {
-        let health = Health::new(collector, log);
-        let wanted = recorded.filter(|_| !collector.disable_metrics);
-        let metrics = wanted.map(|recorded| {
-            let (period, ended) = (options.period(collector), configuration.subscribe());
-            send_metrics(collector, period, recorded.clone(), ended, health.clone())
+        let health = CollectorHealth::new(collector, log);
+        let exported = store.filter(|_| !collector.disable_metrics);
+        let metrics = exported.map(|store| {
+            let (period, receiver) = (options.reporting_period(collector), shutdown.subscribe());
+            spawn_metric_export(collector, period, store.clone(), receiver, health.clone())
         });
         let spans = (!collector.disable_traces)
-            .then(|| send_spans(collector, resource, configuration.subscribe(), &health));
+            .then(|| spawn_span_export(collector, resource, shutdown.subscribe(), &health));
         let failed = metrics.and_then(Result::err);
         let failed = match spans {
             Some(Ok(queue)) => {
@@ -140,32 +140,36 @@ pub fn start(
             None => failed,
         };
         if let Some(error) = failed {
-            health.is_bad(METRICS | SPANS, error);
+            health.record_failure(METRICS | SPANS, error);
         }
     }
     queues
 }
 
 /// Sends what is recorded in each period until `configuration` ends, and once more then.
-fn send_metrics(
-    collector: &Collector,
+fn spawn_metric_export(
+    collector: &CollectorOptions,
     period: Duration,
-    recorded: Recorded,
-    mut configuration: watch::Receiver<()>,
-    health: Arc<Health>,
+    store: MetricStore,
+    mut shutdown: watch::Receiver<()>,
+    health: Arc<CollectorHealth>,
 ) -> Result<(), ExporterBuildError> {
     let exporter = exporter!(MetricExporter, collector, "/v1/metrics")?;
     let watcher = ExportWatcher::new();
     tokio::spawn(async move {
         loop {
-            let is_over = timeout(period, configuration.changed()).await.is_ok();
-            let metrics = recorded.read();
+            let is_shutting_down = timeout(period, shutdown.changed()).await.is_ok();
+            let metrics = store.snapshot();
             if metrics.scope_metrics().next().is_some() {
-                let within = if is_over { ENDED_WITHIN } else { SENT_WITHIN };
-                let sent = watcher.run(exporter.export(&metrics), within).await;
-                health.heard(METRICS, sent);
+                let export_timeout = if is_shutting_down {
+                    SHUTDOWN_TIMEOUT
+                } else {
+                    EXPORT_TIMEOUT
+                };
+                let result = watcher.run(exporter.export(&metrics), export_timeout).await;
+                health.record_result(METRICS, result);
             }
-            if is_over {
+            if is_shutting_down {
                 return;
             }
         }
@@ -175,17 +179,17 @@ fn send_metrics(
 
 /// Spans on their way to a collector.
 #[derive(Debug)]
-pub struct Queue {
+pub struct SpanQueue {
     spans: mpsc::Sender<SpanData>,
-    lost: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
 }
 
-impl SpanProcessor for Queue {
+impl SpanProcessor for SpanQueue {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
         if span.span_context.is_sampled() && self.spans.try_send(span).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -200,66 +204,66 @@ impl SpanProcessor for Queue {
 }
 
 /// What the collector's task has.
-struct Sender {
+struct SpanExportTask {
     spans: mpsc::Receiver<SpanData>,
-    lost: Arc<AtomicU64>,
+    dropped: Arc<AtomicU64>,
     exporter: SpanExporter,
     watcher: ExportWatcher,
-    health: Arc<Health>,
+    health: Arc<CollectorHealth>,
     /// Says that there may be something left to send.
-    _configuration: watch::Receiver<()>,
+    _shutdown: watch::Receiver<()>,
 }
 
-fn send_spans(
-    collector: &Collector,
+fn spawn_span_export(
+    collector: &CollectorOptions,
     resource: &Resource,
-    configuration: watch::Receiver<()>,
-    health: &Arc<Health>,
-) -> Result<Queue, ExporterBuildError> {
+    shutdown: watch::Receiver<()>,
+    health: &Arc<CollectorHealth>,
+) -> Result<SpanQueue, ExporterBuildError> {
     let mut exporter = exporter!(SpanExporter, collector, "/v1/traces")?;
     exporter.set_resource(resource);
-    let (spans, waiting) = mpsc::channel(MAX_WAITING);
-    let lost = Arc::<AtomicU64>::default();
-    let sender = Sender {
-        spans: waiting,
-        lost: lost.clone(),
+    let (spans, receiver) = mpsc::channel(MAX_QUEUED_SPANS);
+    let dropped = Arc::<AtomicU64>::default();
+    let task = SpanExportTask {
+        spans: receiver,
+        dropped: dropped.clone(),
         exporter,
         watcher: ExportWatcher::new(),
         health: health.clone(),
-        _configuration: configuration,
+        _shutdown: shutdown,
     };
-    tokio::spawn(sender.run());
-    Ok(Queue { spans, lost })
+    tokio::spawn(task.run());
+    Ok(SpanQueue { spans, dropped })
 }
 
-impl Sender {
+impl SpanExportTask {
     async fn run(mut self) {
         let mut last = Vec::new();
         while !self.spans.is_closed() {
-            last = self.gather(Instant::now() + GATHERED_FOR).await;
+            last = self.next_batch(Instant::now() + BATCH_DELAY).await;
             if !self.spans.is_closed() {
                 self.send(std::mem::take(&mut last)).await;
             }
         }
-        let rest = async {
+        let drain = async {
             self.send(last).await;
             while !self.spans.is_empty() {
-                let batch = self.gather(Instant::now()).await;
+                let batch = self.next_batch(Instant::now()).await;
                 self.send(batch).await;
             }
         };
-        let told = timeout(ENDED_WITHIN, rest).await;
-        if told.is_err() {
-            self.health.is_bad(SPANS, ExportError::Timeout);
+        let drained = timeout(SHUTDOWN_TIMEOUT, drain).await;
+        if drained.is_err() {
+            self.health.record_failure(SPANS, ExportError::Timeout);
         }
     }
 
     /// As many as go at once, or those that came until then.
-    async fn gather(&mut self, until: Instant) -> Vec<SpanData> {
+    async fn next_batch(&mut self, deadline: Instant) -> Vec<SpanData> {
         let mut batch = Vec::new();
-        while batch.len() < MAX_AT_ONCE {
-            let free = MAX_AT_ONCE - batch.len();
-            match timeout_at(until, self.spans.recv_many(&mut batch, free)).await {
+        while batch.len() < MAX_BATCH_SPANS {
+            let free = MAX_BATCH_SPANS - batch.len();
+            match timeout_at(deadline, self.spans.recv_many(&mut batch, free)).await {
                 Ok(1..) => {}
                 Ok(0) | Err(_) => break,
             }
@@ -272,12 +276,12 @@ impl Sender {
             return;
         }
         let export = self.exporter.export(batch);
-        let sent = self.watcher.run(export, SENT_WITHIN).await;
-        match self.lost.swap(0, Ordering::Relaxed) {
-            0 => self.health.heard(SPANS, sent),
-            lost => self.health.is_bad(
+        let result = self.watcher.run(export, EXPORT_TIMEOUT).await;
+        match self.dropped.swap(0, Ordering::Relaxed) {
+            0 => self.health.record_result(SPANS, result),
+            dropped => self.health.record_failure(
                 SPANS,
-                format_args!("{lost} spans did not fit into its queue"),
+                format_args!("{dropped} spans did not fit into its queue"),
             ),
         }
     }

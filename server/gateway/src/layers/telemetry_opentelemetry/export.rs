@@ -25,11 +25,11 @@ pub enum ExportError {
     #[error("it timed out")]
     Timeout,
     #[error("it rejected {} items: {:?}", .0.count, .0.reason)]
-    PartlyRejected(Rejection),
+    PartlyRejected(PartialRejection),
 }
 
 #[derive(Debug, Default)]
-pub struct Rejection {
+pub struct PartialRejection {
     count: i64,
     reason: String,
 }
@@ -44,12 +44,12 @@ pub fn retry_policy() -> RetryPolicy {
 /// Runs the exports of one exporter, one at a time.
 pub struct ExportWatcher {
     dispatch: Dispatch,
-    rejection: Arc<Mutex<Rejection>>,
+    rejection: Arc<Mutex<PartialRejection>>,
 }
 
 impl ExportWatcher {
     pub fn new() -> Self {
-        let rejection = Arc::<Mutex<Rejection>>::default();
+        let rejection = Arc::<Mutex<PartialRejection>>::default();
         Self {
             dispatch: Dispatch::new(RejectionSubscriber(rejection.clone())),
             rejection,
@@ -76,7 +76,7 @@ impl ExportWatcher {
     }
 }
 
-struct RejectionSubscriber(Arc<Mutex<Rejection>>);
+struct RejectionSubscriber(Arc<Mutex<PartialRejection>>);
 
 impl Subscriber for RejectionSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -105,7 +105,7 @@ impl Subscriber for RejectionSubscriber {
     fn exit(&self, _: &Id) {}
 }
 
-impl Visit for Rejection {
+impl Visit for PartialRejection {
     fn record_i64(&mut self, field: &Field, value: i64) {
         if REJECTION_FIELDS.contains(&field.name()) {
             self.count = value;

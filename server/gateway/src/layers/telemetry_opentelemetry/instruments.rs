@@ -4,11 +4,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 
-const SECONDS: [f64; 20] = [
+const DURATION_BUCKETS: [f64; 20] = [
     0.01, 0.02, 0.05, 0.075, 0.1, 0.125, 0.15, 0.175, 0.2, 0.25, 0.3, 0.35, 0.5, 0.75, 1.0, 1.5,
     2.0, 3.5, 5.0, 10.0,
 ];
-const BYTES: [f64; 15] = [
+const SIZE_BUCKETS: [f64; 15] = [
     128.0,
     256.0,
     512.0,
@@ -26,63 +26,63 @@ const BYTES: [f64; 15] = [
     67_108_864.0,
 ];
 
-pub struct Instruments {
+pub struct OtelInstruments {
     pub server_duration: Histogram<f64>,
     pub server_size: Histogram<u64>,
     pub proxy_duration: Histogram<f64>,
     pub backend_duration: Histogram<f64>,
-    pub client: Client,
-    pub reading: Reading,
+    pub client: HttpClientInstruments,
+    pub body_read: BodyReadInstruments,
 }
 
 /// Of exchanges with backends.
-pub struct Client {
+pub struct HttpClientInstruments {
     /// What OpenTelemetry's own conventions have no name for goes with the details of connections then.
-    pub is_by_convention: bool,
+    pub uses_semconv: bool,
     pub started: Counter<u64>,
     pub failed: Counter<u64>,
     pub canceled: Counter<u64>,
     pub timed_out: Counter<u64>,
     pub duration: Histogram<f64>,
-    pub request_size: RequestSize,
+    pub request_size: RequestSizeInstrument,
     pub response_size: Histogram<u64>,
     pub unknown_size: Counter<u64>,
-    pub connecting: Histogram<f64>,
-    pub resolving: Histogram<f64>,
-    pub securing: Histogram<f64>,
+    pub connect: Histogram<f64>,
+    pub dns: Histogram<f64>,
+    pub tls: Histogram<f64>,
 }
 
-pub enum RequestSize {
+pub enum RequestSizeInstrument {
     Sum(Counter<u64>),
-    Each(Histogram<u64>),
+    Distribution(Histogram<u64>),
 }
 
 /// Of reading what backends answer.
-pub struct Reading {
+pub struct BodyReadInstruments {
     pub size: Counter<u64>,
     pub sizes: Histogram<u64>,
     pub time: Counter<f64>,
     pub times: Histogram<f64>,
 }
 
-impl Instruments {
+impl OtelInstruments {
     /// By the names of krakend-otel, or by those of OpenTelemetry's conventions 1.27.
-    pub fn new(meter: &Meter, is_by_convention: bool) -> Self {
-        let unit = |unit: &'static str| if is_by_convention { unit } else { "" };
-        let name = |plain: &'static str, by_convention: &'static str| {
-            if is_by_convention {
-                by_convention
+    pub fn new(meter: &Meter, uses_semconv: bool) -> Self {
+        let unit = |unit: &'static str| if uses_semconv { unit } else { "" };
+        let name = |krakend_name: &'static str, semconv_name: &'static str| {
+            if uses_semconv {
+                semconv_name
             } else {
-                plain
+                krakend_name
             }
         };
         let seconds = |name: &'static str, unit: &'static str| {
             let histogram = meter.f64_histogram(name).with_unit(unit);
-            histogram.with_boundaries(SECONDS.to_vec()).build()
+            histogram.with_boundaries(DURATION_BUCKETS.to_vec()).build()
         };
         let bytes = |name: &'static str, unit: &'static str| {
             let histogram = meter.u64_histogram(name).with_unit(unit);
-            histogram.with_boundaries(BYTES.to_vec()).build()
+            histogram.with_boundaries(SIZE_BUCKETS.to_vec()).build()
         };
         let count = |name: &'static str| meter.u64_counter(name).build();
         let server_duration = name("http.server.duration", "http.server.request.duration");
@@ -95,29 +95,32 @@ impl Instruments {
             "http.client.response.size",
             "http.client.response.body.size",
         );
-        Instruments {
+        OtelInstruments {
             server_duration: seconds(server_duration, unit("s")),
             server_size: bytes(server_size, unit("By")),
             proxy_duration: seconds("krakend.proxy.duration", ""),
             backend_duration: seconds("krakend.backend.duration", ""),
-            client: Client {
-                is_by_convention,
+            client: HttpClientInstruments {
+                uses_semconv,
                 started: count("http.client.request.started.count"),
                 failed: count("http.client.request.failed.count"),
                 canceled: count("http.client.request.canceled.count"),
                 timed_out: count("http.client.request.timedout.count"),
                 duration: seconds(client_duration, unit("s")),
-                request_size: match is_by_convention {
-                    true => RequestSize::Each(bytes("http.client.request.body.size", "By")),
-                    false => RequestSize::Sum(count("http.client.request.size")),
+                request_size: match uses_semconv {
+                    true => RequestSizeInstrument::Distribution(bytes(
+                        "http.client.request.body.size",
+                        "By",
+                    )),
+                    false => RequestSizeInstrument::Sum(count("http.client.request.size")),
                 },
                 response_size: bytes(client_size, unit("By")),
                 unknown_size: count("http.client.response.no-content-length"),
-                connecting: seconds("http.client.request.get-conn.duration", unit("s")),
-                resolving: seconds("http.client.request.dns.duration", unit("s")),
-                securing: seconds("http.client.request.tls.duration", unit("s")),
+                connect: seconds("http.client.request.get-conn.duration", unit("s")),
+                dns: seconds("http.client.request.dns.duration", unit("s")),
+                tls: seconds("http.client.request.tls.duration", unit("s")),
             },
-            reading: Reading {
+            body_read: BodyReadInstruments {
                 size: {
                     let size = meter.u64_counter("http.client.response.read.size");
                     size.with_unit("b").build()
@@ -134,30 +137,30 @@ impl Instruments {
 }
 
 /// The series of one place that came up so far. They are few: what tells them apart is a status, and a backend's host.
-pub struct Known<S>(RwLock<Vec<Arc<S>>>);
+pub struct SeriesCache<S>(RwLock<Vec<Arc<S>>>);
 
 /// More begin anew; the SDK keeps what they counted.
-const MAX_KNOWN: usize = 200;
+const MAX_CACHED_SERIES: usize = 200;
 
-impl<S> Default for Known<S> {
+impl<S> Default for SeriesCache<S> {
     fn default() -> Self {
-        Known(RwLock::default())
+        SeriesCache(RwLock::default())
     }
 }
 
-impl<S> Known<S> {
-    pub fn get(&self, is_it: impl Fn(&S) -> bool, new: impl FnOnce() -> S) -> Arc<S> {
-        let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(found) = known.iter().find(|series| is_it(series)) {
+impl<S> SeriesCache<S> {
+    pub fn get_or_insert(&self, is_match: impl Fn(&S) -> bool, new: impl FnOnce() -> S) -> Arc<S> {
+        let cached = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(found) = cached.iter().find(|series| is_match(series)) {
             return found.clone();
         }
-        drop(known);
+        drop(cached);
         let new = Arc::new(new());
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= MAX_KNOWN {
-            known.clear();
+        let mut cached = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if cached.len() >= MAX_CACHED_SERIES {
+            cached.clear();
         }
-        known.push(new.clone());
+        cached.push(new.clone());
         new
     }
 }

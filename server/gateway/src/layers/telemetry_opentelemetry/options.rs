@@ -6,22 +6,22 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::layers::Notes;
+use crate::layers::Diagnostics;
 
-const PAGE_PORT: u16 = 9090;
-const COLLECTOR_PORT: u16 = 4317;
-const PERIOD: Duration = Duration::from_secs(30);
+const DEFAULT_PROMETHEUS_PORT: u16 = 9090;
+const DEFAULT_COLLECTOR_PORT: u16 = 4317;
+const DEFAULT_REPORTING_PERIOD: Duration = Duration::from_secs(30);
 /// Of the router itself. They are whole paths, as KrakenD compares them.
-const SKIPPED: [&str; 4] = ["/__health", "/__debug/", "/__echo/", "/__stats/"];
+const DEFAULT_SKIP_PATHS: [&str; 4] = ["/__health", "/__debug/", "/__echo/", "/__stats/"];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Options {
+pub struct OtelOptions {
     pub service_name: String,
     pub service_version: String,
     pub deploy_env: String,
-    pub exporters: Exporters,
-    pub layers: Layers,
+    pub exporters: ExporterOptions,
+    pub layers: OtelLayerOptions,
     skip_paths: Vec<String>,
     metric_reporting_period: Option<f64>,
     trace_sample_rate: Option<f64>,
@@ -29,15 +29,15 @@ pub struct Options {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Exporters {
-    pub otlp: Vec<Collector>,
-    pub prometheus: Vec<Prometheus>,
+pub struct ExporterOptions {
+    pub otlp: Vec<CollectorOptions>,
+    pub prometheus: Vec<PrometheusOptions>,
 }
 
 /// A collector that takes OTLP.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Collector {
+pub struct CollectorOptions {
     pub name: String,
     host: String,
     port: u16,
@@ -49,7 +49,7 @@ pub struct Collector {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Prometheus {
+pub struct PrometheusOptions {
     name: String,
     host: String,
     port: u16,
@@ -59,44 +59,44 @@ pub struct Prometheus {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Layers {
-    pub global: Stage,
-    pub proxy: Stage,
-    pub backend: Backend,
+pub struct OtelLayerOptions {
+    pub global: OtelStageOptions,
+    pub proxy: OtelStageOptions,
+    pub backend: OtelBackendOptions,
 }
 
 /// What an endpoint or a backend has of its own takes the whole place of what the service says.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Own {
-    pub global: Option<Stage>,
-    pub proxy: Option<Stage>,
-    pub backend: Option<Backend>,
+pub struct OtelOverrides {
+    pub global: Option<OtelStageOptions>,
+    pub proxy: Option<OtelStageOptions>,
+    pub backend: Option<OtelBackendOptions>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Stage {
+pub struct OtelStageOptions {
     pub disable_metrics: bool,
     pub disable_traces: bool,
     pub disable_propagation: bool,
     pub report_headers: bool,
     pub skip_headers: Vec<String>,
-    pub metrics_static_attributes: Vec<Attribute>,
-    pub traces_static_attributes: Vec<Attribute>,
+    pub metrics_static_attributes: Vec<StaticAttribute>,
+    pub traces_static_attributes: Vec<StaticAttribute>,
     pub semantic_convention: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Backend {
-    pub metrics: Detail,
-    pub traces: Detail,
+pub struct OtelBackendOptions {
+    pub metrics: BackendSignalOptions,
+    pub traces: BackendSignalOptions,
 }
 
 /// How much is told of a backend: everything where nothing is said, else what is asked for.
 #[derive(Clone, Debug, Deserialize)]
-pub struct Detail {
+pub struct BackendSignalOptions {
     #[serde(default)]
     pub disable_stage: bool,
     #[serde(default)]
@@ -106,7 +106,7 @@ pub struct Detail {
     #[serde(default)]
     pub detailed_connection: bool,
     #[serde(default)]
-    pub static_attributes: Vec<Attribute>,
+    pub static_attributes: Vec<StaticAttribute>,
     #[serde(default)]
     pub report_headers: bool,
     #[serde(default)]
@@ -115,14 +115,14 @@ pub struct Detail {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Attribute {
+pub struct StaticAttribute {
     pub key: String,
     pub value: String,
 }
 
-impl Default for Detail {
+impl Default for BackendSignalOptions {
     fn default() -> Self {
-        Detail {
+        BackendSignalOptions {
             disable_stage: false,
             round_trip: true,
             read_payload: true,
@@ -134,45 +134,47 @@ impl Default for Detail {
     }
 }
 
-impl Detail {
+impl BackendSignalOptions {
     /// Whether exchanges are told of. As with KrakenD, either option brings all of it but the reading.
-    pub fn has_exchanges(&self) -> bool {
+    pub fn instruments_requests(&self) -> bool {
         self.round_trip || self.read_payload
     }
 }
 
-impl Options {
-    pub fn period(&self, collector: &Collector) -> Duration {
+impl OtelOptions {
+    pub fn reporting_period(&self, collector: &CollectorOptions) -> Duration {
         let seconds = |seconds: f64| Duration::from_secs(seconds as u64);
-        let own = seconds(collector.custom_metric_reporting_period);
-        let general = self.metric_reporting_period.map_or(PERIOD, seconds);
+        let custom = seconds(collector.custom_metric_reporting_period);
+        let general = self
+            .metric_reporting_period
+            .map_or(DEFAULT_REPORTING_PERIOD, seconds);
         // Go's reader takes its own period where there is none above zero.
-        match (own.is_zero(), general.is_zero()) {
-            (false, _) => own,
+        match (custom.is_zero(), general.is_zero()) {
+            (false, _) => custom,
             (true, false) => general,
             (true, true) => Duration::from_secs(60),
         }
     }
 
     /// The share of traces that is kept; `None` where all are, whatever the client's own trace says.
-    pub fn sampled(&self) -> Option<f64> {
+    pub fn sample_rate(&self) -> Option<f64> {
         self.trace_sample_rate
             .filter(|rate| *rate > 0.0 && *rate < 1.0)
     }
 
     pub fn skips(&self, path: &str) -> bool {
         match self.skip_paths.is_empty() {
-            true => SKIPPED.contains(&path),
+            true => DEFAULT_SKIP_PATHS.contains(&path),
             false => self.skip_paths.iter().any(|skipped| skipped == path),
         }
     }
 }
 
-impl Collector {
+impl CollectorOptions {
     /// Where it is. A host may say `https://`, which counts over HTTP alone.
     pub fn address(&self) -> String {
         let port = if self.port == 0 {
-            COLLECTOR_PORT
+            DEFAULT_COLLECTOR_PORT
         } else {
             self.port
         };
@@ -186,75 +188,80 @@ impl Collector {
     }
 }
 
-impl Prometheus {
+impl PrometheusOptions {
     pub fn address(&self) -> String {
-        let port = if self.port == 0 { PAGE_PORT } else { self.port };
+        let port = if self.port == 0 {
+            DEFAULT_PROMETHEUS_PORT
+        } else {
+            self.port
+        };
         format!("{}:{port}", self.host)
     }
 }
 
 /// `None` where KrakenD serves without telemetry.
-pub fn read(options: &Value, notes: &mut Notes) -> Option<Options> {
-    let options: Options = typed(options, notes)?;
+pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<OtelOptions> {
+    let options: OtelOptions = decode(options, diagnostics)?;
     let exporters = &options.exporters;
     let collectors = exporters.otlp.iter().map(|it| &it.name);
     let mut names: Vec<_> = collectors
         .chain(exporters.prometheus.iter().map(|it| &it.name))
         .collect();
     names.sort_unstable();
-    if let Some(twice) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+    if let Some(duplicate) = names.windows(2).find(|pair| pair[0] == pair[1]) {
         let message = format!(
             "two exporters are called {:?}, which turns off KrakenD's telemetry; give each a unique name",
-            twice[0]
+            duplicate[0]
         );
-        notes.doubt("/exporters", message);
+        diagnostics.suspicious("/exporters", message);
         return None;
     }
-    for (at, collector) in exporters.otlp.iter().enumerate() {
-        let pointer = |name| format!("/exporters/otlp/{at}/{name}");
+    for (index, collector) in exporters.otlp.iter().enumerate() {
+        let pointer = |name| format!("/exporters/otlp/{index}/{name}");
         if collector.address().parse::<http::Uri>().is_err() {
             let message = "host must be a name or an address, such as \"collector.example\"; this collector gets nothing";
-            notes.doubt(pointer("host"), message);
+            diagnostics.suspicious(pointer("host"), message);
         }
         if !collector.use_http && collector.host.starts_with("https://") {
             let message = "KrakenD speaks gRPC to collectors without TLS, whatever host says; set use_http to true for HTTPS";
-            notes.doubt(pointer("host"), message);
+            diagnostics.suspicious(pointer("host"), message);
         }
     }
     if options.trace_sample_rate.is_some_and(|rate| rate <= 0.0) {
         let message = "KrakenD keeps every trace with a rate of 0; to keep none, set disable_traces in the exporters";
-        notes.doubt("/trace_sample_rate", message);
+        diagnostics.suspicious("/trace_sample_rate", message);
     }
     Some(options)
 }
 
 /// What an endpoint or a backend says of its layers.
-pub fn own(options: Option<&Value>) -> Own {
-    let own = options.and_then(|options| typed(options, &mut Notes::default()));
-    own.unwrap_or_default()
+pub fn overrides(options: Option<&Value>) -> OtelOverrides {
+    let overrides = options.and_then(|options| decode(options, &mut Diagnostics::default()));
+    overrides.unwrap_or_default()
 }
 
-pub fn typed<T: DeserializeOwned>(options: &Value, notes: &mut Notes) -> Option<T> {
-    match serde_json::from_value(plain(options)) {
+pub fn decode<T: DeserializeOwned>(options: &Value, diagnostics: &mut Diagnostics) -> Option<T> {
+    match serde_json::from_value(normalize(options)) {
         Ok(options) => Some(options),
         Err(error) => {
             let message =
                 format!("KrakenD cannot read these options, and turns telemetry off: {error}");
-            notes.doubt("", message);
+            diagnostics.suspicious("", message);
             None
         }
     }
 }
 
 /// As Go reads JSON: names in any case, and `null` for what is not there. Whole numbers may have decimals.
-fn plain(value: &Value) -> Value {
+fn normalize(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
             let members = members.iter().filter(|(_, value)| !value.is_null());
-            let members = members.map(|(name, value)| (name.to_ascii_lowercase(), plain(value)));
+            let members =
+                members.map(|(name, value)| (name.to_ascii_lowercase(), normalize(value)));
             Value::Object(members.collect::<Map<_, _>>())
         }
-        Value::Array(items) => Value::Array(items.iter().map(plain).collect()),
+        Value::Array(items) => Value::Array(items.iter().map(normalize).collect()),
         Value::Number(number) => match number.as_f64() {
             Some(whole) if whole.fract() == 0.0 && whole.abs() < 1e15 => Value::from(whole as i64),
             _ => value.clone(),
@@ -269,23 +276,23 @@ mod tests {
 
     use super::*;
 
-    fn options(options: Value) -> Options {
-        let mut notes = Notes::default();
-        read(&options, &mut notes).unwrap_or_else(|| panic!("{notes:?}"))
+    fn options(options: Value) -> OtelOptions {
+        let mut diagnostics = Diagnostics::default();
+        parse(&options, &mut diagnostics).unwrap_or_else(|| panic!("{diagnostics:?}"))
     }
 
     #[test]
-    fn everything_is_told_of_backends_until_somebody_says_what() {
+    fn backends_are_fully_instrumented_by_default() {
         let all = options(json!({}));
         assert!(all.layers.backend.traces.detailed_connection);
         let some = json!({"layers": {"backend": {"metrics": {"read_payload": true}}}});
         let some = options(some).layers.backend;
-        assert!(some.metrics.has_exchanges() && !some.metrics.detailed_connection);
+        assert!(some.metrics.instruments_requests() && !some.metrics.detailed_connection);
         assert!(some.traces.detailed_connection);
     }
 
     #[test]
-    fn collectors_are_where_krakend_looks_for_them() {
+    fn collector_addresses_match_those_of_krakend() {
         for (collector, address) in [
             (json!({}), "http://localhost:4317"),
             (
@@ -307,7 +314,11 @@ mod tests {
     fn metrics_go_out_in_the_collectors_own_period_or_the_services() {
         let all = options(json!({"metric_reporting_period": 5, "exporters": {"otlp": [
             {"name": "a"}, {"name": "b", "custom_metric_reporting_period": 2}]}}));
-        let periods = all.exporters.otlp.iter().map(|it| all.period(it).as_secs());
+        let periods = all
+            .exporters
+            .otlp
+            .iter()
+            .map(|it| all.reporting_period(it).as_secs());
         assert_eq!(periods.collect::<Vec<_>>(), [5, 2]);
     }
 
@@ -317,9 +328,9 @@ mod tests {
             json!({"exporters": {"otlp": [{"name": "a"}], "prometheus": [{"name": "a"}]}}),
             json!({"exporters": {"otlp": [{"name": "a", "port": "4317"}]}}),
         ] {
-            let mut notes = Notes::default();
-            assert!(read(&options, &mut notes).is_none(), "{options}");
-            assert_eq!(notes.found.len(), 1, "{options}");
+            let mut diagnostics = Diagnostics::default();
+            assert!(parse(&options, &mut diagnostics).is_none(), "{options}");
+            assert_eq!(diagnostics.entries.len(), 1, "{options}");
         }
     }
 }

@@ -13,138 +13,146 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, Status, TraceContextExt as 
 use opentelemetry::{Context, KeyValue};
 
 use super::attributes::{self, METHOD, ROUTE, STAGE, STATUS};
-use super::instruments::{Instruments, Known};
-use super::options::{Options, Stage};
-use super::trace::Tracing;
-use crate::engine::{Body, NextResponder, Responder, Visit, decode};
+use super::instruments::{OtelInstruments, SeriesCache};
+use super::options::{OtelOptions, OtelStageOptions};
+use super::trace::RequestTracer;
+use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
 use crate::header_values;
 
 /// Who answered. An endpoint's own travels with its answer.
 #[derive(Clone)]
-pub struct Answering(Arc<Who>);
+pub struct RouteTag(Arc<RouteTelemetry>);
 
-struct Who {
+struct RouteTelemetry {
     /// `None` where no endpoint did.
     route: Option<String>,
-    of_metrics: Vec<KeyValue>,
-    of_traces: Vec<KeyValue>,
-    known: Known<Series>,
+    metric_attributes: Vec<KeyValue>,
+    span_attributes: Vec<KeyValue>,
+    series_cache: SeriesCache<HttpServerSeries>,
 }
 
-struct Series {
+struct HttpServerSeries {
     method: &'static str,
     status: StatusCode,
     durations: BoundHistogram<f64>,
     sizes: BoundHistogram<u64>,
 }
 
-impl Answering {
+impl RouteTag {
     /// With the attributes that an endpoint has of its own.
-    pub fn new(route: Option<String>, own: Option<&Stage>) -> Self {
-        let (mut of_metrics, mut of_traces) = (Vec::new(), Vec::new());
-        if let Some(own) = own {
-            of_metrics = attributes::authors(&own.metrics_static_attributes).collect();
-            of_traces = attributes::authors(&own.traces_static_attributes).collect();
+    pub fn new(route: Option<String>, overrides: Option<&OtelStageOptions>) -> Self {
+        let (mut metric_attributes, mut span_attributes) = (Vec::new(), Vec::new());
+        if let Some(overrides) = overrides {
+            metric_attributes =
+                attributes::from_config(&overrides.metrics_static_attributes).collect();
+            span_attributes =
+                attributes::from_config(&overrides.traces_static_attributes).collect();
         }
-        Answering(Arc::new(Who {
+        RouteTag(Arc::new(RouteTelemetry {
             route,
-            of_metrics,
-            of_traces,
-            known: Known::default(),
+            metric_attributes,
+            span_attributes,
+            series_cache: SeriesCache::default(),
         }))
     }
 
     /// An endpoint, whose answers say whose they are.
-    pub fn around(self, next: NextResponder) -> NextResponder {
-        Arc::new(Named { who: self, next })
+    pub fn wrap(self, next: NextResponder) -> NextResponder {
+        Arc::new(RouteTagLayer { tag: self, next })
     }
 
     fn route(&self, status: StatusCode) -> String {
-        let of_status = || status.to_string().trim_end().to_owned();
-        self.0.route.clone().unwrap_or_else(of_status)
+        let status_text = || status.to_string().trim_end().to_owned();
+        self.0.route.clone().unwrap_or_else(status_text)
     }
 }
 
-struct Named {
-    who: Answering,
+struct RouteTagLayer {
+    tag: RouteTag,
     next: NextResponder,
 }
 
-impl Responder for Named {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
-        let answer = self.next.respond(visit).map(|mut response| {
-            response.extensions_mut().insert(self.who.clone());
+impl Responder for RouteTagLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
+        let future = self.next.respond(request).map(|mut response| {
+            response.extensions_mut().insert(self.tag.clone());
             response
         });
-        answer.boxed()
+        future.boxed()
     }
 }
 
-pub struct Server {
-    pub options: Arc<Options>,
-    pub instruments: Option<Arc<Instruments>>,
-    pub tracing: Option<Arc<Tracing>>,
+pub struct ServerTelemetryLayer {
+    pub options: Arc<OtelOptions>,
+    pub instruments: Option<Arc<OtelInstruments>>,
+    pub tracing: Option<Arc<RequestTracer>>,
     /// What no endpoint answered.
-    pub nowhere: Answering,
+    pub unrouted: RouteTag,
     pub next: NextResponder,
 }
 
-impl Server {
+impl ServerTelemetryLayer {
     /// The trace that the client began, with a span of its own where these are wanted.
-    fn start(&self, visit: &Visit, path: &str) -> Option<Context> {
+    fn start_span(&self, request: &ClientRequest, path: &str) -> Option<Context> {
         let (tracing, options) = (self.tracing.as_ref()?, &self.options.layers.global);
         let parent = match options.disable_propagation {
             true => Context::new(),
-            false => tracing.extract(&visit.parts.headers),
+            false => tracing.extract(&request.parts.headers),
         };
         if options.disable_traces {
             return Some(parent);
         }
-        let attributes = || of_request(visit, options);
+        let attributes = || request_attributes(request, options);
         let name = path.to_owned();
         Some(tracing.start(name, SpanKind::Server, &parent, attributes))
     }
 
-    async fn answer(&self, visit: Box<Visit>, context: Option<Context>) -> Response<Body> {
-        let method = known(&visit.parts.method);
+    async fn observe(
+        &self,
+        request: Box<ClientRequest>,
+        context: Option<Context>,
+    ) -> Response<GatewayBody> {
+        let method = method_label(&request.parts.method);
         let started = Instant::now();
-        let answer = self.next.respond(visit);
+        let future = self.next.respond(request);
         let response = match context.clone() {
-            Some(context) => answer.with_context(context).await,
-            None => answer.await,
+            Some(context) => future.with_context(context).await,
+            None => future.await,
         };
-        let who = response.extensions().get().unwrap_or(&self.nowhere);
+        let tag = response.extensions().get().unwrap_or(&self.unrouted);
         let (status, size) = (response.status(), response.body().size_hint().lower());
         if let Some(instruments) = &self.instruments {
-            let series = self.series(instruments, who, method, status);
+            let series = self.series(instruments, tag, method, status);
             series.durations.record(started.elapsed().as_secs_f64());
             series.sizes.record(size);
         }
         if let Some(context) = context.filter(|_| !self.options.layers.global.disable_traces) {
-            self.end(&context, who, &response, size);
+            self.end_span(&context, tag, &response, size);
         }
         response
     }
 
     fn series(
         &self,
-        instruments: &Instruments,
-        who: &Answering,
+        instruments: &OtelInstruments,
+        tag: &RouteTag,
         method: &'static str,
         status: StatusCode,
-    ) -> Arc<Series> {
-        let is_it = |series: &Series| series.status == status && series.method == method;
-        who.0.known.get(is_it, || {
+    ) -> Arc<HttpServerSeries> {
+        let is_match =
+            |series: &HttpServerSeries| series.status == status && series.method == method;
+        tag.0.series_cache.get_or_insert(is_match, || {
             let general = &self.options.layers.global.metrics_static_attributes;
-            let own = [
+            let standard = [
                 KeyValue::new(METHOD, method),
                 KeyValue::new("url.scheme", "http"),
-                KeyValue::new(ROUTE, who.route(status)),
+                KeyValue::new(ROUTE, tag.route(status)),
                 KeyValue::new(STATUS, i64::from(status.as_u16())),
             ];
-            let authors = attributes::authors(general).chain(who.0.of_metrics.iter().cloned());
-            let all = attributes::set(authors.chain(own));
-            Series {
+            let configured =
+                attributes::from_config(general).chain(tag.0.metric_attributes.iter().cloned());
+            let all = attributes::normalize(configured.chain(standard));
+            HttpServerSeries {
                 method,
                 status,
                 durations: instruments.server_duration.bind(&all),
@@ -153,18 +161,24 @@ impl Server {
         })
     }
 
-    fn end(&self, context: &Context, who: &Answering, response: &Response<Body>, size: u64) {
+    fn end_span(
+        &self,
+        context: &Context,
+        tag: &RouteTag,
+        response: &Response<GatewayBody>,
+        size: u64,
+    ) {
         let span = context.span();
         if !span.is_recording() {
             return;
         }
         let (status, options) = (response.status(), &self.options.layers.global);
         span.set_attributes([
-            KeyValue::new(ROUTE, who.route(status)),
+            KeyValue::new(ROUTE, tag.route(status)),
             KeyValue::new(STATUS, i64::from(status.as_u16())),
             KeyValue::new("http.response.body.size", size as i64),
         ]);
-        span.set_attributes(who.0.of_traces.iter().cloned());
+        span.set_attributes(tag.0.span_attributes.iter().cloned());
         if options.report_headers {
             let (headers, skipped) = (response.headers(), &options.skip_headers);
             span.set_attributes(attributes::headers("response", headers, skipped));
@@ -174,34 +188,37 @@ impl Server {
     }
 }
 
-impl Responder for Server {
-    fn respond(&self, visit: Box<Visit>) -> BoxFuture<'_, Response<Body>> {
+impl Responder for ServerTelemetryLayer {
+    fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>> {
         let context = {
-            let path = decode(visit.parts.uri.path()).unwrap_or_default();
-            let is_told = !self.options.skips(&path);
-            is_told.then(|| self.start(&visit, &path))
+            let path = decode(request.parts.uri.path()).unwrap_or_default();
+            let is_instrumented = !self.options.skips(&path);
+            is_instrumented.then(|| self.start_span(&request, &path))
         };
         match context {
-            Some(context) => self.answer(visit, context).boxed(),
-            None => self.next.respond(visit),
+            Some(context) => self.observe(request, context).boxed(),
+            None => self.next.respond(request),
         }
     }
 }
 
-fn of_request(visit: &Visit, options: &Stage) -> Vec<KeyValue> {
-    let parts = &visit.parts;
-    let size = hyper::body::Body::size_hint(&visit.body).exact();
+fn request_attributes(request: &ClientRequest, options: &OtelStageOptions) -> Vec<KeyValue> {
+    let parts = &request.parts;
+    let size = hyper::body::Body::size_hint(&request.body).exact();
     let url = parts.uri.path_and_query().map(ToString::to_string);
-    let mut all = common(&parts.method, url.unwrap_or_default(), &parts.headers, size);
+    let mut all = common_attributes(&parts.method, url.unwrap_or_default(), &parts.headers, size);
     let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| parts.uri.authority().map(|it| it.as_str()));
     all.push(KeyValue::new(
         "server.address",
         host.unwrap_or_default().to_owned(),
     ));
-    all.push(KeyValue::new("client.address", visit.client.to_string()));
+    all.push(KeyValue::new(
+        "client.address",
+        request.client_ip.to_string(),
+    ));
     all.push(KeyValue::new(STAGE, "global"));
-    all.extend(attributes::authors(&options.traces_static_attributes));
+    all.extend(attributes::from_config(&options.traces_static_attributes));
     if options.report_headers {
         let skipped = &options.skip_headers;
         all.extend(attributes::headers("request", &parts.headers, skipped));
@@ -210,7 +227,7 @@ fn of_request(visit: &Visit, options: &Stage) -> Vec<KeyValue> {
 }
 
 /// What requests of clients and requests to backends have in common.
-pub fn common(
+pub fn common_attributes(
     method: &Method,
     url: String,
     headers: &HeaderMap,
@@ -218,17 +235,17 @@ pub fn common(
 ) -> Vec<KeyValue> {
     let agent = headers.get(USER_AGENT).map(header_values::text);
     let agent = agent.filter(|agent| !agent.is_empty());
-    let own = [
+    let standard = [
         Some(KeyValue::new("url.full", url)),
         Some(KeyValue::new(METHOD, method.to_string())),
         size.map(|size| KeyValue::new("http.request.body.size", size as i64)),
         agent.map(|agent| KeyValue::new("user_agent.original", agent.into_owned())),
     ];
-    own.into_iter().flatten().collect()
+    standard.into_iter().flatten().collect()
 }
 
 /// Clients make up methods as they like.
-fn known(method: &Method) -> &'static str {
+fn method_label(method: &Method) -> &'static str {
     match *method {
         Method::CONNECT => "CONNECT",
         Method::DELETE => "DELETE",

@@ -10,25 +10,27 @@ use opentelemetry::trace::{FutureExt as _, SpanKind, TraceContextExt as _};
 use opentelemetry::{Context, KeyValue};
 
 use super::attributes::{self, STAGE, STATUS};
-use super::trace::Tracing;
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Request, told};
+use super::trace::RequestTracer;
+use crate::engine::{
+    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, error_message,
+};
 
 /// A step that is told of, in metrics, in traces, or in both.
-pub struct Stage {
-    pub durations: Option<Durations>,
-    pub spans: Option<Spans>,
+pub struct StageTelemetryLayer {
+    pub durations: Option<StageDurations>,
+    pub spans: Option<StageSpans>,
     pub next: NextProxy,
 }
 
-pub struct Durations {
+pub struct StageDurations {
     histogram: Histogram<f64>,
     attributes: Vec<KeyValue>,
     /// By how calls ended, once one did so.
-    ends: [OnceLock<BoundHistogram<f64>>; 8],
+    series_by_outcome: [OnceLock<BoundHistogram<f64>>; 8],
 }
 
-pub struct Spans {
-    pub tracing: Arc<Tracing>,
+pub struct StageSpans {
+    pub tracing: Arc<RequestTracer>,
     pub name: String,
     pub stage: &'static str,
     pub attributes: Vec<KeyValue>,
@@ -37,19 +39,19 @@ pub struct Spans {
 }
 
 #[derive(Clone, Copy)]
-struct End {
+struct StageOutcome {
     is_complete: bool,
     is_error: bool,
     is_canceled: bool,
 }
 
-impl End {
+impl StageOutcome {
     /// A call without a result was given up by its client.
-    fn of(result: Option<&Result<Answer, CallError>>) -> Self {
-        End {
-            is_complete: matches!(result, Some(Ok(answer)) if answer.is_complete),
+    fn from_result(result: Option<&Result<ProxyResponse, BackendCallError>>) -> Self {
+        StageOutcome {
+            is_complete: matches!(result, Some(Ok(response)) if response.is_complete),
             is_error: match result {
-                Some(Ok(answer)) => !answer.errors.is_empty(),
+                Some(Ok(response)) => !response.errors.is_empty(),
                 Some(Err(_)) => true,
                 None => false,
             },
@@ -58,40 +60,40 @@ impl End {
     }
 }
 
-impl Durations {
+impl StageDurations {
     pub fn new(histogram: &Histogram<f64>, attributes: Vec<KeyValue>) -> Self {
-        Durations {
+        StageDurations {
             histogram: histogram.clone(),
             attributes,
-            ends: Default::default(),
+            series_by_outcome: Default::default(),
         }
     }
 
-    fn tell(&self, seconds: f64, end: End) {
-        let flags = [end.is_complete, end.is_error, end.is_canceled];
+    fn record(&self, seconds: f64, outcome: StageOutcome) {
+        let flags = [outcome.is_complete, outcome.is_error, outcome.is_canceled];
         let index = flags
             .iter()
             .fold(0, |index, flag| index * 2 + usize::from(*flag));
-        let series = self.ends[index].get_or_init(|| {
-            let own = [
-                KeyValue::new("complete", end.is_complete),
-                KeyValue::new("error", end.is_error),
-                KeyValue::new("canceled", end.is_canceled),
+        let series = self.series_by_outcome[index].get_or_init(|| {
+            let outcome_attributes = [
+                KeyValue::new("complete", outcome.is_complete),
+                KeyValue::new("error", outcome.is_error),
+                KeyValue::new("canceled", outcome.is_canceled),
             ];
-            let all = self.attributes.iter().cloned().chain(own);
-            self.histogram.bind(&attributes::set(all))
+            let all = self.attributes.iter().cloned().chain(outcome_attributes);
+            self.histogram.bind(&attributes::normalize(all))
         });
         series.record(seconds);
     }
 }
 
-impl Spans {
-    fn start(&self, request: &Request) -> Context {
+impl StageSpans {
+    fn start(&self, request: &ProxyRequest) -> Context {
         let attributes = || {
             let skipped = self.skipped_headers.as_ref();
             let headers = skipped.map(|it| attributes::headers("request", &request.headers, it));
-            let own = self.attributes.iter().cloned();
-            own.chain([KeyValue::new(STAGE, self.stage)])
+            let base = self.attributes.iter().cloned();
+            base.chain([KeyValue::new(STAGE, self.stage)])
                 .chain(headers.into_iter().flatten())
                 .collect()
         };
@@ -100,18 +102,18 @@ impl Spans {
             .start(self.name.clone(), SpanKind::Internal, &parent, attributes)
     }
 
-    fn end(&self, context: &Context, result: Option<&Result<Answer, CallError>>) {
+    fn end(&self, context: &Context, result: Option<&Result<ProxyResponse, BackendCallError>>) {
         let span = context.span();
         if !span.is_recording() {
             return;
         }
         let error = match result {
-            Some(Ok(answer)) if answer.errors.is_empty() => None,
-            Some(Ok(answer)) => {
-                let errors: Vec<_> = answer.errors.iter().map(told).collect();
+            Some(Ok(response)) if response.errors.is_empty() => None,
+            Some(Ok(response)) => {
+                let errors: Vec<_> = response.errors.iter().map(error_message).collect();
                 Some(errors.join("\n"))
             }
-            Some(Err(error)) => Some(told(error)),
+            Some(Err(error)) => Some(error_message(error)),
             None => None,
         };
         if let Some(error) = error {
@@ -119,15 +121,15 @@ impl Spans {
                 KeyValue::new("error", error),
                 KeyValue::new(STATUS, 500_i64),
             ]);
-        } else if let Some(Ok(answer)) = result {
+        } else if let Some(Ok(response)) = result {
             // Of an answer that is decoded nobody keeps the status.
-            let status = match answer.body {
-                Some(_) => i64::from(answer.status.as_u16()),
+            let status = match response.body {
+                Some(_) => i64::from(response.status.as_u16()),
                 None => 0,
             };
             span.set_attribute(KeyValue::new(STATUS, status));
             if let Some(skipped) = &self.skipped_headers {
-                span.set_attributes(attributes::headers("response", &answer.headers, skipped));
+                span.set_attributes(attributes::headers("response", &response.headers, skipped));
             }
         } else {
             span.set_attributes([
@@ -135,24 +137,30 @@ impl Spans {
                 KeyValue::new(STATUS, 500_i64),
             ]);
         }
-        span.set_attribute(KeyValue::new("complete", End::of(result).is_complete));
+        span.set_attribute(KeyValue::new(
+            "complete",
+            StageOutcome::from_result(result).is_complete,
+        ));
         span.end();
     }
 }
 
 /// A call that is told of when it ends, and when it is dropped before.
-struct Running<'s> {
-    stage: &'s Stage,
+struct StageCallGuard<'s> {
+    stage: &'s StageTelemetryLayer,
     started: Instant,
     context: Option<Context>,
-    is_over: bool,
+    is_finished: bool,
 }
 
-impl Running<'_> {
-    fn end(&mut self, result: Option<&Result<Answer, CallError>>) {
-        self.is_over = true;
+impl StageCallGuard<'_> {
+    fn end(&mut self, result: Option<&Result<ProxyResponse, BackendCallError>>) {
+        self.is_finished = true;
         if let Some(durations) = &self.stage.durations {
-            durations.tell(self.started.elapsed().as_secs_f64(), End::of(result));
+            durations.record(
+                self.started.elapsed().as_secs_f64(),
+                StageOutcome::from_result(result),
+            );
         }
         if let (Some(spans), Some(context)) = (&self.stage.spans, &self.context) {
             spans.end(context, result);
@@ -160,34 +168,37 @@ impl Running<'_> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for StageCallGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_finished {
             self.end(None);
         }
     }
 }
 
-impl Stage {
-    async fn run(&self, request: Box<Request>) -> Result<Answer, CallError> {
-        let mut running = Running {
+impl StageTelemetryLayer {
+    async fn run(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
+        let mut guard = StageCallGuard {
             stage: self,
             context: self.spans.as_ref().map(|spans| spans.start(&request)),
             started: Instant::now(),
-            is_over: false,
+            is_finished: false,
         };
         let call = self.next.call(request);
-        let result = match running.context.clone() {
+        let result = match guard.context.clone() {
             Some(context) => call.with_context(context).await,
             None => call.await,
         };
-        running.end(Some(&result));
+        guard.end(Some(&result));
         result
     }
 }
 
-impl Proxy for Stage {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for StageTelemetryLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.run(request).boxed()
     }
 }

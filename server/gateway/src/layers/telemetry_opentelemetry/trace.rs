@@ -13,20 +13,20 @@ use opentelemetry_http::{HeaderExtractor, HeaderInjector};
 use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 
-use super::recorded::SCOPE;
+use super::metric_store::SCOPE;
 
-const STATE: HeaderName = HeaderName::from_static("tracestate");
+const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// Where spans are kept for the collectors.
-pub struct Tracing {
+pub struct RequestTracer {
     tracer: SdkTracer,
     /// `traceparent`, `tracestate` and `baggage` (W3C).
     propagator: TextMapCompositePropagator,
 }
 
-impl Tracing {
+impl RequestTracer {
     pub fn new(provider: &SdkTracerProvider) -> Self {
-        Tracing {
+        RequestTracer {
             tracer: provider.tracer(SCOPE),
             propagator: TextMapCompositePropagator::new(vec![
                 Box::new(TraceContextPropagator::new()),
@@ -46,8 +46,11 @@ impl Tracing {
     pub fn inject(&self, context: &Context, headers: &mut HeaderMap) {
         self.propagator
             .inject_context(context, &mut HeaderInjector(headers));
-        if headers.get(STATE).is_some_and(|state| state.is_empty()) {
-            headers.remove(STATE);
+        if headers
+            .get(TRACESTATE)
+            .is_some_and(|state| state.is_empty())
+        {
+            headers.remove(TRACESTATE);
         }
     }
 
@@ -66,12 +69,12 @@ impl Tracing {
     /// One of something that began a while ago.
     pub fn start_at(
         &self,
-        began: SystemTime,
+        start_time: SystemTime,
         name: &'static str,
         parent: &Context,
         attributes: impl FnOnce() -> Vec<KeyValue>,
     ) -> Context {
-        let builder = SpanBuilder::from_name(name).with_start_time(began);
+        let builder = SpanBuilder::from_name(name).with_start_time(start_time);
         self.build(builder, parent, attributes)
     }
 

@@ -16,22 +16,26 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use krakend_template::translate_regex;
-use serde_json::Value as Options;
+use serde_json::Value as JsonValue;
 use tokio::time::{Instant, timeout_at};
 
-use self::rule::{Bindings, Rule};
-use self::variables::{RESPONSE_DATA, now, of_json, of_request, of_response, of_response_data};
-use super::{NamedLog, Notes, Place};
-use crate::engine::{Answer, Body, CallError, NextProxy, Proxy, Refusal, Request};
-use crate::json::Json;
+use self::rule::{CelRule, VariableBindings};
+use self::variables::{
+    RESPONSE_DATA, json_to_cel, now, request_variable, response_data_to_cel, response_variable,
+};
+use super::{BuildContext, Diagnostics, PrefixedLog};
+use crate::engine::{
+    BackendCallError, GatewayBody, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
+};
+use crate::json::LazyJson;
 use crate::offload::ValidationWorkers;
 
 /// A token is checked before its endpoint's timeout begins.
 const TOKEN_RULE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const OF_REQUESTS: &str = "req";
-const OF_ANSWERS: &str = "resp";
-const OF_TOKENS: &str = "JWT";
+const REQUEST_STAGE: &str = "req";
+const RESPONSE_STAGE: &str = "resp";
+const TOKEN_STAGE: &str = "JWT";
 
 const VARIABLES: [&str; 11] = [
     "JWT",
@@ -91,7 +95,7 @@ const FUNCTIONS: [&str; 25] = [
 ];
 
 /// The functions of the language.
-static LANGUAGE: LazyLock<Arc<Env>> = LazyLock::new(|| {
+static CEL_ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
     for rewrite in [
         Macro::receiver("matches", 1, translate_pattern),
@@ -126,31 +130,36 @@ fn translate_pattern(
     Ok(None)
 }
 
-pub fn check(options: &Options, notes: &mut Notes) {
+pub fn check(options: &JsonValue, diagnostics: &mut Diagnostics) {
     let Some(all) = options.as_array() else {
-        return notes.unprotected(
+        return diagnostics.unprotected(
             "",
             "nothing is checked: the options must be a list of objects with a \"check_expr\"",
         );
     };
-    for (at, one) in all.iter().enumerate() {
-        let pointer = format!("/{at}/check_expr");
-        let Some(source) = one.get("check_expr").and_then(Options::as_str) else {
-            notes.unprotected(
-                format!("/{at}"),
+    for (index, entry) in all.iter().enumerate() {
+        let pointer = format!("/{index}/check_expr");
+        let Some(source) = entry.get("check_expr").and_then(JsonValue::as_str) else {
+            diagnostics.unprotected(
+                format!("/{index}"),
                 "this entry checks nothing: it has no \"check_expr\", which must be a string",
             );
             continue;
         };
-        match compiled(source) {
-            Ok(program) => check_references(source, &program, pointer, notes),
-            Err(why) => notes.error(pointer, why),
+        match compile(source) {
+            Ok(program) => check_references(source, &program, pointer, diagnostics),
+            Err(reason) => diagnostics.error(pointer, reason),
         }
     }
 }
 
 /// Notes an expression that is never evaluated, or that uses something which does not exist when it is.
-fn check_references(source: &str, program: &Program, pointer: String, notes: &mut Notes) {
+fn check_references(
+    source: &str,
+    program: &Program,
+    pointer: String,
+    diagnostics: &mut Diagnostics,
+) {
     let references = program.references();
     let is_unknown =
         |name: &&str| name.starts_with(char::is_alphabetic) && !FUNCTIONS.contains(name);
@@ -158,7 +167,7 @@ fn check_references(source: &str, program: &Program, pointer: String, notes: &mu
         let message = format!(
             "{name:?} is not a function of CEL's standard library: KrakenD skips this expression, and the embedded gateway rejects every request that needs it"
         );
-        return notes.unprotected(pointer, message);
+        return diagnostics.unprotected(pointer, message);
     }
     let stages = stages(source);
     let is_missing_in = |stage: &str, name: &str| name != "now" && !name.starts_with(stage);
@@ -169,59 +178,59 @@ fn check_references(source: &str, program: &Program, pointer: String, notes: &mu
     if stages.is_empty() {
         let message =
             "the expression mentions none of req_…, resp_… and JWT, so KrakenD never evaluates it";
-        notes.unprotected(pointer, message);
+        diagnostics.unprotected(pointer, message);
     } else if let Some((stage, name)) = pairs.find(|it| is_missing_in(it.0, it.1)) {
         let message = format!(
             "the expression contains {stage:?}, so it is also evaluated where {name} does not exist, and rejects valid requests; write separate expressions for the token, the request and the response"
         );
-        notes.doubt(pointer, message);
+        diagnostics.suspicious(pointer, message);
     }
 }
 
 /// When an expression is evaluated. KrakenD decides by substring.
 fn stages(source: &str) -> Vec<&'static str> {
-    let all = [OF_REQUESTS, OF_ANSWERS, OF_TOKENS].into_iter();
+    let all = [REQUEST_STAGE, RESPONSE_STAGE, TOKEN_STAGE].into_iter();
     all.filter(|stage| source.contains(stage)).collect()
 }
 
 /// Whether only the token check evaluates an expression.
 pub fn is_token_rule(source: &str) -> bool {
-    stages(source) == [OF_TOKENS]
+    stages(source) == [TOKEN_STAGE]
 }
 
 /// Whether an expression accepts a successful response whose body was not decoded. `None` if it does not read `resp_data`.
 pub fn passes_without_data(source: &str) -> Option<bool> {
-    let program = compiled(source).ok()?;
+    let program = compile(source).ok()?;
     if !program.references().has_variable("resp_data") {
         return None;
     }
     // Only a response with a body has a status in expressions.
-    let mut response = Answer::of(Json::empty_object());
-    response.body = Some(Body::full(Bytes::new()));
+    let mut response = ProxyResponse::from_data(LazyJson::empty_object());
+    response.body = Some(GatewayBody::full(Bytes::new()));
     let now = now();
-    let mut bindings = bind(|name| of_response(name, &response, &now));
-    bindings.push((RESPONSE_DATA, of_response_data(b"{}")));
+    let mut bindings = bind(|name| response_variable(name, &response, &now));
+    bindings.push((RESPONSE_DATA, response_data_to_cel(b"{}")));
     Some(matches!(
-        Rule::new(&program).evaluate(&bindings),
+        CelRule::new(&program).evaluate(&bindings),
         Ok(Value::Bool(true))
     ))
 }
 
-fn bind(value: impl Fn(&str) -> Option<Value>) -> Bindings {
+fn bind(value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
     let names = VARIABLES.into_iter();
     names
         .filter_map(|name| Some((name, value(name)?)))
         .collect()
 }
 
-fn compiled(source: &str) -> Result<Program, String> {
-    let program = LANGUAGE.compile(source);
+fn compile(source: &str) -> Result<Program, String> {
+    let program = CEL_ENV.compile(source);
     let program = program.map_err(|errors| format!("the expression cannot be read: {errors}"))?;
     // Names that a macro binds stand at its beginning: `roles.exists(r, r == "a")`.
-    let dense: String = source.split_whitespace().collect();
+    let compact: String = source.split_whitespace().collect();
     let is_bound = |name: &str| {
         let binds = [format!("({name},"), format!(",{name},")];
-        binds.iter().any(|it| dense.contains(it))
+        binds.iter().any(|it| compact.contains(it))
     };
     let references = program.references();
     let mut unknown = references.variables().into_iter();
@@ -237,19 +246,23 @@ fn compiled(source: &str) -> Result<Program, String> {
 }
 
 /// The rules of one stage: token, request or response.
-struct RuleSet {
-    rules: Vec<Rule>,
+struct CelRuleSet {
+    rules: Vec<CelRule>,
     workers: ValidationWorkers,
-    log: NamedLog,
+    log: PrefixedLog,
 }
 
-impl RuleSet {
+impl CelRuleSet {
     /// `None` if no expression mentions the stage.
-    fn of(options: &Options, stage: &str, log: NamedLog) -> Result<Option<Arc<Self>>, String> {
+    fn for_stage(
+        options: &JsonValue,
+        stage: &str,
+        log: PrefixedLog,
+    ) -> Result<Option<Arc<Self>>, String> {
         let sources = options.as_array().into_iter().flatten();
-        let sources = sources.filter_map(|one| one.get("check_expr")?.as_str());
+        let sources = sources.filter_map(|entry| entry.get("check_expr")?.as_str());
         let sources = sources.filter(|source| source.contains(stage));
-        let rules = sources.map(|source| Ok(Rule::new(&compiled(source)?)));
+        let rules = sources.map(|source| Ok(CelRule::new(&compile(source)?)));
         let rules = rules.collect::<Result<Vec<_>, String>>()?;
         let workers = ValidationWorkers::default();
         Ok((!rules.is_empty()).then(|| {
@@ -266,34 +279,34 @@ impl RuleSet {
     }
 
     /// Converts only the variables that a rule reads.
-    fn bind(&self, value: impl Fn(&str) -> Option<Value>) -> Bindings {
+    fn bind(&self, value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
         bind(|name| self.reads(name).then(|| value(name))?)
     }
 
     /// The number of the first rule that does not hold. `response_data` is empty unless a rule needs it.
     async fn first_failure(
         self: &Arc<Self>,
-        bindings: Bindings,
+        bindings: VariableBindings,
         response_data: Bytes,
         deadline: Instant,
-    ) -> Result<Option<usize>, CallError> {
+    ) -> Result<Option<usize>, BackendCallError> {
         let rules = self.clone();
         let evaluating = self.workers.run(response_data, move |data| {
             let mut bindings = bindings.clone();
             if !data.is_empty() {
-                bindings.push((RESPONSE_DATA, of_response_data(data)));
+                bindings.push((RESPONSE_DATA, response_data_to_cel(data)));
             }
             (0..rules.rules.len()).find(|number| !rules.holds(*number, &bindings))
         });
         let Ok(result) = timeout_at(deadline, evaluating).await else {
             self.log
                 .error("the expressions were not evaluated within the timeout");
-            return Err(CallError::Timeout);
+            return Err(BackendCallError::Timeout);
         };
-        result.map_err(CallError::from_response_budget)
+        result.map_err(BackendCallError::from_response_budget)
     }
 
-    fn holds(&self, number: usize, bindings: &Bindings) -> bool {
+    fn holds(&self, number: usize, bindings: &VariableBindings) -> bool {
         let result = self.rules[number].evaluate(bindings);
         let holds = matches!(result, Ok(Value::Bool(true)));
         let line = format_args!("expression #{number} returned {result:?}");
@@ -307,14 +320,18 @@ impl RuleSet {
 }
 
 struct CelLayer {
-    request_rules: Option<Arc<RuleSet>>,
-    response_rules: Option<Arc<RuleSet>>,
+    request_rules: Option<Arc<CelRuleSet>>,
+    response_rules: Option<Arc<CelRuleSet>>,
     next: NextProxy,
 }
 
-pub fn wrap(options: &Options, next: NextProxy, place: &Place<'_>) -> Result<NextProxy, String> {
-    let request_rules = RuleSet::of(options, OF_REQUESTS, place.log_of("CEL"))?;
-    let response_rules = RuleSet::of(options, OF_ANSWERS, place.log_of("CEL"))?;
+pub fn wrap(
+    options: &JsonValue,
+    next: NextProxy,
+    context: &BuildContext<'_>,
+) -> Result<NextProxy, String> {
+    let request_rules = CelRuleSet::for_stage(options, REQUEST_STAGE, context.layer_log("CEL"))?;
+    let response_rules = CelRuleSet::for_stage(options, RESPONSE_STAGE, context.layer_log("CEL"))?;
     if request_rules.is_none() && response_rules.is_none() {
         return Ok(next);
     }
@@ -326,17 +343,17 @@ pub fn wrap(options: &Options, next: NextProxy, place: &Place<'_>) -> Result<Nex
 }
 
 impl CelLayer {
-    async fn pass(&self, request: Box<Request>) -> Result<Answer, CallError> {
+    async fn handle(&self, request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let (now, deadline) = (now(), request.deadline);
         if let Some(rules) = &self.request_rules {
-            let bindings = rules.bind(|name| of_request(name, &request, &now));
+            let bindings = rules.bind(|name| request_variable(name, &request, &now));
             if let Some(number) = rules
                 .first_failure(bindings, Bytes::new(), deadline)
                 .await?
             {
-                let mut refusal = denied(number);
-                refusal.is_skip = true;
-                return Err(CallError::Refused(refusal));
+                let mut rejection = rejection_by_rule(number);
+                rejection.is_skip = true;
+                return Err(BackendCallError::Rejected(rejection));
             }
         }
         let response = self.next.call(request).await?;
@@ -348,43 +365,49 @@ impl CelLayer {
         else {
             return Ok(response);
         };
-        let bindings = rules.bind(|name| of_response(name, &response, &now));
+        let bindings = rules.bind(|name| response_variable(name, &response, &now));
         let data = rules.reads(RESPONSE_DATA).then(|| response.data.to_bytes());
         match rules
             .first_failure(bindings, data.unwrap_or_default(), deadline)
             .await?
         {
-            Some(number) => Err(CallError::Refused(denied(number))),
+            Some(number) => Err(BackendCallError::Rejected(rejection_by_rule(number))),
             None => Ok(response),
         }
     }
 }
 
 impl Proxy for CelLayer {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
-        self.pass(request).boxed()
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
+        self.handle(request).boxed()
     }
 }
 
-fn denied(number: usize) -> Box<Refusal> {
+fn rejection_by_rule(number: usize) -> Box<RejectionError> {
     let message = format!("request aborted by evaluator #{number}");
-    Box::new(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, message))
+    Box::new(RejectionError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        message,
+    ))
 }
 
 /// What an endpoint's expressions ask of a token, which its check calls.
-pub struct TokenChecks(Arc<RuleSet>);
+pub struct CelTokenRules(Arc<CelRuleSet>);
 
-impl TokenChecks {
+impl CelTokenRules {
     /// `None` where no expression speaks of tokens.
-    pub fn of(options: &Options, log: NamedLog) -> Result<Option<Self>, String> {
-        Ok(RuleSet::of(options, OF_TOKENS, log)?.map(Self))
+    pub fn from_options(options: &JsonValue, log: PrefixedLog) -> Result<Option<Self>, String> {
+        Ok(CelRuleSet::for_stage(options, TOKEN_STAGE, log)?.map(Self))
     }
 
     /// Whether a token with these claims passes.
-    pub async fn pass(&self, claims: &Options) -> bool {
+    pub async fn accepts(&self, claims: &JsonValue) -> bool {
         let now = now();
         let bindings = self.0.bind(|name| match name {
-            "JWT" => Some(of_json(claims)),
+            "JWT" => Some(json_to_cel(claims)),
             "now" => Some(now.as_str().into()),
             _ => None,
         });
@@ -401,25 +424,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::layers::Log;
+    use crate::layers::GatewayLog;
 
-    fn found(options: Options) -> Vec<String> {
-        let mut notes = Notes::default();
-        check(&options, &mut notes);
-        let found = notes.found.into_iter();
-        found
-            .map(|note| format!("{}: {}", note.pointer, note.message))
+    fn messages(options: JsonValue) -> Vec<String> {
+        let mut diagnostics = Diagnostics::default();
+        check(&options, &mut diagnostics);
+        let messages = diagnostics.entries.into_iter();
+        messages
+            .map(|diagnostic| format!("{}: {}", diagnostic.pointer, diagnostic.message))
             .collect()
     }
 
     #[test]
-    fn an_expression_that_could_never_be_asked_is_an_error() {
-        let fine = json!([
+    fn an_expression_that_could_never_be_evaluated_is_an_error() {
+        let valid = json!([
             {"check_expr": "int(req_params.Id) % 3 == 0"},
             {"check_expr": "JWT.roles.exists(r, r == 'a') && timestamp(now).getHours() < 25"}
         ]);
-        assert_eq!(found(fine), [""; 0]);
-        for (expression, words) in [
+        assert_eq!(messages(valid), [""; 0]);
+        for (expression, expected) in [
             ("req_method ==", "cannot be read"),
             ("request.method == 'GET'", "is not a known variable"),
             ("now != ''", "KrakenD never evaluates it"),
@@ -430,25 +453,38 @@ mod tests {
             ("JWT.sub == req_params.Id", "where JWT does not exist"),
             ("JWT.required", "contains \"req\""),
         ] {
-            let found = found(json!([{"check_expr": expression}]));
-            assert!(found.len() == 1 && found[0].contains(words), "{found:?}");
+            let messages = messages(json!([{"check_expr": expression}]));
+            assert!(
+                messages.len() == 1 && messages[0].contains(expected),
+                "{messages:?}"
+            );
         }
-        assert_eq!(found(json!([{}])).len(), 1);
-        assert_eq!(found(json!({"check_expr": "true"})).len(), 1);
+        assert_eq!(messages(json!([{}])).len(), 1);
+        assert_eq!(messages(json!({"check_expr": "true"})).len(), 1);
     }
 
     #[tokio::test]
-    async fn a_token_passes_when_all_that_is_asked_of_it_is_so() {
+    async fn a_token_passes_only_if_all_token_rules_hold() {
         let options = json!([
             {"check_expr": "size(JWT.roles) > 1"},
             {"check_expr": "JWT.level >= 2 && now.startsWith('2')"},
             {"check_expr": "req_method == 'GET'"}
         ]);
-        let log = NamedLog::new(&Arc::new(Log::none()), "");
-        let checks = TokenChecks::of(&options, log.clone()).unwrap().unwrap();
-        assert!(checks.pass(&json!({"roles": ["a", "b"], "level": 2})).await);
-        assert!(!checks.pass(&json!({"roles": ["a"], "level": 2})).await);
-        assert!(!checks.pass(&json!({"roles": ["a", "b"]})).await);
-        assert!(TokenChecks::of(&json!([]), log).unwrap().is_none());
+        let log = PrefixedLog::new(&Arc::new(GatewayLog::disabled()), "");
+        let checks = CelTokenRules::from_options(&options, log.clone())
+            .unwrap()
+            .unwrap();
+        assert!(
+            checks
+                .accepts(&json!({"roles": ["a", "b"], "level": 2}))
+                .await
+        );
+        assert!(!checks.accepts(&json!({"roles": ["a"], "level": 2})).await);
+        assert!(!checks.accepts(&json!({"roles": ["a", "b"]})).await);
+        assert!(
+            CelTokenRules::from_options(&json!([]), log)
+                .unwrap()
+                .is_none()
+        );
     }
 }

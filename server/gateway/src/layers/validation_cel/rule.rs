@@ -8,21 +8,21 @@ use cel::common::value::CowVal;
 use cel::context::VariableResolver;
 use cel::{Context, Program, ResolveResult, Value};
 
-use super::{LANGUAGE, VARIABLES};
+use super::{CEL_ENV, VARIABLES};
 use crate::interrupt;
 
 /// A variable that is always true, and that no source text can name.
 const CHECKPOINT: &str = "@checkpoint";
 
 /// The values of variables, by name.
-pub(super) type Bindings = Vec<(&'static str, Value)>;
+pub(super) type VariableBindings = Vec<(&'static str, Value)>;
 
-pub(super) struct Rule {
+pub(super) struct CelRule {
     expression: IdedExpr,
     variables: Vec<&'static str>,
 }
 
-impl Rule {
+impl CelRule {
     pub fn new(program: &Program) -> Self {
         let references = program.references();
         let variables = VARIABLES.into_iter();
@@ -38,8 +38,8 @@ impl Rule {
         self.variables.contains(&variable)
     }
 
-    pub fn evaluate(&self, bindings: &Bindings) -> ResolveResult {
-        let mut context = Context::with_env(LANGUAGE.clone());
+    pub fn evaluate(&self, bindings: &VariableBindings) -> ResolveResult {
+        let mut context = Context::with_env(CEL_ENV.clone());
         context.set_variable_resolver(&CheckpointResolver);
         for (name, value) in bindings.iter().filter(|it| self.reads(it.0)) {
             context.add_variable_from_value(*name, value.clone());
@@ -129,7 +129,7 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::interrupt::Trigger;
+    use crate::interrupt::InterruptTrigger;
 
     #[test]
     fn every_kind_of_loop_keeps_its_result_and_can_be_interrupted() {
@@ -143,9 +143,9 @@ mod tests {
             "JWT.filter(x, x < 2).size() == 2",
             "[JWT].all(l, {'a': [l.all(x, x < 200)]}.a[0])",
         ] {
-            let rule = Rule::new(&LANGUAGE.compile(source).unwrap());
+            let rule = CelRule::new(&CEL_ENV.compile(source).unwrap());
             assert_eq!(rule.evaluate(&bindings), Ok(true.into()), "{source}");
-            let overdue = Trigger::Deadline(Instant::now());
+            let overdue = InterruptTrigger::Deadline(Instant::now());
             assert_eq!(
                 interrupt::run(overdue, || rule.evaluate(&bindings)),
                 None,

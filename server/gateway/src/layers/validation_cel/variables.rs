@@ -8,7 +8,7 @@ use chrono::{Local, SecondsFormat};
 use http::HeaderMap;
 use serde_json::Value as JsonValue;
 
-use crate::engine::{Answer, Request};
+use crate::engine::{ProxyRequest, ProxyResponse};
 use crate::layers::go_names;
 
 pub(super) const RESPONSE_DATA: &str = "resp_data";
@@ -17,7 +17,7 @@ pub(super) fn now() -> String {
     Local::now().to_rfc3339_opts(SecondsFormat::Secs, true)
 }
 
-pub(super) fn of_request(name: &str, request: &Request, now: &str) -> Option<Value> {
+pub(super) fn request_variable(name: &str, request: &ProxyRequest, now: &str) -> Option<Value> {
     Some(match name {
         "now" => now.into(),
         "req_method" => request.method.as_str().into(),
@@ -27,7 +27,7 @@ pub(super) fn of_request(name: &str, request: &Request, now: &str) -> Option<Val
             let params = params.map(|(name, value)| (go_names::param(name), value.clone()));
             params.collect::<HashMap<_, _>>().into()
         }
-        "req_headers" => of_headers(&request.headers),
+        "req_headers" => headers_to_cel(&request.headers),
         "req_querystring" => {
             let mut query = HashMap::<String, Vec<String>>::new();
             for (name, value) in &request.query {
@@ -40,7 +40,7 @@ pub(super) fn of_request(name: &str, request: &Request, now: &str) -> Option<Val
 }
 
 /// All but [`RESPONSE_DATA`], which may be too large to convert on a serving thread.
-pub(super) fn of_response(name: &str, response: &Answer, now: &str) -> Option<Value> {
+pub(super) fn response_variable(name: &str, response: &ProxyResponse, now: &str) -> Option<Value> {
     Some(match name {
         "now" => now.into(),
         "resp_completed" => Value::Bool(response.is_complete),
@@ -49,20 +49,20 @@ pub(super) fn of_response(name: &str, response: &Answer, now: &str) -> Option<Va
             let status = response.body.as_ref().map(|_| response.status.as_u16());
             Value::Int(status.unwrap_or_default().into())
         }
-        "resp_metadata_headers" => of_headers(&response.headers),
+        "resp_metadata_headers" => headers_to_cel(&response.headers),
         _ => return None,
     })
 }
 
 /// A response without data has an empty map. Data that is too deep to parse is `null`.
-pub(super) fn of_response_data(json: &[u8]) -> Value {
+pub(super) fn response_data_to_cel(json: &[u8]) -> Value {
     match serde_json::from_slice(json) {
         Ok(JsonValue::Null) => HashMap::<String, Value>::new().into(),
-        parsed => of_json(&parsed.unwrap_or_default()),
+        parsed => json_to_cel(&parsed.unwrap_or_default()),
     }
 }
 
-fn of_headers(headers: &HeaderMap) -> Value {
+fn headers_to_cel(headers: &HeaderMap) -> Value {
     let all = headers.keys().map(|name| {
         let values = headers.get_all(name).iter();
         let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
@@ -71,7 +71,7 @@ fn of_headers(headers: &HeaderMap) -> Value {
     all.collect::<HashMap<_, _>>().into()
 }
 
-pub(super) fn of_json(json: &JsonValue) -> Value {
+pub(super) fn json_to_cel(json: &JsonValue) -> Value {
     match json {
         JsonValue::Null => Value::Null,
         JsonValue::Bool(flag) => Value::Bool(*flag),
@@ -80,10 +80,10 @@ pub(super) fn of_json(json: &JsonValue) -> Value {
             (None, number) => Value::Float(number.unwrap_or_default()),
         },
         JsonValue::String(text) => text.as_str().into(),
-        JsonValue::Array(items) => Value::List(Arc::new(items.iter().map(of_json).collect())),
+        JsonValue::Array(items) => Value::List(Arc::new(items.iter().map(json_to_cel).collect())),
         JsonValue::Object(members) => {
             let members = members.iter();
-            let members = members.map(|(name, value)| (name.clone(), of_json(value)));
+            let members = members.map(|(name, value)| (name.clone(), json_to_cel(value)));
             members.collect::<HashMap<_, _>>().into()
         }
     }

@@ -70,7 +70,7 @@ pub(super) struct MeteredJson;
 pub(super) struct MeteredNode<T>(T);
 
 type ValueNode<'a> = MeteredNode<&'a Value>;
-type Members = serde_json::Map<String, Value>;
+type ObjectMembers = serde_json::Map<String, Value>;
 
 pub(super) fn node(value: &Value) -> ValueNode<'_> {
     checkpoint();
@@ -96,7 +96,7 @@ impl Json for MeteredJson {
 }
 
 impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
-    type Object = MeteredNode<&'a Members>;
+    type Object = MeteredNode<&'a ObjectMembers>;
     type Array = MeteredNode<&'a [Value]>;
     type Number = &'a serde_json::Number;
 
@@ -148,7 +148,7 @@ impl<'a> Node<'a, MeteredJson> for ValueNode<'a> {
     }
 }
 
-impl<'a> Object<'a, MeteredJson> for MeteredNode<&'a Members> {
+impl<'a> Object<'a, MeteredJson> for MeteredNode<&'a ObjectMembers> {
     type Node = ValueNode<'a>;
     type MemberName = &'a str;
     type MembersIter =

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::StatusCode;
-use jsonschema::error::{TypeKind, ValidationErrorKind as Kind};
+use jsonschema::error::{TypeKind, ValidationErrorKind as ErrorKind};
 use jsonschema::{PatternOptions, PatternSyntax, Registry, ValidationError, Validator};
 use serde_json::{Value, json};
 
 use self::metered_json::{MeteredJson, node, with_error_limit};
 use self::patterns::OriginalPatterns;
-use super::{Notes, Place};
-use crate::engine::{Answer, CallError, NextProxy, Proxy, Refusal, Request};
+use super::{BuildContext, Diagnostics};
+use crate::engine::{
+    BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, RejectionError,
+};
 use crate::offload::ValidationWorkers;
 
 /// Upper bound on the errors in one response.
@@ -24,28 +26,28 @@ const MAX_ERRORS: usize = 50;
 
 const SCHEMA_URI: &str = "json-schema:///endpoint.json";
 
-struct Validation {
-    schema: Arc<Schema>,
+struct JsonSchemaLayer {
+    schema: Arc<CompiledSchema>,
     workers: ValidationWorkers,
     next: NextProxy,
 }
 
-struct Schema {
+struct CompiledSchema {
     validator: Validator<MeteredJson>,
     patterns: OriginalPatterns,
 }
 
-pub fn check(schema: &Value, notes: &mut Notes) {
-    if let Err(why) = compile(schema) {
-        let message = format!("{why}; correct the schema, or KrakenD accepts every body");
-        notes.error("", message);
-        notes.mark_last_as_unprotected();
+pub fn check(schema: &Value, diagnostics: &mut Diagnostics) {
+    if let Err(reason) = compile(schema) {
+        let message = format!("{reason}; correct the schema, or KrakenD accepts every body");
+        diagnostics.error("", message);
+        diagnostics.mark_last_as_unprotected();
     }
 }
 
-pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy, String> {
+pub fn wrap(schema: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
     let schema = Arc::new(compile(schema)?);
-    Ok(Arc::new(Validation {
+    Ok(Arc::new(JsonSchemaLayer {
         schema,
         workers: ValidationWorkers::default(),
         next,
@@ -53,7 +55,7 @@ pub fn wrap(schema: &Value, next: NextProxy, _: &Place<'_>) -> Result<NextProxy,
 }
 
 /// Compiles with KrakenD's formats and Go's regular expressions. Nothing is fetched: a schema must contain all that it refers to.
-fn compile(schema: &Value) -> Result<Schema, String> {
+fn compile(schema: &Value) -> Result<CompiledSchema, String> {
     let mut options = jsonschema::options_for::<MeteredJson>()
         .with_pattern_options(
             PatternOptions::regex()
@@ -83,7 +85,7 @@ fn compile(schema: &Value) -> Result<Schema, String> {
         let built = options.with_registry(&registry).build(&root);
         validator = built.map_err(|error| format_schema_error(&error))?;
     }
-    Ok(Schema {
+    Ok(CompiledSchema {
         validator,
         patterns,
     })
@@ -91,7 +93,7 @@ fn compile(schema: &Value) -> Result<Schema, String> {
 
 fn format_schema_error(error: &ValidationError<'_>) -> String {
     let advice = match error.kind() {
-        Kind::Referencing(_) => {
+        ErrorKind::Referencing(_) => {
             ". Other files do not travel with a version, so put their definitions into `$defs`"
         }
         _ => "",
@@ -99,25 +101,27 @@ fn format_schema_error(error: &ValidationError<'_>) -> String {
     format!("the schema cannot be used: {error}{advice}")
 }
 
-impl Validation {
-    async fn run(&self, mut request: Box<Request>) -> Result<Answer, CallError> {
+impl JsonSchemaLayer {
+    async fn run(&self, mut request: Box<ProxyRequest>) -> Result<ProxyResponse, BackendCallError> {
         let body = request.body.read(request.deadline).await?;
         let schema = self.schema.clone();
-        let checking = self.workers.run(body, move |body| schema.rejection(body));
+        let checking = self
+            .workers
+            .run(body, move |body| schema.rejection_message(body));
         let checked = tokio::time::timeout_at(request.deadline, checking).await;
-        let checked = checked.map_err(|_| CallError::Timeout)?;
-        match checked.map_err(CallError::from_request_budget)? {
+        let checked = checked.map_err(|_| BackendCallError::Timeout)?;
+        match checked.map_err(BackendCallError::from_request_budget)? {
             None => self.next.call(request).await,
             Some(message) => {
-                let refusal = Refusal::new(StatusCode::BAD_REQUEST, message);
-                Err(CallError::Refused(Box::new(refusal)))
+                let rejection = RejectionError::new(StatusCode::BAD_REQUEST, message);
+                Err(BackendCallError::Rejected(Box::new(rejection)))
             }
         }
     }
 }
 
-impl Schema {
-    fn rejection(&self, body: &[u8]) -> Option<String> {
+impl CompiledSchema {
+    fn rejection_message(&self, body: &[u8]) -> Option<String> {
         if body.is_empty() {
             return Some("could not validate an empty body".to_owned());
         }
@@ -139,34 +143,37 @@ impl Schema {
         let mut lines: Vec<(String, String)> = Vec::new();
         let mut missing: Vec<(String, Vec<String>)> = Vec::new();
         for error in errors.into_iter().take(MAX_ERRORS) {
-            let place = error.instance_path().as_str().to_owned();
-            if let Kind::Required { property } = error.kind() {
+            let pointer = error.instance_path().as_str().to_owned();
+            if let ErrorKind::Required { property } = error.kind() {
                 let name = quoted(property.as_str().unwrap_or_default());
-                match missing.last_mut().filter(|(at, _)| *at == place) {
+                match missing
+                    .last_mut()
+                    .filter(|(previous, _)| *previous == pointer)
+                {
                     Some((_, names)) => names.push(name),
-                    None => missing.push((place, vec![name])),
+                    None => missing.push((pointer, vec![name])),
                 }
                 continue;
             }
-            let why = why(error.kind(), error.instance(), &self.patterns)
+            let reason = krakend_message(error.kind(), error.instance(), &self.patterns)
                 .unwrap_or_else(|| error.to_string());
-            lines.push((place, why));
+            lines.push((pointer, reason));
         }
-        let missing = missing.into_iter().map(|(place, names)| {
-            let what = if names.len() == 1 {
+        let missing = missing.into_iter().map(|(pointer, names)| {
+            let noun = if names.len() == 1 {
                 "property"
             } else {
                 "properties"
             };
-            (place, format!("missing {what} {}", names.join(", ")))
+            (pointer, format!("missing {noun} {}", names.join(", ")))
         });
         let lines = missing.chain(lines);
-        let lines = lines.map(|(place, why)| format!("- at {}: {why}", quoted(&place)));
+        let lines = lines.map(|(pointer, reason)| format!("- at {}: {reason}", quoted(&pointer)));
         lines.collect::<Vec<_>>().join("\n")
     }
 }
 
-fn why(kind: &Kind, value: &Value, patterns: &OriginalPatterns) -> Option<String> {
+fn krakend_message(kind: &ErrorKind, value: &Value, patterns: &OriginalPatterns) -> Option<String> {
     let items = value.as_array().map_or(0, Vec::len);
     let properties = value.as_object().map_or(0, serde_json::Map::len);
     let length = value.as_str().map_or(0, |text| text.chars().count());
@@ -174,7 +181,7 @@ fn why(kind: &Kind, value: &Value, patterns: &OriginalPatterns) -> Option<String
         Some(format!("{name}: got {got}, want {want}"))
     };
     match kind {
-        Kind::Type { kind } => {
+        ErrorKind::Type { kind } => {
             let want = match kind {
                 TypeKind::Single(one) => one.to_string(),
                 TypeKind::Multiple(several) => {
@@ -184,41 +191,43 @@ fn why(kind: &Kind, value: &Value, patterns: &OriginalPatterns) -> Option<String
             };
             Some(format!("got {}, want {want}", type_name(value)))
         }
-        Kind::AdditionalProperties { unexpected } => {
+        ErrorKind::AdditionalProperties { unexpected } => {
             let names: Vec<_> = unexpected.iter().map(|name| quoted(name)).collect();
             Some(format!(
                 "additional properties {} not allowed",
                 names.join(", ")
             ))
         }
-        Kind::Enum { options } => {
+        ErrorKind::Enum { options } => {
             let options = options.as_array()?;
-            let texts: Vec<_> = options.iter().map(shown).collect::<Option<_>>()?;
+            let texts: Vec<_> = options.iter().map(format_scalar).collect::<Option<_>>()?;
             let one_of = if texts.len() == 1 { "" } else { "one of " };
             Some(format!("value must be {one_of}{}", texts.join(", ")))
         }
-        Kind::Constant { expected_value } => {
-            Some(format!("value must be {}", shown(expected_value)?))
+        ErrorKind::Constant { expected_value } => {
+            Some(format!("value must be {}", format_scalar(expected_value)?))
         }
-        Kind::Pattern { pattern } => {
+        ErrorKind::Pattern { pattern } => {
             let text = quoted(value.as_str()?);
             let pattern = patterns.get(pattern).unwrap_or(pattern);
             Some(format!("{text} does not match pattern {}", quoted(pattern)))
         }
-        Kind::Format { format } => Some(format!("{} is not valid {format}", shown(value)?)),
-        Kind::Minimum { limit } => compared("minimum", value, limit),
-        Kind::Maximum { limit } => compared("maximum", value, limit),
-        Kind::ExclusiveMinimum { limit } => compared("exclusiveMinimum", value, limit),
-        Kind::ExclusiveMaximum { limit } => compared("exclusiveMaximum", value, limit),
-        Kind::MinLength { limit } => compared("minLength", &length, limit),
-        Kind::MaxLength { limit } => compared("maxLength", &length, limit),
-        Kind::MinItems { limit } => compared("minItems", &items, limit),
-        Kind::MaxItems { limit } => compared("maxItems", &items, limit),
-        Kind::MinProperties { limit } => compared("minProperties", &properties, limit),
-        Kind::MaxProperties { limit } => compared("maxProperties", &properties, limit),
-        Kind::AnyOf { .. } => Some("'anyOf' failed".to_owned()),
-        Kind::OneOfNotValid { .. } => Some("'oneOf' failed, none matched".to_owned()),
-        Kind::Not { .. } => Some("'not' failed".to_owned()),
+        ErrorKind::Format { format } => {
+            Some(format!("{} is not valid {format}", format_scalar(value)?))
+        }
+        ErrorKind::Minimum { limit } => compared("minimum", value, limit),
+        ErrorKind::Maximum { limit } => compared("maximum", value, limit),
+        ErrorKind::ExclusiveMinimum { limit } => compared("exclusiveMinimum", value, limit),
+        ErrorKind::ExclusiveMaximum { limit } => compared("exclusiveMaximum", value, limit),
+        ErrorKind::MinLength { limit } => compared("minLength", &length, limit),
+        ErrorKind::MaxLength { limit } => compared("maxLength", &length, limit),
+        ErrorKind::MinItems { limit } => compared("minItems", &items, limit),
+        ErrorKind::MaxItems { limit } => compared("maxItems", &items, limit),
+        ErrorKind::MinProperties { limit } => compared("minProperties", &properties, limit),
+        ErrorKind::MaxProperties { limit } => compared("maxProperties", &properties, limit),
+        ErrorKind::AnyOf { .. } => Some("'anyOf' failed".to_owned()),
+        ErrorKind::OneOfNotValid { .. } => Some("'oneOf' failed, none matched".to_owned()),
+        ErrorKind::Not { .. } => Some("'not' failed".to_owned()),
         _ => None,
     }
 }
@@ -235,7 +244,7 @@ fn type_name(value: &Value) -> &'static str {
 }
 
 /// `None` for what has parts.
-fn shown(value: &Value) -> Option<String> {
+fn format_scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(quoted(text)),
         Value::Array(_) | Value::Object(_) => None,
@@ -248,8 +257,11 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-impl Proxy for Validation {
-    fn call(&self, request: Box<Request>) -> BoxFuture<'_, Result<Answer, CallError>> {
+impl Proxy for JsonSchemaLayer {
+    fn call(
+        &self,
+        request: Box<ProxyRequest>,
+    ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>> {
         self.run(request).boxed()
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 pub(super) type OriginalPatterns = BTreeMap<String, String>;
 
 /// Keywords whose values are data.
-const DATA: [&str; 4] = ["const", "default", "enum", "examples"];
+const DATA_KEYWORDS: [&str; 4] = ["const", "default", "enum", "examples"];
 
 /// Keywords whose values map arbitrary names to schemas.
 const SCHEMA_MAPS: [&str; 6] = [
@@ -71,7 +71,7 @@ fn rewrite(schema: &mut Value, replace: &mut dyn FnMut(&str) -> String) {
                     rewrite(schema, replace);
                 }
             }
-            (keyword, _) if DATA.contains(&keyword) => {}
+            (keyword, _) if DATA_KEYWORDS.contains(&keyword) => {}
             (_, value) => rewrite(value, replace),
         }
     }

@@ -9,7 +9,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use crate::tls::certificate::{self, Usage};
+use crate::tls::certificate::{self, CertificateUsage};
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
@@ -45,7 +45,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if certificate::is_trust_anchor(leaf, &self.trusted, Usage::Client, now)
+        if certificate::is_trust_anchor(leaf, &self.trusted, CertificateUsage::Client, now)
             || certificate::is_trusted_v1_client(leaf, &self.trusted, now)
         {
             return Ok(ClientCertVerified::assertion());

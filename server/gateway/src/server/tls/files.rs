@@ -10,31 +10,31 @@ use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 
 use super::client_verifier::ClientVerifier;
-use super::settings::{Authorities, KeyFiles, TlsSettings};
-use crate::tls::{self, Stamps, TlsError, certificates, named};
+use super::settings::{ClientCaSettings, KeyPairFiles, TlsSettings};
+use crate::tls::{self, FileChangeStamps, TlsError, load_certificates, message_with_path};
 
 /// Settings of TLS with the files that they name.
 #[derive(Clone, Debug)]
-pub struct Tls {
+pub struct LoadedServerTls {
     settings: TlsSettings,
     pub(in crate::server) config: Arc<ServerConfig>,
-    stamps: Stamps,
+    stamps: FileChangeStamps,
     /// The contents of `ca_certs`.
-    client_authorities: Vec<CertificateDer<'static>>,
+    client_cas: Vec<CertificateDer<'static>>,
 }
 
-impl Tls {
+impl LoadedServerTls {
     /// Reads the files. May wait for the disk.
     pub fn load(settings: TlsSettings) -> Result<Self, TlsError> {
         // Before the files: one that changes meanwhile is read once more.
         let stamps = stamps(&settings);
-        let client_authorities = client_authorities(&settings)?;
-        let config = Arc::new(server_config(&settings, &client_authorities)?);
+        let client_cas = client_cas(&settings)?;
+        let config = Arc::new(server_config(&settings, &client_cas)?);
         Ok(Self {
             settings,
             config,
             stamps,
-            client_authorities,
+            client_cas,
         })
     }
 
@@ -43,91 +43,105 @@ impl Tls {
     }
 
     /// Whether no file of `ca_certs` has lost an authority since `earlier` was loaded.
-    pub(in crate::server) fn has_authorities_of(&self, earlier: &Self) -> bool {
-        let mut earlier = earlier.client_authorities.iter();
-        earlier.all(|it| self.client_authorities.contains(it))
+    pub(in crate::server) fn has_all_cas_of(&self, earlier: &Self) -> bool {
+        let mut earlier = earlier.client_cas.iter();
+        earlier.all(|it| self.client_cas.contains(it))
     }
 
     /// Whether a file has changed since it was read.
-    pub(in crate::server) fn is_old(&self) -> bool {
+    pub(in crate::server) fn have_files_changed(&self) -> bool {
         stamps(&self.settings) != self.stamps
     }
 }
 
-fn stamps(settings: &TlsSettings) -> Stamps {
+fn stamps(settings: &TlsSettings) -> FileChangeStamps {
     let keys = settings.keys.iter();
     let keys = keys.flat_map(|pair| [&pair.certificate, &pair.key]);
-    let authorities = settings.clients.iter().flat_map(|clients| &clients.files);
-    Stamps::of(keys.chain(authorities))
+    let ca_files = settings
+        .client_cas
+        .iter()
+        .flat_map(|clients| &clients.files);
+    FileChangeStamps::read(keys.chain(ca_files))
 }
 
 fn server_config(
     settings: &TlsSettings,
-    client_authorities: &[CertificateDer<'static>],
+    client_cas: &[CertificateDer<'static>],
 ) -> Result<ServerConfig, TlsError> {
-    let provider = settings.spoken.provider();
-    let keys = settings.keys.iter().map(|pair| certified(pair, &provider));
-    let certificates = Certificates(keys.collect::<Result<_, _>>()?);
-    let failed = |error: rustls::Error| TlsError::new("tls", error.to_string());
+    let provider = settings.protocols.provider();
+    let keys = settings
+        .keys
+        .iter()
+        .map(|pair| load_key_pair(pair, &provider));
+    let certificates = ServerCertResolver(keys.collect::<Result<_, _>>()?);
+    let to_error = |error: rustls::Error| TlsError::new("tls", error.to_string());
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&settings.spoken.versions())
-        .map_err(failed)?;
-    let builder = match &settings.clients {
+        .with_protocol_versions(&settings.protocols.versions())
+        .map_err(to_error)?;
+    let builder = match &settings.client_cas {
         None => builder.with_no_client_auth(),
-        Some(clients) => {
-            let anchors = trust_anchors(clients, client_authorities, &settings.keys)?;
+        Some(ca_settings) => {
+            let anchors = trust_anchors(ca_settings, client_cas, &settings.keys)?;
             let verifier = ClientVerifier::new(anchors, provider);
-            let failed = |error| TlsError::new("tls.ca_certs", format!("{error}"));
-            builder.with_client_cert_verifier(Arc::new(verifier.map_err(failed)?))
+            let to_error = |error| TlsError::new("tls.ca_certs", format!("{error}"));
+            builder.with_client_cert_verifier(Arc::new(verifier.map_err(to_error)?))
         }
     };
     let mut config = builder.with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    config.ticketer = ring::Ticketer::new().map_err(failed)?;
+    config.ticketer = ring::Ticketer::new().map_err(to_error)?;
     Ok(config)
 }
 
-fn certified(pair: &KeyFiles, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, TlsError> {
-    let at = |key: &str| format!("{}.{key}", pair.at);
-    let certificate = (&*pair.certificate, &*at("public_key"));
-    tls::certified(certificate, (&pair.key, &at("private_key")), provider)
+fn load_key_pair(
+    pair: &KeyPairFiles,
+    provider: &CryptoProvider,
+) -> Result<Arc<CertifiedKey>, TlsError> {
+    let setting_path = |key: &str| format!("{}.{key}", pair.setting_path);
+    let certificate = (&*pair.certificate, &*setting_path("public_key"));
+    tls::load_certified_key(
+        certificate,
+        (&pair.key, &setting_path("private_key")),
+        provider,
+    )
 }
 
-fn client_authorities(settings: &TlsSettings) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let mut authorities = Vec::new();
-    for path in settings.clients.iter().flat_map(|it| &it.files) {
-        for certificate in certificates(path, "tls.ca_certs")? {
+fn client_cas(settings: &TlsSettings) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let mut cas = Vec::new();
+    for path in settings.client_cas.iter().flat_map(|it| &it.files) {
+        for certificate in load_certificates(path, "tls.ca_certs")? {
             let parsed = RootCertStore::empty().add(certificate.clone());
-            parsed
-                .map_err(|error| TlsError::new("tls.ca_certs", named(path, &error.to_string())))?;
-            authorities.push(certificate);
+            parsed.map_err(|error| {
+                TlsError::new("tls.ca_certs", message_with_path(path, &error.to_string()))
+            })?;
+            cas.push(certificate);
         }
     }
-    Ok(authorities)
+    Ok(cas)
 }
 
 /// As KrakenD: the machine's authorities, the configured ones, and the gateway's own certificates.
 fn trust_anchors(
-    clients: &Authorities,
+    ca_settings: &ClientCaSettings,
     configured: &[CertificateDer<'static>],
-    keys: &[KeyFiles],
+    keys: &[KeyPairFiles],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let mut anchors = Vec::new();
-    if clients.system {
+    if ca_settings.trusts_system_cas {
         anchors.extend(rustls_native_certs::load_native_certs().certs);
     }
     anchors.extend_from_slice(configured);
     for pair in keys {
-        anchors.extend(certificates(&pair.certificate, &pair.at)?);
+        anchors.extend(load_certificates(&pair.certificate, &pair.setting_path)?);
     }
     Ok(anchors)
 }
 
 /// Chooses as Go does: the first certificate for the client's name that it can verify, or else the first.
 #[derive(Debug)]
-struct Certificates(Vec<Arc<CertifiedKey>>);
+struct ServerCertResolver(Vec<Arc<CertifiedKey>>);
 
-impl ResolvesServerCert for Certificates {
+impl ResolvesServerCert for ServerCertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let usable = |it: &&Arc<CertifiedKey>| {
             let scheme = it.key.choose_scheme(hello.signature_schemes());
@@ -135,14 +149,16 @@ impl ResolvesServerCert for Certificates {
         };
         let name = hello.server_name();
         let name = name.and_then(|name| ServerName::try_from(name).ok());
-        let is_for = |it: &&Arc<CertifiedKey>| {
+        let matches_name = |it: &&Arc<CertifiedKey>| {
             let parsed = it.end_entity_cert().ok().map(ParsedCertificate::try_from);
             let parsed = parsed.and_then(Result::ok);
             let both = parsed.zip(name.as_ref());
             both.is_some_and(|(parsed, name)| verify_server_name(&parsed, name).is_ok())
         };
-        let all = || self.0.iter().filter(usable);
-        let chosen = all().find(is_for).or_else(|| all().next());
+        let candidates = || self.0.iter().filter(usable);
+        let chosen = candidates()
+            .find(matches_name)
+            .or_else(|| candidates().next());
         chosen.or(self.0.first()).cloned()
     }
 }

@@ -4,47 +4,47 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 
-use crate::tls::{Side, Spoken, TlsError, is_true, texts};
+use crate::tls::{TlsConfigSection, TlsError, TlsProtocols, is_true, strings};
 
-const SIDE: Side = Side {
-    section: "tls",
-    others: "clients",
+const SIDE: TlsConfigSection = TlsConfigSection {
+    name: "tls",
+    peers: "clients",
 };
 
 /// How a port ends TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
     /// At least one.
-    pub(super) keys: Vec<KeyFiles>,
-    pub(super) spoken: Spoken,
+    pub(super) keys: Vec<KeyPairFiles>,
+    pub(super) protocols: TlsProtocols,
     /// Whom client certificates must come from; `None` where nobody needs one.
-    pub(super) clients: Option<Authorities>,
+    pub(super) client_cas: Option<ClientCaSettings>,
     /// What is configured and has no effect here, a sentence each.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A certificate with its private key, in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct KeyFiles {
-    pub(super) at: String,
+pub(super) struct KeyPairFiles {
+    pub(super) setting_path: String,
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Authorities {
+pub(super) struct ClientCaSettings {
     pub(super) files: Vec<PathBuf>,
     /// Those that the machine trusts as well.
-    pub(super) system: bool,
+    pub(super) trusts_system_cas: bool,
 }
 
 impl TlsSettings {
     /// Whether every client certificate that `earlier` accepted is accepted still. The server's own keys have no part in that.
     pub(in crate::server) fn admits_clients_of(&self, earlier: &Self) -> bool {
-        self.clients.as_ref().is_none_or(|own| {
-            earlier.clients.as_ref().is_some_and(|earlier| {
-                (own.system || !earlier.system)
-                    && earlier.files.iter().all(|it| own.files.contains(it))
+        self.client_cas.as_ref().is_none_or(|current| {
+            earlier.client_cas.as_ref().is_some_and(|earlier| {
+                (current.trusts_system_cas || !earlier.trusts_system_cas)
+                    && earlier.files.iter().all(|it| current.files.contains(it))
             })
         })
     }
@@ -59,26 +59,26 @@ impl TlsSettings {
         if is_true(section, "disabled") {
             return Ok(None);
         }
-        let mut notes = Vec::new();
-        let spoken = Spoken::read(section, SIDE, &mut notes)?;
-        let clients = is_true(section, "enable_mtls").then(|| Authorities {
-            files: texts(section, "ca_certs").map(PathBuf::from).collect(),
-            system: !is_true(section, "disable_system_ca_pool"),
+        let mut warnings = Vec::new();
+        let protocols = TlsProtocols::read(section, SIDE, &mut warnings)?;
+        let client_cas = is_true(section, "enable_mtls").then(|| ClientCaSettings {
+            files: strings(section, "ca_certs").map(PathBuf::from).collect(),
+            trusts_system_cas: !is_true(section, "disable_system_ca_pool"),
         });
         Ok(Some(Self {
-            keys: keys(section)?,
-            spoken,
-            clients,
-            notes,
+            keys: key_pairs(section)?,
+            protocols,
+            client_cas,
+            warnings,
         }))
     }
 }
 
 /// `keys`, and the pair that older configurations have beside them.
-fn keys(section: &Map<String, Value>) -> Result<Vec<KeyFiles>, TlsError> {
+fn key_pairs(section: &Map<String, Value>) -> Result<Vec<KeyPairFiles>, TlsError> {
     let listed = match section.get("keys") {
         Some(Value::Array(listed)) => listed.as_slice(),
-        Some(one @ Value::Object(_)) => std::slice::from_ref(one),
+        Some(single @ Value::Object(_)) => std::slice::from_ref(single),
         _ => &[],
     };
     let listed = listed.iter().enumerate();
@@ -87,7 +87,7 @@ fn keys(section: &Map<String, Value>) -> Result<Vec<KeyFiles>, TlsError> {
         .collect();
     if ["public_key", "private_key"]
         .iter()
-        .any(|key| texts(section, key).next().is_some())
+        .any(|key| strings(section, key).next().is_some())
     {
         pairs.push(("tls".to_owned(), Some(section)));
     }
@@ -95,16 +95,21 @@ fn keys(section: &Map<String, Value>) -> Result<Vec<KeyFiles>, TlsError> {
         let reason = "a certificate is missing: name its file in `public_key`, and that of its key in `private_key`";
         return Err(TlsError::new("tls.keys", reason));
     }
-    let file = |pair: Option<&Map<String, Value>>, at: &str, key: &str| {
-        let file = pair.and_then(|pair| texts(pair, key).next());
-        let missing = || TlsError::new(format!("{at}.{key}"), "the name of a PEM file is missing");
+    let file = |pair: Option<&Map<String, Value>>, setting_path: &str, key: &str| {
+        let file = pair.and_then(|pair| strings(pair, key).next());
+        let missing = || {
+            TlsError::new(
+                format!("{setting_path}.{key}"),
+                "the name of a PEM file is missing",
+            )
+        };
         file.map(PathBuf::from).ok_or_else(missing)
     };
-    let pairs = pairs.into_iter().map(|(at, pair)| {
-        Ok(KeyFiles {
-            certificate: file(pair, &at, "public_key")?,
-            key: file(pair, &at, "private_key")?,
-            at,
+    let pairs = pairs.into_iter().map(|(setting_path, pair)| {
+        Ok(KeyPairFiles {
+            certificate: file(pair, &setting_path, "public_key")?,
+            key: file(pair, &setting_path, "private_key")?,
+            setting_path,
         })
     });
     pairs.collect()
@@ -116,7 +121,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tls::Version;
+    use crate::tls::TlsVersion;
 
     fn read(mut section: Value) -> Result<Option<TlsSettings>, TlsError> {
         if let Value::Object(section) = &mut section {
@@ -132,37 +137,40 @@ mod tests {
         assert_eq!(read(Value::Null), Ok(None));
         assert_eq!(read(json!({"disabled": true})), Ok(None));
         let plain = read(json!({})).expect("read").expect("TLS");
-        assert_eq!(plain.spoken.versions, [Version::Tls13]);
+        assert_eq!(plain.protocols.versions, [TlsVersion::Tls13]);
         assert_eq!(plain.keys[0].key, PathBuf::from("a.key"));
-        assert!(plain.clients.is_none() && plain.notes.is_empty());
+        assert!(plain.client_cas.is_none() && plain.warnings.is_empty());
         let old = json!({"keys": [], "public_key": "b.pem", "private_key": "b.key"});
         let old = read(old).expect("read").expect("TLS");
         assert_eq!(old.keys[0].certificate, PathBuf::from("b.pem"));
     }
 
     #[test]
-    fn what_this_gateway_has_not_is_named() {
+    fn unsupported_tls_options_produce_warnings() {
         let section = json!({
             "min_version": "TLS10", "cipher_suites": [49199, 47, 4865], "curve_preferences": [25, 23],
             "enable_mtls": "true", "ca_certs": "ca.pem",
         });
         let read = read(section).expect("read").expect("TLS");
-        assert_eq!(read.spoken.versions, [Version::Tls12, Version::Tls13]);
+        assert_eq!(
+            read.protocols.versions,
+            [TlsVersion::Tls12, TlsVersion::Tls13]
+        );
         let suite = CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256;
-        assert_eq!(read.spoken.cipher_suites, [suite]);
-        assert_eq!(read.spoken.curves, [NamedGroup::secp256r1]);
-        let notes = read.notes.join("\n");
+        assert_eq!(read.protocols.cipher_suites, [suite]);
+        assert_eq!(read.protocols.curves, [NamedGroup::secp256r1]);
+        let warnings = read.warnings.join("\n");
         for name in ["TLS 1.2", "TLS_RSA_WITH_AES_128_CBC_SHA (47)", "secp521r1"] {
-            assert!(notes.contains(name), "{notes}");
+            assert!(warnings.contains(name), "{warnings}");
         }
-        let clients = read.clients.expect("client certificates");
-        assert_eq!(clients.files, [PathBuf::from("ca.pem")]);
-        assert!(clients.system);
+        let client_cas = read.client_cas.expect("client certificates");
+        assert_eq!(client_cas.files, [PathBuf::from("ca.pem")]);
+        assert!(client_cas.trusts_system_cas);
     }
 
     #[test]
-    fn what_cannot_be_served_is_refused_with_its_key() {
-        for (section, at) in [
+    fn unusable_settings_are_rejected_with_their_key() {
+        for (section, setting_path) in [
             (json!(true), "tls"),
             (json!({"keys": []}), "tls.keys"),
             (
@@ -178,8 +186,8 @@ mod tests {
             (json!({"cipher_suites": ["x"]}), "tls.cipher_suites"),
             (json!({"curve_preferences": [25]}), "tls.curve_preferences"),
         ] {
-            let error = read(section).expect_err(at);
-            assert_eq!(error.at, at, "{error}");
+            let error = read(section).expect_err(setting_path);
+            assert_eq!(error.setting, setting_path, "{error}");
         }
     }
 }

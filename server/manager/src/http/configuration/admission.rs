@@ -11,7 +11,9 @@ use krakend_domain::{
     ClusterState, Digest, FleetName, GatewayKind, NodeCapability, NodeRecord, NodeState,
     PROFILE_LEVEL,
 };
-use krakend_gateway::{Finding, Report, Severity, may_have_wildcards, unprotected};
+use krakend_gateway::{
+    ConfigReport, Finding, FindingSeverity, dropped_protections, may_have_wildcards,
+};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -45,7 +47,7 @@ impl AdmissionQuery {
         fleet: &FleetName,
         headers: &HeaderMap,
         body: &Bytes,
-    ) -> Result<(Report, Digest), Failure> {
+    ) -> Result<(ConfigReport, Digest), Failure> {
         // First, because a node that is too old would reject the document in misleading words.
         Box::pin(require_capabilities(api, fleet, headers, body)).await?;
         let (report, digest) = judged(api, fleet, headers, body).await?;
@@ -162,21 +164,21 @@ fn served_unprotected(state: &ClusterState, fleet: &FleetName) -> BTreeSet<Strin
         .into_iter()
         .filter_map(|number| raw(state.version(fleet, number)?).ok());
     documents
-        .flat_map(|document| unprotected(&document))
+        .flat_map(|document| dropped_protections(&document))
         .collect()
 }
 
 /// Refuses the document if it has ineffective protections beyond the `served` ones. The summary has an entry for each.
-fn require_protection(report: &Report, served: &BTreeSet<String>) -> Result<(), Failure> {
+fn require_protection(report: &ConfigReport, served: &BTreeSet<String>) -> Result<(), Failure> {
     const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
     let all = report.summary.iter().map(|kind| &kind.first);
     let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
     let errors = added.take(MAX_LISTED).map(|finding| Finding {
-        severity: Severity::Error,
+        severity: FindingSeverity::Error,
         message: format!("{} ({ADVICE})", finding.message),
         ..finding.clone()
     });
-    let refusal = Report {
+    let refusal = ConfigReport {
         findings: errors.collect(),
         summary: Vec::new(),
     };

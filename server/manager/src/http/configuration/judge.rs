@@ -3,7 +3,7 @@
 use axum::{body::Bytes, http::HeaderMap};
 use krakend_bundle::{depends_on_node_values, has_reference};
 use krakend_domain::{ClusterState, Digest, FleetName, GatewayKind, NodeState};
-use krakend_gateway::{Finding, Report, Severity, Strictness};
+use krakend_gateway::{CheckStrictness, ConfigReport, Finding, FindingSeverity};
 use serde_json::Value;
 
 use super::{LARGE_BYTES, existing};
@@ -40,17 +40,19 @@ impl Rules {
         }
     }
 
-    fn examine(self, body: &[u8]) -> (Report, Option<Value>) {
+    fn examine(self, body: &[u8]) -> (ConfigReport, Option<Value>) {
         match self {
-            Self::Krakend => krakend_gateway::examine_before_krakend(body, Strictness::Lenient),
-            Self::Embedded => krakend_gateway::examine(body, Strictness::Strict),
-            Self::Both => krakend_gateway::examine(body, Strictness::Mixed),
+            Self::Krakend => {
+                krakend_gateway::check_new_before_krakend(body, CheckStrictness::Lenient)
+            }
+            Self::Embedded => krakend_gateway::check_new(body, CheckStrictness::Strict),
+            Self::Both => krakend_gateway::check_new(body, CheckStrictness::Mixed),
             Self::Either => {
-                let (strict, value) = krakend_gateway::examine(body, Strictness::Mixed);
+                let (strict, value) = krakend_gateway::check_new(body, CheckStrictness::Mixed);
                 if value.is_some() {
                     return (strict, value);
                 }
-                let (report, value) = krakend_gateway::examine(body, Strictness::Lenient);
+                let (report, value) = krakend_gateway::check_new(body, CheckStrictness::Lenient);
                 match value {
                     Some(value) => (with_doubts(&report, strict), Some(value)),
                     None => (report, None),
@@ -65,13 +67,13 @@ fn examine_unfinished(
     rules: Rules,
     body: &[u8],
     is_filled_in: &dyn Fn(&str) -> bool,
-) -> (Report, Option<Value>) {
+) -> (ConfigReport, Option<Value>) {
     let strictness = match rules {
-        Rules::Embedded => Strictness::Strict,
-        Rules::Both => Strictness::Mixed,
-        Rules::Krakend | Rules::Either => Strictness::Lenient,
+        Rules::Embedded => CheckStrictness::Strict,
+        Rules::Both => CheckStrictness::Mixed,
+        Rules::Krakend | Rules::Either => CheckStrictness::Lenient,
     };
-    let (mut report, value) = krakend_gateway::examine_before_krakend(body, strictness);
+    let (mut report, value) = krakend_gateway::check_new_before_krakend(body, strictness);
     if let Some(root) = &value {
         let stands =
             |it: &Finding| !depends_on_node_values(root, &it.pointer, it.code, is_filled_in);
@@ -82,13 +84,13 @@ fn examine_unfinished(
 }
 
 /// What KrakenD takes and the embedded gateway would refuse, as warnings. `known` is what KrakenD's users hear as well.
-fn with_doubts(known: &Report, mut strict: Report) -> Report {
+fn with_doubts(known: &ConfigReport, mut strict: ConfigReport) -> ConfigReport {
     let doubt = |finding: &mut Finding| {
         let same = |it: &Finding| (it.code, &it.pointer) == (finding.code, &finding.pointer);
-        if finding.severity == Severity::Error && !known.findings.iter().any(same) {
+        if finding.severity == FindingSeverity::Error && !known.findings.iter().any(same) {
             finding.message = format!("for nodes with a KrakenD only: {}", finding.message);
         }
-        finding.severity = Severity::Warning;
+        finding.severity = FindingSeverity::Warning;
     };
     strict.findings.iter_mut().for_each(doubt);
     let kinds = strict.summary.iter_mut();
@@ -114,7 +116,7 @@ async fn checked(
     (api, fleet): (&Api, &FleetName),
     rules: Rules,
     body: &[u8],
-) -> Result<(Report, Digest), Failure> {
+) -> Result<(ConfigReport, Digest), Failure> {
     let manifest = bundles::manifest(body)?;
     let is_plain = manifest.is_none();
     let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
@@ -155,7 +157,7 @@ pub async fn judged(
     fleet: &FleetName,
     headers: &HeaderMap,
     body: &[u8],
-) -> Result<(Report, Digest), Failure> {
+) -> Result<(ConfigReport, Digest), Failure> {
     let rules = |state: &ClusterState| existing(state, fleet).map(|()| Rules::of(state, fleet));
     let asked = (api, fleet);
     let known = api.group.look(rules).ok();

@@ -1,6 +1,6 @@
 //! `check -d`: the configuration as the gateway interprets it, with defaults and inherited values filled in.
 
-use krakend_gateway::{Backend, Endpoint, ServiceConfig};
+use krakend_gateway::{BackendConfig, EndpointConfig, ServiceConfig};
 use krakend_redact::without_secrets;
 
 /// Level 1 lists the endpoints and their backends, and level 2 adds the settings of each.
@@ -39,7 +39,7 @@ pub fn dump(config: &ServiceConfig, level: u8, indent: &str) -> String {
     lines.join("\n")
 }
 
-fn endpoint_settings(endpoint: &Endpoint) -> [String; 5] {
+fn endpoint_settings(endpoint: &EndpointConfig) -> [String; 5] {
     [
         format!("Timeout: {:?}", endpoint.timeout),
         format!("Cache TTL: {:?}", endpoint.cache_ttl),
@@ -49,7 +49,7 @@ fn endpoint_settings(endpoint: &Endpoint) -> [String; 5] {
     ]
 }
 
-fn backend_settings(backend: &Backend) -> [String; 5] {
+fn backend_settings(backend: &BackendConfig) -> [String; 5] {
     [
         format!("Encoding: {:?}", backend.encoding),
         format!("Target: {:?}", backend.target),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http_body_util::{BodyExt, Limited};
-use krakend_gateway::Statistics;
+use krakend_gateway::GatewayStatistics;
 use tokio::sync::Mutex;
 
 use super::counters::{BackendCalls, Ledger, Source};
@@ -53,7 +53,7 @@ impl Counters {
         }
     }
 
-    fn record(&self, statistics: &Statistics, new: Vec<BackendCalls>) -> u64 {
+    fn record(&self, statistics: &GatewayStatistics, new: Vec<BackendCalls>) -> u64 {
         let mut total = 0;
         for new in new {
             let name = new.names.iter().find_map(|name| self.names.get(name));
@@ -72,12 +72,12 @@ impl Counters {
 
 impl Live {
     /// Adds what the gateway counted since the last time, unless that is too short ago.
-    pub(crate) async fn collect(&self, statistics: &Statistics) {
+    pub(crate) async fn collect(&self, statistics: &GatewayStatistics) {
         self.read_counters(statistics, false).await;
     }
 
     /// Collects until nothing new appears: for the last counters of a gateway without traffic.
-    pub(crate) async fn collect_settled(&self, statistics: &Statistics) {
+    pub(crate) async fn collect_settled(&self, statistics: &GatewayStatistics) {
         for _ in 0..SETTLE_READS {
             let before = self.read_counters(statistics, true).await;
             tokio::time::sleep(SETTLE_PAUSE).await;
@@ -89,7 +89,7 @@ impl Live {
     }
 
     /// How many calls were new.
-    async fn read_counters(&self, statistics: &Statistics, at_once: bool) -> u64 {
+    async fn read_counters(&self, statistics: &GatewayStatistics, at_once: bool) -> u64 {
         let Some(counters) = &self.counters else {
             return 0;
         };

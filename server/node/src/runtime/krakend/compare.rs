@@ -133,7 +133,10 @@ impl Comparison {
 }
 
 async fn ask(engine: &Engine, parts: &Parts, peer: SocketAddr) -> Option<Seen> {
-    let (head, body) = engine.ask(parts.clone(), peer).await.into_parts();
+    let (head, body) = engine
+        .handle_without_body(parts.clone(), peer)
+        .await
+        .into_parts();
     let body = Limited::new(body, MAX_BYTES).collect().await.ok()?;
     Some(Seen {
         status: head.status,

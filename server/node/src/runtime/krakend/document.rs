@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use krakend_document::{TranslationReport, TranslationTarget, translate};
-use krakend_gateway::{ClientIpRules, as_krakend_reads};
+use krakend_gateway::{ClientIpRules, coerce_like_krakend};
 use krakend_redact::without_secrets;
 use serde_json::{Map, Value};
 
@@ -61,7 +61,7 @@ impl Document {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
         let refuse = |text: String| Refusal { text };
         let read = serde_json::from_slice::<Value>(bytes);
-        let read = read.map(|value| as_krakend_reads(&value).into_owned());
+        let read = read.map(|value| coerce_like_krakend(&value).into_owned());
         let root = match read {
             Ok(Value::Object(root)) => root,
             Ok(_) => return Err(refuse("the configuration is not a JSON object".into())),

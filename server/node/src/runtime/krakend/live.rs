@@ -9,7 +9,9 @@ use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{Request, Response, StatusCode, Uri};
 use http_body_util::{Either, Empty};
-use krakend_gateway::{Answering, ClientIpRules, ExchangeError, Incoming, Pool, RouteTable};
+use krakend_gateway::{
+    ClientIpRules, ConnectionPool, HttpExchangeError, IncomingBody, ResponseBody, RouteTable,
+};
 use tokio::sync::Notify;
 
 use super::collect::Counters;
@@ -17,7 +19,7 @@ use super::gateway::GatewayProcess;
 use super::listeners::Listener;
 
 /// Bodies the front door sends on: the client's own, or none.
-pub(crate) type UpstreamBody = Either<Incoming, Empty<Bytes>>;
+pub(crate) type UpstreamBody = Either<IncomingBody, Empty<Bytes>>;
 
 /// An answer to the node's own questions must come at once.
 const OWN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +49,7 @@ pub(crate) struct Live {
     pub(super) counters: Option<Counters>,
     /// What else the configuration opens, and the ports where this gateway has it.
     pub(crate) listeners: Vec<(Listener, u16)>,
-    connections: Pool<UpstreamBody>,
+    connections: ConnectionPool<UpstreamBody>,
     in_flight: AtomicUsize,
     /// Set by every response, and cleared by [`Live::is_responsive`].
     has_responded: AtomicBool,
@@ -95,7 +97,7 @@ impl Live {
             expects_health_200: parts.expects_health_200,
             counters: parts.counters,
             listeners: parts.listeners,
-            connections: Pool::local(CONNECTS_WITHIN, IDLE_WITHIN),
+            connections: ConnectionPool::local(CONNECTS_WITHIN, IDLE_WITHIN),
             in_flight: AtomicUsize::new(0),
             has_responded: AtomicBool::new(false),
             idle: Notify::new(),
@@ -106,7 +108,7 @@ impl Live {
     pub(crate) async fn send(
         &self,
         request: Request<UpstreamBody>,
-    ) -> Result<Response<Answering<UpstreamBody>>, ExchangeError> {
+    ) -> Result<Response<ResponseBody<UpstreamBody>>, HttpExchangeError> {
         let response = self.connections.request(request).await?;
         // Reading first keeps the cache line shared between cores.
         if !self.has_responded.load(Ordering::Relaxed) {
@@ -146,7 +148,7 @@ impl Live {
     /// for connections that are open and have carried no request yet.
     pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
-        self.connections.keep_none();
+        self.connections.disable_reuse();
     }
 
     pub(crate) fn is_retired(&self) -> bool {
@@ -162,7 +164,7 @@ impl Live {
         !self.expects_health_200 || response.status() == StatusCode::OK
     }
 
-    async fn get_health(&self) -> Option<Response<Answering<UpstreamBody>>> {
+    async fn get_health(&self) -> Option<Response<ResponseBody<UpstreamBody>>> {
         let path = self.health_path.as_deref().unwrap_or("/__health");
         self.get(self.port, path, "*/*").await
     }
@@ -172,7 +174,7 @@ impl Live {
         port: u16,
         path: &str,
         accept: &str,
-    ) -> Option<Response<Answering<UpstreamBody>>> {
+    ) -> Option<Response<ResponseBody<UpstreamBody>>> {
         let uri: Uri = format!("http://127.0.0.1:{port}{path}").parse().ok()?;
         let request = Request::get(uri).header(ACCEPT, accept);
         let request = request.body(Either::Right(Empty::new())).ok()?;

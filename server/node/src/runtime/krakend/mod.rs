@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use krakend_bundle::TestSpec;
 use krakend_document::{SyntaxVersion, shorten_namespaces};
-use krakend_gateway::{Engine, Statistics, Strictness, parse};
+use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -219,9 +219,9 @@ impl Krakend {
         document: &[u8],
         share: u8,
     ) -> Result<mpsc::Receiver<Compared>, String> {
-        let config = parse(document, Strictness::Strict);
+        let config = parse(document, CheckStrictness::Strict);
         let (config, _) = config.map_err(|report| report.to_string())?;
-        let engine = Engine::beside(Statistics::new());
+        let engine = Engine::without_telemetry(GatewayStatistics::new());
         let applied = engine.apply(Arc::new(config));
         applied.map_err(|error| error.to_string())?;
         let (found, receiver) = mpsc::channel(COMPARED_AT_ONCE);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use krakend_gateway::Statistics;
+use krakend_gateway::GatewayStatistics;
 
 use super::compare::Comparison;
 use super::live::{InFlight, Live};
@@ -11,7 +11,7 @@ use super::live::{InFlight, Live};
 /// The serving gateway, switched as a whole.
 pub(crate) struct Shared {
     current: RwLock<Option<Arc<Live>>>,
-    pub(crate) statistics: Arc<Statistics>,
+    pub(crate) statistics: Arc<GatewayStatistics>,
     configured: AtomicBool,
     draining: AtomicBool,
     /// Almost always false: then nobody looks further.
@@ -20,7 +20,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(statistics: Arc<Statistics>) -> Self {
+    pub(crate) fn new(statistics: Arc<GatewayStatistics>) -> Self {
         Self {
             current: RwLock::new(None),
             statistics,

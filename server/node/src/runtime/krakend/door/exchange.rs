@@ -9,7 +9,9 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, SizeHint};
-use krakend_gateway::{Answering, NO_ROUTE, RequestRecorder, Statistics, is_event_stream};
+use krakend_gateway::{
+    GatewayStatistics, NO_ROUTE, RequestRecorder, ResponseBody, is_event_stream,
+};
 
 use crate::runtime::krakend::compare::Copying;
 use crate::runtime::krakend::live::{InFlight, Live, UpstreamBody};
@@ -29,7 +31,7 @@ pub(super) struct Exchange {
 impl Exchange {
     /// Begins a request; `live` knows its endpoint. The health check is not counted.
     pub(super) fn begin(
-        statistics: &Statistics,
+        statistics: &GatewayStatistics,
         live: Option<&Live>,
         method: &Method,
         path: &str,
@@ -39,7 +41,7 @@ impl Exchange {
         let name = method.as_str();
         let begin = || match routes.map(|it| it.counted_endpoint(name, path)) {
             Some(Some(endpoint)) => statistics.begin_request(endpoint, name),
-            Some(None) => statistics.begin_request(&statistics.unrouted(name, path), name),
+            Some(None) => statistics.begin_request(&statistics.unrouted_label(name, path), name),
             None => statistics.begin_request(NO_ROUTE, name),
         };
         Self {
@@ -94,7 +96,7 @@ impl Exchange {
 /// The gateway's body on its way to the client. The gateway counts as busy
 /// until it is through.
 pub(crate) struct TrackedBody {
-    inner: Answering<UpstreamBody>,
+    inner: ResponseBody<UpstreamBody>,
     exchange: Exchange,
     copying: Option<Copying>,
     /// Whether the last poll had to wait for KrakenD.
@@ -106,7 +108,7 @@ pub(crate) struct TrackedBody {
 impl TrackedBody {
     /// With somebody who wants a copy of it, if there is one.
     pub(super) fn new(
-        inner: Answering<UpstreamBody>,
+        inner: ResponseBody<UpstreamBody>,
         mut exchange: Exchange,
         in_flight: InFlight,
         mut copying: Option<Copying>,

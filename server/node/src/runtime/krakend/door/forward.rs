@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body_util::{Either, Empty, Full};
 use hyper::body::Body;
-use krakend_gateway::{Answering, ExchangeError, Incoming};
+use krakend_gateway::{HttpExchangeError, IncomingBody, ResponseBody};
 
 use super::exchange::{DoorBody, Exchange, TrackedBody};
 use super::headers::{prepare_request, strip_hop_by_hop};
@@ -25,7 +25,7 @@ const REPLAY_WINDOW: Duration = Duration::from_secs(1);
 pub(super) async fn handle(
     shared: &Shared,
     peer: SocketAddr,
-    request: Request<Incoming>,
+    request: Request<IncomingBody>,
 ) -> Response<DoorBody> {
     if shared.is_draining() && shared.is_health(request.uri().path()) {
         return draining();
@@ -40,7 +40,7 @@ async fn forward(
     shared: &Shared,
     mut in_flight: InFlight,
     peer: SocketAddr,
-    request: Request<Incoming>,
+    request: Request<IncomingBody>,
 ) -> Response<DoorBody> {
     let live = in_flight.live();
     let mut exchange = Exchange::begin(
@@ -55,7 +55,7 @@ async fn forward(
         return Response::new(Either::Right(Full::default()));
     }
     let (mut parts, body) = request.into_parts();
-    let client = live.rules.of(&parts.headers, peer);
+    let client = live.rules.resolve(&parts.headers, peer);
     prepare_request(&mut parts.headers, client, live.is_secure);
 
     let comparison = shared.comparison().filter(|_| body.is_end_stream());
@@ -89,7 +89,7 @@ async fn forward(
             // now may be another gateway than a moment ago.
             (Some(again), Some(current)) if may_repeat(&again, &error) => {
                 // Each attempt uses up one dead connection of the pool.
-                retry = matches!(error, ExchangeError::Stale(_)).then(|| again.clone());
+                retry = matches!(error, HttpExchangeError::Stale(_)).then(|| again.clone());
                 (parts, body, in_flight) = (again, Either::Right(Empty::new()), current);
             }
             _ => return failed(&mut exchange, &error),
@@ -98,7 +98,7 @@ async fn forward(
 }
 
 /// Nothing was sent, or the method changes nothing. As in Go, a PUT or DELETE that may have arrived is not repeated.
-fn may_repeat(parts: &Parts, error: &ExchangeError) -> bool {
+fn may_repeat(parts: &Parts, error: &HttpExchangeError) -> bool {
     error.is_unsent() || parts.method.is_safe()
 }
 
@@ -112,7 +112,7 @@ fn to_upstream(mut parts: Parts, body: UpstreamBody, port: u16) -> Option<Reques
 }
 
 fn from_upstream(
-    response: Response<Answering<UpstreamBody>>,
+    response: Response<ResponseBody<UpstreamBody>>,
     mut exchange: Exchange,
     in_flight: InFlight,
     theirs: Option<Theirs>,
@@ -126,7 +126,7 @@ fn from_upstream(
     Response::from_parts(parts, Either::Left(Box::new(body)))
 }
 
-fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> {
+fn failed(exchange: &mut Exchange, error: &HttpExchangeError) -> Response<DoorBody> {
     if error.is_unsent() {
         return retry_later(exchange, "the gateway is restarting");
     }
@@ -141,7 +141,7 @@ fn failed(exchange: &mut Exchange, error: &ExchangeError) -> Response<DoorBody> 
     )
 }
 
-fn unavailable(shared: &Shared, request: &Request<Incoming>) -> Response<DoorBody> {
+fn unavailable(shared: &Shared, request: &Request<IncomingBody>) -> Response<DoorBody> {
     let mut exchange = Exchange::begin(
         &shared.statistics,
         None,

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Request, Response};
-use krakend_gateway::{Incoming, Statistics};
+use krakend_gateway::{GatewayStatistics, IncomingBody};
 
 use super::shared::Shared;
 pub(crate) use exchange::DoorBody;
@@ -23,13 +23,13 @@ pub(crate) use exchange::DoorBody;
 pub(crate) struct FrontDoor(pub(super) Arc<Shared>);
 
 impl FrontDoor {
-    pub(crate) fn new(statistics: Arc<Statistics>) -> Self {
+    pub(crate) fn new(statistics: Arc<GatewayStatistics>) -> Self {
         Self(Arc::new(Shared::new(statistics)))
     }
 
     pub(crate) async fn answer(
         &self,
-        request: Request<Incoming>,
+        request: Request<IncomingBody>,
         peer: SocketAddr,
     ) -> Response<DoorBody> {
         forward::handle(&self.0, peer, request).await

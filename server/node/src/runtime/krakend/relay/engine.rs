@@ -75,7 +75,7 @@ async fn listen(port: u16, engine: Engine, closing: CancellationToken) {
 
 #[cfg(test)]
 mod tests {
-    use krakend_gateway::{Statistics, Strictness, parse};
+    use krakend_gateway::{CheckStrictness, GatewayStatistics, parse};
     use serde_json::json;
 
     use super::super::gob::Value;
@@ -96,9 +96,9 @@ mod tests {
                 "N": 100, "P": 0.001, "TTL": 60, "hash_name": "optimal", "port": port, "token_keys": ["jti"],
             }},
         });
-        let parsed = parse(document.to_string().as_bytes(), Strictness::Strict);
+        let parsed = parse(document.to_string().as_bytes(), CheckStrictness::Strict);
         let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}"));
-        let engine = Engine::new(Statistics::new());
+        let engine = Engine::new(GatewayStatistics::new());
         engine.apply(Arc::new(config)).unwrap();
         let revoker = EngineRevoker::default();
         revoker.follow(&engine);

@@ -1,0 +1,278 @@
+//! The keys of KrakenD's configuration: how its parser reads each of them, and what the engine makes of it.
+
+use ConfigValueType::{
+    Duration, Extra, Flag, Number, Numbers, Object, Objects, Text, TextMap, Texts,
+};
+use EngineSupport::{Full, Overridden, TuningOnly, Unsupported};
+
+/// What KrakenD's parser makes of a value, whatever it was written as.
+#[derive(Clone, Copy)]
+pub enum ConfigValueType {
+    Text,
+    Number,
+    Flag,
+    Duration,
+    Texts,
+    Numbers,
+    /// Texts by name.
+    TextMap,
+    /// `extra_config`: each namespace has a reader of its own.
+    Extra,
+    Object(&'static SectionSchema),
+    Objects(&'static SectionSchema),
+}
+
+/// What the engine does with a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum EngineSupport {
+    Full,
+    /// It tunes a KrakenD process and has no effect on answers: taken with a warning.
+    TuningOnly,
+    /// It changes behaviour and is not implemented.
+    Unsupported,
+    /// KrakenD reads it, and then takes what the level above says.
+    Overridden,
+    /// Only KrakenD Enterprise reads it: accepted with a warning.
+    Enterprise,
+}
+
+/// One key of a level.
+pub struct KeySchema {
+    pub name: &'static str,
+    pub kind: ConfigValueType,
+    pub support: EngineSupport,
+}
+
+/// The keys of one level of the document.
+pub struct SectionSchema {
+    /// How messages name it.
+    pub name: &'static str,
+    pub keys: &'static [KeySchema],
+}
+
+impl SectionSchema {
+    pub fn key(&self, name: &str) -> Option<&'static KeySchema> {
+        self.keys.iter().find(|key| key.name == name)
+    }
+
+    /// KrakenD's parser takes names in any case.
+    pub fn key_ignore_case(&self, name: &str) -> Option<&'static KeySchema> {
+        let matches_name = |key: &&KeySchema| key.name.eq_ignore_ascii_case(name);
+        self.key(name)
+            .or_else(|| self.keys.iter().find(matches_name))
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.keys.iter().map(|key| key.name)
+    }
+}
+
+const fn key(name: &'static str, kind: ConfigValueType, support: EngineSupport) -> KeySchema {
+    KeySchema {
+        name,
+        kind,
+        support,
+    }
+}
+
+pub static SERVICE: SectionSchema = SectionSchema {
+    name: "the service",
+    keys: &[
+        key("version", Number, Full),
+        key("name", Text, Full),
+        key("port", Number, Full),
+        key("listen_ip", Text, Full),
+        key("host", Texts, Full),
+        key("timeout", Duration, Full),
+        key("cache_ttl", Duration, Full),
+        key("output_encoding", Text, Full),
+        key("endpoints", Objects(&ENDPOINT), Full),
+        key("extra_config", Extra, Full),
+        key("read_header_timeout", Duration, Full),
+        key("max_shutdown_wait_time", Duration, Full),
+        key("disable_rest", Flag, Full),
+        key("sequential_start", Flag, TuningOnly),
+        key("max_idle_connections", Number, Full),
+        key("max_idle_connections_per_host", Number, Full),
+        key("idle_connection_timeout", Duration, Full),
+        key("dialer_timeout", Duration, Full),
+        key("dialer_fallback_delay", Duration, Full),
+        key("dialer_keep_alive", Duration, Full),
+        key("dns_cache_ttl", Duration, Full),
+        key("expect_continue_timeout", Duration, TuningOnly),
+        key("disable_compression", Flag, Full),
+        key("max_header_bytes", Number, Full),
+        key("idle_timeout", Duration, Full),
+        key("async_agent", Objects(&AGENT), Unsupported),
+        // Loading a plugin does nothing until a `plugin/*` namespace uses it, and those are refused.
+        key("plugin", Object(&PLUGIN), TuningOnly),
+        key("debug_endpoint", Flag, Full),
+        key("echo_endpoint", Flag, Full),
+        key("use_h2c", Flag, Full),
+        key("read_timeout", Duration, Full),
+        key("write_timeout", Duration, Full),
+        key("disable_keep_alives", Flag, Full),
+        key("response_header_timeout", Duration, Full),
+        key("allow_insecure_connections", Flag, Full),
+        key("tls", Object(&TLS), Full),
+        key("client_tls", Object(&CLIENT_TLS), Full),
+    ],
+};
+
+pub static ENDPOINT: SectionSchema = SectionSchema {
+    name: "an endpoint",
+    keys: &[
+        key("endpoint", Text, Full),
+        key("method", Text, Full),
+        key("backend", Objects(&BACKEND), Full),
+        key("timeout", Duration, Full),
+        key("cache_ttl", Duration, Full),
+        key("concurrent_calls", Number, Full),
+        key("input_headers", Texts, Full),
+        key("input_query_strings", Texts, Full),
+        key("output_encoding", Text, Full),
+        key("extra_config", Extra, Full),
+    ],
+};
+
+pub static BACKEND: SectionSchema = SectionSchema {
+    name: "a backend",
+    keys: &[
+        key("url_pattern", Text, Full),
+        key("host", Texts, Full),
+        key("method", Text, Full),
+        key("disable_host_sanitize", Flag, Full),
+        key("encoding", Text, Full),
+        key("is_collection", Flag, Full),
+        key("target", Text, Full),
+        key("allow", Texts, Full),
+        key("deny", Texts, Full),
+        key("mapping", TextMap, Full),
+        key("group", Text, Full),
+        key("sd", Text, Full),
+        key("input_headers", Texts, Full),
+        key("input_query_strings", Texts, Full),
+        key("extra_config", Extra, Full),
+        key("sd_scheme", Text, Full),
+        key("timeout", Duration, Overridden),
+    ],
+};
+
+static AGENT: SectionSchema = SectionSchema {
+    name: "an agent",
+    keys: &[
+        key("name", Text, Full),
+        key("connection", Object(&CONNECTION), Full),
+        key("consumer", Object(&CONSUMER), Full),
+        key("encoding", Text, Full),
+        key("backend", Objects(&BACKEND), Full),
+        key("extra_config", Extra, Full),
+    ],
+};
+
+static CONNECTION: SectionSchema = SectionSchema {
+    name: "an agent's connection",
+    keys: &[
+        key("max_retries", Number, Full),
+        key("backoff_strategy", Text, Full),
+        key("health_interval", Duration, Full),
+    ],
+};
+
+static CONSUMER: SectionSchema = SectionSchema {
+    name: "an agent's consumer",
+    keys: &[
+        key("timeout", Duration, Full),
+        key("workers", Number, Full),
+        key("topic", Text, Full),
+    ],
+};
+
+static PLUGIN: SectionSchema = SectionSchema {
+    name: "the plugins",
+    keys: &[key("folder", Text, Full), key("pattern", Text, Full)],
+};
+
+pub static TLS: SectionSchema = SectionSchema {
+    name: "tls",
+    keys: &[
+        key("disabled", Flag, Full),
+        key("public_key", Text, Full),
+        key("private_key", Text, Full),
+        key("ca_certs", Texts, Full),
+        key("min_version", Text, Full),
+        key("max_version", Text, Full),
+        key("curve_preferences", Numbers, Full),
+        key("prefer_server_cipher_suites", Flag, Full),
+        key("cipher_suites", Numbers, Full),
+        key("enable_mtls", Flag, Full),
+        key("disable_system_ca_pool", Flag, Full),
+        key("keys", Objects(&KEY_PAIR), Full),
+    ],
+};
+
+static KEY_PAIR: SectionSchema = SectionSchema {
+    name: "a pair of keys",
+    keys: &[
+        key("public_key", Text, Full),
+        key("private_key", Text, Full),
+    ],
+};
+
+static CLIENT_TLS: SectionSchema = SectionSchema {
+    name: "client_tls",
+    keys: &[
+        key("allow_insecure_connections", Flag, Full),
+        key("ca_certs", Texts, Full),
+        key("disable_system_ca_pool", Flag, Full),
+        key("min_version", Text, Full),
+        key("max_version", Text, Full),
+        key("curve_preferences", Numbers, Full),
+        key("cipher_suites", Numbers, Full),
+        key("client_certs", Objects(&CLIENT_CERTIFICATE), Full),
+    ],
+};
+
+static CLIENT_CERTIFICATE: SectionSchema = SectionSchema {
+    name: "a client certificate",
+    keys: &[
+        key("certificate", Text, Full),
+        key("private_key", Text, Full),
+    ],
+};
+
+/// The router's reader is strict: nothing is converted here.
+pub static ROUTER: SectionSchema = SectionSchema {
+    name: "the router's options",
+    keys: &[
+        key("health_path", Text, Full),
+        key("disable_health", Flag, Full),
+        key("hide_version_header", Flag, Full),
+        key("disable_redirect_trailing_slash", Flag, Full),
+        key("disable_handle_method_not_allowed", Flag, Full),
+        key("disable_access_log", Flag, Full),
+        key("logger_skip_paths", Texts, Full),
+        key("disable_redirect_fixed_path", Flag, Full),
+        key("max_multipart_memory", Number, TuningOnly),
+        key("auto_options", Flag, Full),
+        key("return_error_msg", Flag, Full),
+        key("forwarded_by_client_ip", Flag, Full),
+        key("remote_ip_headers", Texts, Full),
+        key("trusted_proxies", Texts, Full),
+        key("app_engine", Flag, Full),
+        key("remove_extra_slash", Flag, Full),
+        key("disable_path_decoding", Flag, Full),
+        key("use_h2c", Flag, Full),
+        key("error_body", Object(&ERROR_BODY), Full),
+        key("decompress_gzip", Flag, EngineSupport::Enterprise),
+        key("disable_gzip", Flag, Full),
+        key("gzip_profile", Text, Full),
+        key("max_payload", Number, Full),
+    ],
+};
+
+/// Any JSON for each.
+pub static ERROR_BODY: SectionSchema = SectionSchema {
+    name: "the router's error_body",
+    keys: &[key("404", Text, Full), key("405", Text, Full)],
+};

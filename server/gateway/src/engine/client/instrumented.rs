@@ -1,0 +1,67 @@
+//! Exchanges that telemetry is told of.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::{HeaderMap, TRANSFER_ENCODING};
+use http::{Method, Response, Uri};
+
+use super::redirect::RequestHop;
+use super::{BackendBody, BackendCallError, HttpClient};
+use crate::engine::body::ClientBody;
+use crate::layers::HttpClientTelemetry;
+
+impl HttpClient {
+    /// The same, with every exchange told.
+    pub fn with_telemetry(&self, telemetry: Option<&Arc<HttpClientTelemetry>>) -> Self {
+        HttpClient {
+            telemetry: telemetry.cloned(),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn send_instrumented<'h>(
+        &'h self,
+        telemetry: &'h Arc<HttpClientTelemetry>,
+        hop: &'h mut RequestHop,
+        body: ClientBody,
+    ) -> BoxFuture<'h, Result<Response<BackendBody>, BackendCallError>> {
+        // A body that goes in chunks has no length for KrakenD.
+        let size = match hop.headers.contains_key(TRANSFER_ENCODING) {
+            true => Some(0),
+            false => hyper::body::Body::size_hint(&body).exact(),
+        };
+        let exchange = telemetry.begin(&hop.method, &hop.uri, &mut hop.headers, size);
+        let response = async move {
+            let response = match &self.cache {
+                Some(cache) => self.send_cached(cache, hop, body).await,
+                None => self.send(hop, body).await,
+            };
+            match response {
+                Ok(response) => Ok(exchange.on_response(response)),
+                Err(error) => {
+                    exchange.on_error(&error);
+                    Err(error)
+                }
+            }
+        };
+        response.boxed()
+    }
+
+    /// One request. Whoever asks follows redirects, or does not.
+    pub async fn send_once(
+        &self,
+        method: Method,
+        uri: Uri,
+        headers: HeaderMap,
+        body: ClientBody,
+    ) -> Result<Response<BackendBody>, BackendCallError> {
+        let mut hop = RequestHop {
+            method,
+            uri,
+            headers,
+        };
+        self.dispatch(&mut hop, body).await
+    }
+}

@@ -1,0 +1,181 @@
+//! A client's body on its way from its connection to whoever reads it, perhaps on another thread.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+
+/// The reader's end.
+#[derive(Debug)]
+pub struct BodyReceiver(Arc<BodyChannel>);
+
+/// The connection's end. Without it the body ends with an error, unless it is over.
+#[derive(Debug)]
+pub struct BodySender(Arc<BodyChannel>);
+
+#[derive(Debug)]
+struct BodyChannel {
+    /// As the client said.
+    length: Option<u64>,
+    state: Mutex<BodyChannelState>,
+}
+
+#[derive(Debug, Default)]
+struct BodyChannelState {
+    chunk: Option<Bytes>,
+    end: Option<io::Result<()>>,
+    bytes_read: u64,
+    wants_data: bool,
+    reader_waker: Option<Waker>,
+    connection_waker: Option<Waker>,
+}
+
+/// Both ends for a body of this length, if it is known.
+pub fn body_channel(length: Option<u64>) -> (BodySender, BodyReceiver) {
+    let channel = Arc::new(BodyChannel {
+        length,
+        state: Mutex::default(),
+    });
+    (BodySender(channel.clone()), BodyReceiver(channel))
+}
+
+impl BodyChannel {
+    fn lock(&self) -> MutexGuard<'_, BodyChannelState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BodySender {
+    /// Whether more is wanted. If not, the task is woken once it is.
+    pub fn wants_data(&self, cx: &Context<'_>) -> bool {
+        let mut state = self.0.lock();
+        if !state.wants_data {
+            let connection_waker = &mut state.connection_waker;
+            if !connection_waker
+                .as_ref()
+                .is_some_and(|it| it.will_wake(cx.waker()))
+            {
+                *connection_waker = Some(cx.waker().clone());
+            }
+        }
+        state.wants_data
+    }
+
+    /// Whether the reader has gone.
+    pub fn is_receiver_dropped(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
+    /// Hands over what was wanted.
+    pub fn send(&self, chunk: Bytes) {
+        self.update_and_wake(|state| state.chunk = Some(chunk));
+    }
+
+    pub fn end(&self, end: io::Result<()>) {
+        self.update_and_wake(|state| state.end = Some(end));
+    }
+
+    fn update_and_wake(&self, update: impl FnOnce(&mut BodyChannelState)) {
+        let mut state = self.0.lock();
+        update(&mut state);
+        state.wants_data = false;
+        if let Some(reader_waker) = state.reader_waker.take() {
+            drop(state);
+            reader_waker.wake();
+        }
+    }
+}
+
+impl Drop for BodySender {
+    fn drop(&mut self) {
+        let has_ended = self.0.lock().end.is_some();
+        if !has_ended {
+            let error = io::Error::new(io::ErrorKind::ConnectionAborted, "the client disconnected");
+            self.end(Err(error));
+        }
+    }
+}
+
+impl Drop for BodyReceiver {
+    fn drop(&mut self) {
+        let connection_waker = self.0.lock().connection_waker.take();
+        connection_waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Body for BodyReceiver {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let mut state = self.0.lock();
+        if let Some(chunk) = state.chunk.take() {
+            state.bytes_read += chunk.len() as u64;
+            return Poll::Ready(Some(Ok(Frame::data(chunk))));
+        }
+        match &mut state.end {
+            Some(end) => {
+                let end = std::mem::replace(end, Ok(()));
+                return Poll::Ready(end.err().map(Err));
+            }
+            None => state.wants_data = true,
+        }
+        state.reader_waker = Some(cx.waker().clone());
+        if let Some(connection_waker) = state.connection_waker.take() {
+            drop(state);
+            connection_waker.wake();
+        }
+        Poll::Pending
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let state = self.0.lock();
+        state.chunk.is_none() && matches!(state.end, Some(Ok(())))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let remaining = self
+            .0
+            .length
+            .map(|length| length - self.0.lock().bytes_read);
+        remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_comes_through_and_ends_with_an_error_when_its_client_goes_away() {
+        for disconnects in [false, true] {
+            let (sender, receiver) = body_channel(Some(4));
+            let reading = tokio::spawn(receiver.collect());
+            for chunk in ["ab", "cd"] {
+                std::future::poll_fn(|cx| match sender.wants_data(cx) {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                })
+                .await;
+                sender.send(chunk.into());
+            }
+            if !disconnects {
+                sender.end(Ok(()));
+            }
+            drop(sender);
+            let result = reading.await.expect("it ran");
+            match disconnects {
+                false => assert_eq!(result.expect("a body").to_bytes(), "abcd"),
+                true => drop(result.expect_err("it is not whole")),
+            }
+        }
+    }
+}

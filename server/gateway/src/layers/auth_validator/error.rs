@@ -1,0 +1,56 @@
+//! Why somebody does not get in.
+
+use http::{Response, StatusCode};
+
+use crate::engine::GatewayBody;
+
+/// For the log alone: clients learn the status and nothing else.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error("there is no token")]
+    NoToken,
+    #[error("it is not a token of three base64url parts")]
+    Malformed,
+    #[error("one of its parts is not valid JSON: {0}")]
+    Json(serde_json::Error),
+    #[error("it uses an extension that the gateway does not know")]
+    Extension,
+    #[error("it is not signed with {0}")]
+    Algorithm(&'static str),
+    #[error("there is no key {0:?}")]
+    UnknownKey(String),
+    #[error("its signature is wrong")]
+    Signature,
+    #[error("its claim {0:?} has the wrong type")]
+    ClaimType(&'static str),
+    #[error("it has the wrong issuer")]
+    Issuer,
+    #[error("it has the wrong audience")]
+    Audience,
+    #[error("it is not valid yet, or was issued in the future")]
+    NotYetValid,
+    #[error("it has expired")]
+    Expired,
+    #[error("it has been revoked")]
+    Revoked,
+    #[error("a validation/cel expression rejects it")]
+    Expression,
+    #[error("its claim {0:?} is not a valid header value")]
+    InvalidHeaderValue(String),
+    #[error("it has none of the required roles")]
+    Role,
+    #[error("it lacks the required scopes")]
+    Scope,
+}
+
+impl TokenError {
+    /// KrakenD's answer: an empty one.
+    pub fn response(&self) -> Response<GatewayBody> {
+        let mut response = Response::new(GatewayBody::full(""));
+        *response.status_mut() = match self {
+            TokenError::Role | TokenError::Scope => StatusCode::FORBIDDEN,
+            _ => StatusCode::UNAUTHORIZED,
+        };
+        response
+    }
+}

@@ -1,0 +1,227 @@
+//! What a reader of options finds.
+
+use std::io;
+
+use krakend_document::SyntaxVersion;
+use krakend_redact::push_token;
+use serde_json::Value;
+
+use crate::config::{did_you_mean, is_zero_value};
+
+/// Reads a file by its path as the document has it.
+pub type ReadFileFn<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
+
+/// Options in KrakenD's schema that only the Enterprise edition reads.
+const ENTERPRISE_OPTIONS: [&str; 6] = [
+    "decompress_gzip",
+    "revoke_server_api_key",
+    "revoke_server_max_retries",
+    "revoke_server_max_workers",
+    "revoke_server_ping_interval",
+    "revoke_server_ping_url",
+];
+/// Options in KrakenD's schema that KrakenD does not read: one of `security/http`, one of `auth/signer`.
+const UNREAD_OPTIONS: [&str; 2] = ["hpkp_public_key", "leeway"];
+
+/// The warning about an option that only KrakenD Enterprise reads.
+pub fn enterprise_only(name: &str) -> String {
+    format!("{name:?} is a feature of the Enterprise edition of KrakenD: other gateways ignore it")
+}
+
+/// The warning about a feature of KrakenD Enterprise that the embedded gateway has too.
+pub fn ignored_by_community_edition(name: &str) -> String {
+    format!("{name:?} is a feature of the Enterprise edition of KrakenD, and KrakenD CE ignores it")
+}
+
+/// The option names of a namespace.
+pub struct OptionNames<'n> {
+    pub known: &'n [&'n str],
+    /// The known options without which more gets through.
+    pub restricting: &'n [&'n str],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiagnosticSeverity {
+    /// An error for every gateway.
+    Fatal,
+    /// A mistake that KrakenD starts with, and that the embedded gateway serves in the same way.
+    Ignored,
+    MissingFile,
+    Error,
+    /// An error where the embedded gateway serves; a real KrakenD does it.
+    Unsupported,
+    Suspicious,
+    Warning,
+    /// An option that KrakenD's schema does not have.
+    UnknownOption,
+    /// An option of the embedded gateway that KrakenD CE ignores.
+    NeedsEmbedded,
+}
+
+/// Findings within the options of one namespace.
+#[derive(Debug, Default)]
+pub struct Diagnostics {
+    pub(crate) entries: Vec<Diagnostic>,
+    /// The syntax version of the document that the options are from.
+    pub syntax: SyntaxVersion,
+}
+
+#[derive(Debug)]
+pub(crate) struct Diagnostic {
+    pub severity: DiagnosticSeverity,
+    /// JSON pointer within the options; empty for all of them.
+    pub pointer: String,
+    pub message: String,
+    pub drops_protection: bool,
+}
+
+impl Diagnostics {
+    pub fn for_syntax(syntax: SyntaxVersion) -> Self {
+        Diagnostics {
+            entries: Vec::new(),
+            syntax,
+        }
+    }
+
+    /// No gateway can use it, though KrakenD's check accepts it.
+    pub fn fatal(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(DiagnosticSeverity::Fatal, pointer.into(), message.into());
+    }
+
+    /// KrakenD starts in spite of this mistake, and the embedded gateway serves in the same way.
+    pub fn ignored(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(DiagnosticSeverity::Ignored, pointer.into(), message.into());
+    }
+
+    /// As [`Notes::ignored`], for a mistake that disables or weakens a protection.
+    pub fn unprotected(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.ignored(pointer, message);
+        self.mark_last_as_unprotected();
+    }
+
+    /// Says that the latest note is about a protection without effect.
+    pub fn mark_last_as_unprotected(&mut self) {
+        if let Some(diagnostic) = self.entries.last_mut() {
+            diagnostic.drops_protection = true;
+        }
+    }
+
+    /// Notes every option that is neither known nor a comment.
+    pub fn unknown_options(&mut self, options: &Value, names: &OptionNames<'_>) {
+        for (name, value) in options.as_object().into_iter().flatten() {
+            if name.starts_with(['@', '$', '_', '#']) || names.known.contains(&name.as_str()) {
+                continue;
+            }
+            let mut pointer = String::new();
+            push_token(&mut pointer, name);
+            if ENTERPRISE_OPTIONS.contains(&name.as_str()) {
+                self.suspicious(pointer, enterprise_only(name));
+                continue;
+            }
+            let Some(suggestion) = did_you_mean(name, names.known.iter().copied()) else {
+                let severity = if UNREAD_OPTIONS.contains(&name.as_str()) {
+                    DiagnosticSeverity::Warning
+                } else {
+                    DiagnosticSeverity::UnknownOption
+                };
+                self.push(
+                    severity,
+                    pointer,
+                    format!("{name:?} is not an option here, and KrakenD ignores it; remove it"),
+                );
+                continue;
+            };
+            self.ignored(
+                pointer,
+                format!("KrakenD ignores the option {name:?}; did you mean {suggestion:?}?"),
+            );
+            if names.restricting.contains(&suggestion)
+                && !value.is_null()
+                && options.get(suggestion) != Some(value)
+            {
+                self.mark_last_as_unprotected();
+            }
+        }
+    }
+
+    /// Reads the file that the option at `pointer` names, or notes that it is missing.
+    pub fn read_file(
+        &mut self,
+        pointer: &str,
+        path: &str,
+        read: ReadFileFn<'_>,
+    ) -> Option<Vec<u8>> {
+        let missing = |error| {
+            let message =
+                format!("{path} cannot be read: {error}; it must be there when the gateway starts");
+            self.push(DiagnosticSeverity::MissingFile, pointer.to_owned(), message);
+        };
+        read(path).map_err(missing).ok()
+    }
+
+    /// The embedded gateway refuses it: KrakenD crashes on it, or would serve without a whole check. `pointer` is within the options, such as `/alg`.
+    pub fn error(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(DiagnosticSeverity::Error, pointer.into(), message.into());
+    }
+
+    /// It does something else than was meant, with KrakenD as well.
+    pub fn suspicious(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(
+            DiagnosticSeverity::Suspicious,
+            pointer.into(),
+            message.into(),
+        );
+    }
+
+    /// What only who runs the embedded gateway should know.
+    pub fn warn(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(DiagnosticSeverity::Warning, pointer.into(), message.into());
+    }
+
+    /// A real KrakenD does it, and the embedded gateway cannot.
+    pub fn unsupported(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
+        self.push(
+            DiagnosticSeverity::Unsupported,
+            pointer.into(),
+            message.into(),
+        );
+    }
+
+    /// Notes the option `name` if it is in use, for fleets whose KrakenD CE would ignore it.
+    pub fn needs_embedded(&mut self, options: &Value, name: &str) {
+        if !is_zero_value(&options[name]) {
+            let message = ignored_by_community_edition(name);
+            self.push(
+                DiagnosticSeverity::NeedsEmbedded,
+                format!("/{name}"),
+                message,
+            );
+        }
+    }
+
+    /// The first error, for a layer that cannot be had with such options.
+    pub fn ensure_no_errors(&self) -> Result<(), String> {
+        match self.entries.iter().find(|diagnostic| diagnostic.is_error()) {
+            Some(diagnostic) => Err(diagnostic.message.clone()),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn push(&mut self, severity: DiagnosticSeverity, pointer: String, message: String) {
+        self.entries.push(Diagnostic {
+            severity,
+            pointer,
+            message,
+            drops_protection: false,
+        });
+    }
+}
+
+impl Diagnostic {
+    pub fn is_error(&self) -> bool {
+        matches!(
+            self.severity,
+            DiagnosticSeverity::Fatal | DiagnosticSeverity::Error | DiagnosticSeverity::Unsupported
+        )
+    }
+}

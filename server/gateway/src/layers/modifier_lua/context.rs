@@ -1,0 +1,138 @@
+//! What a script can reach of one exchange, and how long it may take.
+
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use mlua::{AppDataRefMut, Lua};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::http_response::ScriptHttpResponse;
+use super::script_error;
+use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
+use crate::engine::{ClientRequest, GatewayBody, HttpClient, ProxyRequest, ProxyResponse};
+use crate::json::LazyJson;
+
+/// One exchange. It lies in the Lua state while a script runs, and is taken out afterwards.
+pub struct ScriptContext {
+    pub tree: ValueTree,
+    pub request: Option<Box<ProxyRequest>>,
+    pub response: Option<ScriptResponse>,
+    pub client_request: Option<Box<ClientRequest>>,
+    pub http_responses: Vec<ScriptHttpResponse>,
+    pub client: HttpClient,
+    /// For what a script waits for: it has a thread of its own.
+    pub runtime: Handle,
+    pub deadline: Instant,
+}
+
+impl ScriptContext {
+    pub fn new(client: &HttpClient, deadline: Instant) -> Self {
+        ScriptContext {
+            tree: ValueTree::default(),
+            request: None,
+            response: None,
+            client_request: None,
+            http_responses: Vec::new(),
+            client: client.clone(),
+            runtime: Handle::current(),
+            deadline,
+        }
+    }
+
+    pub fn is_past_deadline(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    /// The exchange that a state works on.
+    pub fn current(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, ScriptContext>> {
+        let context = lua.app_data_mut::<ScriptContext>();
+        context.ok_or_else(|| script_error(lua, "the request has ended"))
+    }
+}
+
+/// The backends' answer as scripts see it.
+pub struct ScriptResponse {
+    pub is_complete: bool,
+    /// Zero where KrakenD has none: what is decoded has no status.
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Option<GatewayBody>,
+    data: LazyJson,
+    /// The data, once a script has asked for it.
+    data_node: Option<ValueNode>,
+    original: ProxyResponse,
+}
+
+/// What Go's server takes a body for that has no type; it knows more of them.
+fn sniff_content_type(body: &[u8]) -> HeaderValue {
+    let prefix = body.trim_ascii_start();
+    let prefix = prefix.get(..prefix.len().min(14)).unwrap_or_default();
+    let prefix = prefix.to_ascii_lowercase();
+    HeaderValue::from_static(match std::str::from_utf8(body) {
+        Ok(_) if prefix.starts_with(b"<html") || prefix == b"<!doctype html" => {
+            "text/html; charset=utf-8"
+        }
+        Ok(text) if !text.contains('\0') => "text/plain; charset=utf-8",
+        _ => "application/octet-stream",
+    })
+}
+
+impl ScriptResponse {
+    /// Gives it another body.
+    pub fn set_body(&mut self, body: Vec<u8>) {
+        // The old one's length; the server writes the new one's.
+        self.headers.remove(CONTENT_LENGTH);
+        if !self.headers.contains_key(CONTENT_TYPE) && !body.is_empty() {
+            self.headers.insert(CONTENT_TYPE, sniff_content_type(&body));
+        }
+        self.body = Some(GatewayBody::full(body));
+    }
+
+    pub fn new(mut response: ProxyResponse) -> Self {
+        let data = std::mem::replace(&mut response.data, LazyJson::null());
+        ScriptResponse {
+            is_complete: response.is_complete,
+            status: response
+                .body
+                .as_ref()
+                .map_or(0, |_| response.status.as_u16()),
+            headers: std::mem::take(&mut response.headers),
+            body: response.body.take(),
+            data: match data.is_object() {
+                true => data,
+                false => LazyJson::empty_object(),
+            },
+            data_node: None,
+            original: response,
+        }
+    }
+
+    /// What `skip_next` gives instead of the backends' answer.
+    pub fn empty() -> Self {
+        let mut response = ProxyResponse::from_data(LazyJson::empty_object());
+        response.is_complete = false;
+        Self::new(response)
+    }
+
+    pub fn data(&mut self, tree: &mut ValueTree) -> ValueNode {
+        let data_node = self.data_node.take();
+        let data_node = data_node.unwrap_or_else(|| tree.expand(self.data.clone()));
+        self.data_node = Some(data_node.clone());
+        data_node
+    }
+
+    pub fn into_response(self, tree: &ValueTree) -> Result<ProxyResponse, ValueTreeError> {
+        let data = match &self.data_node {
+            Some(node) => tree.to_json(node)?,
+            None => self.data,
+        };
+        Ok(ProxyResponse {
+            data,
+            is_complete: self.is_complete,
+            status: StatusCode::from_u16(self.status).unwrap_or(StatusCode::OK),
+            headers: self.headers,
+            body: self.body,
+            ..self.original
+        })
+    }
+}

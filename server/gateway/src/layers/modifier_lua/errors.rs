@@ -1,0 +1,65 @@
+//! What a script's error means for the client.
+
+use http::{HeaderValue, StatusCode};
+use mlua::Error;
+
+use super::options::LuaScriptOptions;
+use crate::engine::RejectionError;
+
+/// Stands between the parts of a `custom_error`, as in KrakenD: scripts may catch one and raise it again.
+pub const SEPARATOR: &str = " || ";
+
+/// The part of a script that ran.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptSection {
+    Sources,
+    Pre,
+    Post,
+}
+
+/// An error as scripts see it, without what only a developer of this program reads.
+pub fn error_text(error: &Error) -> String {
+    match error {
+        Error::CallbackError { cause, .. } => error_text(cause),
+        Error::RuntimeError(text) | Error::MemoryError(text) => {
+            let end = text.find("\nstack traceback:").unwrap_or(text.len());
+            text[..end].to_owned()
+        }
+        Error::SyntaxError { message, .. } => message.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// The answer instead of the backends'.
+pub fn rejection(
+    error: &Error,
+    section: ScriptSection,
+    options: &LuaScriptOptions,
+) -> RejectionError {
+    let text = error_text(error);
+    let (line, detail) = split_line_number(&text);
+    let mut parts = detail.split(SEPARATOR);
+    let message = parts.next().unwrap_or_default();
+    let Some(status) = parts.next() else {
+        let location = line.map(|line| options.format_location(section, line));
+        let location = location.map_or(String::new(), |location| format!(" ({location})"));
+        let message = format!("{message}{location}");
+        return RejectionError::new(StatusCode::INTERNAL_SERVER_ERROR, message);
+    };
+    let status = status.parse().ok().map(StatusCode::from_u16);
+    let status = status.and_then(Result::ok);
+    let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let mut rejection = RejectionError::new(status, message.to_owned());
+    let content_type = parts.next().map(HeaderValue::from_str);
+    rejection.content_type = content_type.and_then(Result::ok);
+    rejection
+}
+
+/// `<string>:3: text` as 3 and the text.
+pub fn split_line_number(text: &str) -> (Option<usize>, &str) {
+    let after = text.strip_prefix("<string>:");
+    match after.and_then(|after| after.split_once(':')) {
+        Some((line, detail)) => (line.parse().ok(), detail.trim()),
+        None => (None, text),
+    }
+}

@@ -1,0 +1,234 @@
+//! A Lua state with the compiled script, which serves one request after the other.
+
+use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+
+use mlua::chunk::ChunkMode;
+
+use super::context::ScriptContext;
+use super::errors::{self, SEPARATOR, ScriptSection};
+use super::options::LuaScriptOptions;
+use super::values::{LuaArgs, number_arg, string_arg};
+use super::{http_response, messages, random, script_error, string_library, values};
+use crate::layers::LOG_TARGET;
+
+/// What the values of one script may take; a body of the largest size fits several times.
+pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
+/// A state that has grown beyond this is not kept.
+const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
+/// Often enough to end a script in time, and too seldom to be felt.
+const INSTRUCTIONS_PER_DEADLINE_CHECK: u32 = 10_000;
+
+const PRELUDE: &str = include_str!("prelude.lua");
+
+/// Where a script stands, which says what it sees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptKind {
+    /// Before an endpoint.
+    Endpoint,
+    /// Around the backends.
+    Proxy,
+}
+
+pub struct LuaVm {
+    lua: Lua,
+    /// Makes new globals.
+    new_globals: Function,
+    /// The globals of the request that is served.
+    globals: Option<Table>,
+    sources: Option<Function>,
+    pre: Option<Function>,
+    post: Option<Function>,
+}
+
+/// Whether a text is Lua.
+pub fn check_syntax(code: &str) -> Result<(), String> {
+    let lua = Lua::new_with(StdLib::NONE, LuaOptions::default());
+    let compiled = lua.and_then(|lua| compile(&lua, code).map(drop));
+    compiled.map_err(|error| errors::error_text(&error))
+}
+
+fn compile(lua: &Lua, code: &str) -> mlua::Result<Function> {
+    let chunk = lua.load(code).set_name("=<string>");
+    chunk.set_mode(ChunkMode::Text).into_function()
+}
+
+impl LuaVm {
+    /// Fails where a part of the script does not compile, and names it.
+    pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, String> {
+        let libraries = match options.opens_libraries {
+            true => StdLib::ALL_SAFE,
+            false => StdLib::TABLE,
+        };
+        let create_vm = || {
+            let lua = Lua::new_with(libraries, LuaOptions::default())?;
+            let new_globals = install_api(&lua, kind, options.opens_libraries)?;
+            lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+            let triggers =
+                HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_DEADLINE_CHECK);
+            lua.set_global_hook(triggers, |lua, _| match is_past_deadline(lua) {
+                true => Err(timeout_error()),
+                false => Ok(VmState::Continue),
+            })?;
+            Ok((lua, new_globals))
+        };
+        let (lua, new_globals) = create_vm().map_err(|error: Error| error.to_string())?;
+        let compile_section = |name: &str, code: &str| {
+            if code.trim().is_empty() {
+                return Ok(None);
+            }
+            let compiled = compile(&lua, code).map(Some);
+            compiled
+                .map_err(|error| format!("{name} is not valid Lua: {}", errors::error_text(&error)))
+        };
+        let (pre, post) = (
+            compile_section("pre", &options.pre)?,
+            compile_section("post", &options.post)?,
+        );
+        let sources = compile_section("the text of the sources", &options.joined_sources()?)?;
+        Ok(LuaVm {
+            new_globals,
+            globals: None,
+            sources,
+            pre,
+            post,
+            lua,
+        })
+    }
+
+    /// Runs what stands before the next layer, with new globals.
+    pub fn run_pre(&mut self, options: &LuaScriptOptions) -> Result<(), (Error, ScriptSection)> {
+        if options.live {
+            let source = options.joined_sources().map_err(Error::runtime);
+            let sources = source.and_then(|source| compile(&self.lua, &source));
+            self.sources = Some(sources.map_err(|error| (error, ScriptSection::Sources))?);
+        }
+        self.reset_globals()
+            .map_err(|error| (error, ScriptSection::Sources))?;
+        self.call(self.sources.as_ref(), ScriptSection::Sources)?;
+        self.call(self.pre.as_ref(), ScriptSection::Pre)
+    }
+
+    /// Runs what stands after it, with the globals that are there.
+    pub fn run_post(&mut self) -> Result<(), (Error, ScriptSection)> {
+        if self.globals.is_none() {
+            self.reset_globals()
+                .map_err(|error| (error, ScriptSection::Post))?;
+        }
+        self.call(self.post.as_ref(), ScriptSection::Post)
+    }
+
+    fn reset_globals(&mut self) -> mlua::Result<()> {
+        let globals: Table = self.new_globals.call(())?;
+        self.lua.set_globals(globals.clone())?;
+        self.globals = Some(globals);
+        Ok(())
+    }
+
+    fn call(
+        &self,
+        chunk: Option<&Function>,
+        section: ScriptSection,
+    ) -> Result<(), (Error, ScriptSection)> {
+        let (Some(chunk), Some(globals)) = (chunk, &self.globals) else {
+            return Ok(());
+        };
+        let set = chunk.set_environment(globals.clone());
+        let result = set.and_then(|_| chunk.call::<()>(()));
+        result.map_err(|error| (error, section))
+    }
+
+    /// Has a script work on an exchange, which comes back in any case.
+    pub fn with_context<T>(
+        &mut self,
+        context: &mut Option<ScriptContext>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        if let Some(context) = context.take() {
+            self.lua.set_app_data(context);
+        }
+        let result = work(self);
+        *context = self.lua.remove_app_data();
+        result
+    }
+
+    /// Forgets its request; whether it is fit for another one.
+    pub fn recycle(&mut self) -> bool {
+        self.globals = None;
+        self.lua.used_memory() < MAX_REUSABLE_VM_BYTES
+    }
+}
+
+fn is_past_deadline(lua: &Lua) -> bool {
+    // Without an exchange the state is only being made.
+    let context = lua.try_app_data_ref::<ScriptContext>();
+    context.is_ok_and(|context| context.is_some_and(|context| context.is_past_deadline()))
+}
+
+fn timeout_error() -> Error {
+    Error::runtime("the script exceeded its endpoint's timeout")
+}
+
+/// Puts in what scripts find, and gives what makes new globals.
+fn install_api(lua: &Lua, kind: ScriptKind, opens_libraries: bool) -> mlua::Result<Function> {
+    let globals = lua.globals();
+    values::register(lua, &globals)?;
+    http_response::register(lua, &globals)?;
+    if opens_libraries {
+        let deadline = |lua: &Lua| Ok(ScriptContext::current(lua)?.deadline.into_std());
+        string_library::register(lua, &globals.get("string")?, deadline)?;
+        random::register(lua, &globals.get("math")?)?;
+    }
+    match kind {
+        ScriptKind::Endpoint => messages::register_context(lua, &globals)?,
+        ScriptKind::Proxy => messages::register_request_and_response(lua, &globals)?,
+    }
+    globals.set("custom_error", lua.create_function(custom_error)?)?;
+    let format_error = lua.create_function(|lua, value: Value| {
+        if is_past_deadline(lua) {
+            return Err(timeout_error());
+        }
+        match value {
+            Value::Error(error) => lua
+                .create_string(errors::error_text(&error))
+                .map(Value::String),
+            other => Ok(other),
+        }
+    })?;
+    let log = lua.create_function(|_, text: mlua::LuaString| {
+        // As in KrakenD it goes to standard output, whatever `telemetry/logging` says.
+        tracing::info!(target: LOG_TARGET, "{}", text.to_string_lossy());
+        Ok(())
+    })?;
+    let compile_chunk =
+        lua.create_function(|lua, (text, name): (mlua::LuaString, Option<String>)| {
+            let chunk = lua.load(text.as_bytes().to_vec());
+            let chunk = chunk.set_name(name.unwrap_or_else(|| "=<string>".to_owned()));
+            Ok(match chunk.set_mode(ChunkMode::Text).into_function() {
+                Ok(chunk) => (Some(chunk), None),
+                Err(error) => (None, Some(errors::error_text(&error))),
+            })
+        })?;
+    let traceback = lua.create_function(|lua, text: Option<String>| {
+        let text = lua.traceback(text.as_deref(), 1)?;
+        Ok(text)
+    })?;
+    let prelude = lua.load(PRELUDE).set_name("=prelude");
+    prelude.call((format_error, log, compile_chunk, traceback, opens_libraries))
+}
+
+fn custom_error(lua: &Lua, args: LuaArgs) -> mlua::Result<()> {
+    if args.is_empty() {
+        return Err(script_error(lua, "need arguments"));
+    }
+    let mut message = string_arg(lua, &args, 0)?;
+    let status = match args.len() {
+        1 => -1,
+        _ => number_arg(lua, &args, 1)? as i64,
+    };
+    message.push_str(&format!("{SEPARATOR}{status}"));
+    if args.len() > 2 {
+        message.push_str(SEPARATOR);
+        message.push_str(&string_arg(lua, &args, 2)?);
+    }
+    Err(script_error(lua, &message))
+}

@@ -1,0 +1,176 @@
+//! Reads the options of a namespace whose reader in KrakenD skips what has another type than it expects.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::{Diagnostics, OptionNames};
+use crate::config::parse_duration;
+
+const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// The options, with what is wrong with them.
+pub struct OptionReader<'o> {
+    options: &'o Value,
+    diagnostics: &'o mut Diagnostics,
+    known: Vec<&'static str>,
+}
+
+impl<'o> OptionReader<'o> {
+    pub fn new(options: &'o Value, diagnostics: &'o mut Diagnostics) -> Self {
+        if !options.is_object() {
+            diagnostics.ignored(
+                "",
+                "the options must be an object; KrakenD ignores anything else",
+            );
+        }
+        OptionReader {
+            options,
+            diagnostics,
+            known: Vec::new(),
+        }
+    }
+
+    fn read<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: fn(&'o Value) -> Option<T>,
+    ) -> Option<T> {
+        self.known.push(key);
+        let value = self.options.get(key).filter(|value| !value.is_null())?;
+        let read = read(value);
+        if read.is_none() {
+            let message = format!("{key:?} must be {expected}; KrakenD ignores anything else");
+            self.diagnostics.ignored(format!("/{key}"), message);
+        }
+        read
+    }
+
+    pub fn flag(&mut self, key: &'static str) -> bool {
+        let flag = self.read(key, "true or false", Value::as_bool);
+        flag.unwrap_or_default()
+    }
+
+    /// Empty where it is not set.
+    pub fn string(&mut self, key: &'static str) -> &'o str {
+        let string = self.read(key, "a string", Value::as_str);
+        string.unwrap_or_default()
+    }
+
+    /// Without its decimals.
+    pub fn integer(&mut self, key: &'static str) -> i64 {
+        let truncate = |value: &Value| {
+            value
+                .as_i64()
+                .or_else(|| value.as_f64().map(|it| it as i64))
+        };
+        let integer = self.read(key, "a number", truncate);
+        integer.unwrap_or_default()
+    }
+
+    /// The strings of a list; other items are skipped.
+    pub fn strings(&mut self, key: &'static str) -> Vec<String> {
+        let all_strings =
+            |value: &Value| value.as_array()?.iter().all(Value::is_string).then_some(());
+        self.read(key, "an array of strings", all_strings);
+        let items = self.options[key].as_array().into_iter().flatten();
+        items.filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
+    /// The members of an object that are strings; others are skipped.
+    pub fn string_pairs(&mut self, key: &'static str) -> Vec<(String, String)> {
+        let all_strings = |value: &Value| {
+            value
+                .as_object()?
+                .values()
+                .all(Value::is_string)
+                .then_some(())
+        };
+        self.read(key, "an object of strings", all_strings);
+        let members = self.options[key].as_object().into_iter().flatten();
+        members
+            .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
+            .collect()
+    }
+
+    /// A duration above zero. Anything else is an error, for features that KrakenD CE does not have.
+    pub fn duration(&mut self, key: &'static str) -> Option<Duration> {
+        let expected = r#"a duration above zero and up to 30 days, such as "10s""#;
+        self.read_strictly(key, expected, |value| {
+            let duration = parse_duration(value.as_str()?).ok()?;
+            (!duration.is_zero() && duration <= MAX_DURATION).then_some(duration)
+        })
+    }
+
+    /// A whole number up to `max`, also as text. Anything else is an error.
+    pub fn count(&mut self, key: &'static str, max: u64) -> Option<u64> {
+        self.read_strictly(key, &format!("a whole number from 0 to {max}"), |value| {
+            let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
+            number.filter(|it| *it <= max)
+        })
+    }
+
+    /// Notes an error if the option is set and `read` does not take it.
+    pub fn read_strictly<T>(
+        &mut self,
+        key: &'static str,
+        expected: &str,
+        read: impl FnOnce(&'o Value) -> Option<T>,
+    ) -> Option<T> {
+        self.known.push(key);
+        let read = read(self.options.get(key).filter(|value| !value.is_null())?);
+        if read.is_none() {
+            self.error(key, format!("{key:?} must be {expected}"));
+        }
+        read
+    }
+
+    /// One that is read elsewhere.
+    pub fn mark_known(&mut self, key: &'static str) {
+        self.known.push(key);
+    }
+
+    pub fn error(&mut self, key: &str, message: impl Into<String>) {
+        self.diagnostics.error(format!("/{key}"), message);
+    }
+
+    pub fn ignored(&mut self, key: &str, message: impl Into<String>) {
+        self.diagnostics.ignored(format!("/{key}"), message);
+    }
+
+    pub fn suspicious(&mut self, key: &str, message: impl Into<String>) {
+        self.diagnostics.suspicious(format!("/{key}"), message);
+    }
+
+    pub fn warn(&mut self, key: &str, message: impl Into<String>) {
+        self.diagnostics.warn(format!("/{key}"), message);
+    }
+
+    /// Reports the options that were not read.
+    pub fn finish(self) {
+        self.finish_with_restricting(&[]);
+    }
+
+    /// As [`Options::end`]; a misspelling of one of the `restricting` options is a lost protection.
+    pub fn finish_with_restricting(self, restricting: &[&str]) {
+        let names = OptionNames {
+            known: &self.known,
+            restricting,
+        };
+        self.diagnostics.unknown_options(self.options, &names);
+    }
+}
+
+/// The options with their names in lower case, for namespaces that KrakenD reads with Go's JSON decoder. `null` counts as absent.
+pub fn lowercased(options: &Value) -> Value {
+    let Some(members) = options.as_object() else {
+        return options.clone();
+    };
+    let members = members.iter().filter(|(_, value)| !value.is_null());
+    Value::Object(
+        members
+            .map(|(name, value)| (name.to_lowercase(), value.clone()))
+            .collect(),
+    )
+}

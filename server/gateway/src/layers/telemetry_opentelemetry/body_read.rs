@@ -1,0 +1,143 @@
+//! The reading of a backend's answer, from its head to its end.
+
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use opentelemetry::metrics::{BoundCounter, BoundHistogram};
+use opentelemetry::trace::{Status, TraceContextExt as _};
+use opentelemetry::{Context, KeyValue};
+
+use super::attributes::{self, STAGE};
+use super::client::{HttpClientMetrics, HttpClientTelemetry, HttpClientTracing};
+use crate::engine::BodyObserver;
+
+pub struct BodyReadSeries {
+    size: BoundCounter<u64>,
+    sizes: BoundHistogram<u64>,
+    time: BoundCounter<f64>,
+    times: BoundHistogram<f64>,
+}
+
+/// An answer's body, as it goes by.
+pub struct BodyReadObserver {
+    telemetry: Arc<HttpClientTelemetry>,
+    context: Option<Context>,
+    is_measured: bool,
+    start_time: SystemTime,
+    started: Instant,
+    size: u64,
+    state: BodyReadState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BodyReadState {
+    /// Of some answers nobody wants more than the status.
+    Unread,
+    InProgress,
+    Finished,
+}
+
+impl std::fmt::Debug for BodyReadObserver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reading").finish_non_exhaustive()
+    }
+}
+
+impl BodyReadObserver {
+    /// Beginning now. The trace is told where there is a `context`.
+    pub fn new(
+        telemetry: Arc<HttpClientTelemetry>,
+        context: Option<Context>,
+        is_measured: bool,
+    ) -> Self {
+        BodyReadObserver {
+            telemetry,
+            context,
+            is_measured,
+            start_time: SystemTime::now(),
+            started: Instant::now(),
+            size: 0,
+            state: BodyReadState::Unread,
+        }
+    }
+}
+
+impl BodyObserver for BodyReadObserver {
+    fn on_data(&mut self, data: &Bytes) {
+        self.state = BodyReadState::InProgress;
+        self.size += data.len() as u64;
+    }
+
+    fn on_end(&mut self, is_complete: bool) {
+        if self.state == BodyReadState::Finished {
+            return;
+        }
+        self.state = BodyReadState::Finished;
+        let seconds = self.started.elapsed().as_secs_f64();
+        if let Some(metrics) = self.telemetry.metrics.as_ref().filter(|_| self.is_measured) {
+            metrics.body_read(self.size, seconds, is_complete);
+        }
+        if let (Some(traces), Some(parent)) = (&self.telemetry.traces, &self.context) {
+            traces.body_read(parent, self.start_time, (self.size, seconds), is_complete);
+        }
+    }
+}
+
+impl Drop for BodyReadObserver {
+    fn drop(&mut self) {
+        if self.state == BodyReadState::InProgress {
+            self.on_end(true);
+        }
+    }
+}
+
+impl HttpClientMetrics {
+    fn body_read(&self, size: u64, seconds: f64, is_complete: bool) {
+        let instruments = &self.instruments.body_read;
+        let series = self.body_read_series[usize::from(!is_complete)].get_or_init(|| {
+            let error = (!is_complete).then(|| KeyValue::new("error", "true"));
+            let all = attributes::normalize(self.attributes.iter().cloned().chain(error));
+            BodyReadSeries {
+                size: instruments.size.bind(&all),
+                sizes: instruments.sizes.bind(&all),
+                time: instruments.time.bind(&all),
+                times: instruments.times.bind(&all),
+            }
+        });
+        series.size.add(size);
+        series.sizes.record(size);
+        series.time.add(seconds);
+        series.times.record(seconds);
+    }
+}
+
+impl HttpClientTracing {
+    fn body_read(
+        &self,
+        parent: &Context,
+        start_time: SystemTime,
+        body_read: (u64, f64),
+        is_complete: bool,
+    ) {
+        let attributes = || {
+            let read_attributes = [
+                KeyValue::new("http.client.response.read.size", body_read.0 as i64),
+                KeyValue::new("http.client.response.read.time", body_read.1),
+                KeyValue::new(STAGE, "backend-request"),
+            ];
+            self.attributes
+                .iter()
+                .cloned()
+                .chain(read_attributes)
+                .collect()
+        };
+        let name = "http.client.response.read.tracker";
+        let context = self.tracing.start_at(start_time, name, parent, attributes);
+        context.span().set_status(match is_complete {
+            true => Status::Ok,
+            false => Status::error("the response was cut short"),
+        });
+        context.span().end();
+    }
+}

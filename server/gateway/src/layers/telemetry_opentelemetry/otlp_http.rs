@@ -1,0 +1,42 @@
+//! Collectors that take HTTP, asked as backends are.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Limited};
+use opentelemetry_http::{HttpClient, HttpError};
+
+use crate::config::TransportConfig;
+use crate::engine;
+
+/// What a collector says is a few words.
+const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+
+pub struct OtlpHttpClient(engine::HttpClient);
+
+impl Default for OtlpHttpClient {
+    fn default() -> Self {
+        OtlpHttpClient(engine::HttpClient::new(&TransportConfig::default(), None))
+    }
+}
+
+impl std::fmt::Debug for OtlpHttpClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Post")
+    }
+}
+
+#[async_trait]
+impl HttpClient for OtlpHttpClient {
+    /// Goes nowhere else, whatever the collector answers.
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let (parts, body) = request.into_parts();
+        let body = engine::ClientBody::full(body);
+        let response = self
+            .0
+            .send_once(parts.method, parts.uri, parts.headers, body);
+        let (parts, body) = response.await?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
+        Ok(Response::from_parts(parts, body.to_bytes()))
+    }
+}

@@ -1,0 +1,256 @@
+//! Where the engine differs from KrakenD on purpose. The reasons stand in the crate's README.md, for its users.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use crate::backend::RecordedRequest;
+use crate::compare::{OutcomeDiff, RequestOutcome};
+use crate::wire::RawResponse;
+
+/// Headers of answers that are not compared, with the reason.
+pub const IGNORED_RESPONSE_HEADERS: [(&str, &str); 4] = [
+    ("date", "the time"),
+    ("connection", "between client and gateway"),
+    ("content-length", "framing: the whole body is compared"),
+    ("transfer-encoding", "framing: the whole body is compared"),
+];
+
+/// Headers to backends that are not compared, with the reason.
+pub const IGNORED_REQUEST_HEADERS: [(&str, &str); 4] = [
+    ("content-length", "framing: the whole body is compared"),
+    ("transfer-encoding", "framing: the whole body is compared"),
+    ("host", "each gateway has its own door to the backend"),
+    ("connection", "between gateway and backend"),
+];
+
+/// A difference that is meant.
+struct IntendedDifference {
+    /// As [`Difference::places`] names it, or its beginning.
+    mismatch: &'static str,
+    applies: fn(&OutcomeDiff) -> bool,
+    reason: &'static str,
+}
+
+const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
+    IntendedDifference {
+        mismatch: "body",
+        applies: |difference| {
+            let (ours, theirs) = (
+                &difference.ours.response.body,
+                &difference.theirs.response.body,
+            );
+            let sorted = |body: &[u8]| {
+                let mut bytes = body.to_vec();
+                bytes.sort_unstable();
+                bytes
+            };
+            let read = |body| serde_json::from_slice::<Value>(body).ok();
+            sorted(ours) == sorted(theirs) && read(ours).is_some() && read(ours) == read(theirs)
+        },
+        reason: "the order of members means nothing; KrakenD has one of its own for feeds and errors",
+    },
+    IntendedDifference {
+        mismatch: "body",
+        applies: is_merge_with_same_keys,
+        reason: "where two backends give a member of the same name, the later one wins: chance in KrakenD as well",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let upstream = &difference.ours.backend_requests;
+            let reads = upstream.iter().all(|upstream| upstream.method == "GET");
+            upstream.len() > 1 && reads && !difference.request.body.is_empty()
+        },
+        reason: "backends that are asked with GET share one body in KrakenD, and the first takes it, with which others may fail; here each gets it",
+    },
+    IntendedDifference {
+        mismatch: "header ",
+        applies: |difference| {
+            let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
+            let has_type = ours.headers.iter().any(|(name, _)| name == "content-type");
+            let (mut ours, mut theirs) = (ours.headers.clone(), theirs.headers.clone());
+            ours.dedup();
+            theirs.dedup();
+            theirs.retain(|(name, _)| name != "keep-alive" && (has_type || name != "content-type"));
+            theirs == ours
+        },
+        reason: "of an answer that passes through KrakenD sends the headers twice where there is data beside it, those of the backend's connection as well, and guesses a type that is missing",
+    },
+    IntendedDifference {
+        mismatch: "body",
+        applies: |difference| {
+            let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
+            let is_text = |it: &RawResponse| {
+                let mut headers = it.headers.iter();
+                headers
+                    .any(|(name, value)| name == "content-type" && value.starts_with("text/plain"))
+            };
+            let texts = [ours, theirs]
+                .into_iter()
+                .all(|it| is_text(it) && !it.body.is_empty());
+            texts && ours.status == theirs.status && ![200, 404, 405].contains(&ours.status)
+        },
+        reason: "errors are told in words of our own (`return_error_msg`)",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
+            // 403 of a guard that stands behind KrakenD's look at the parameters.
+            let has_no_endpoint = matches!(ours.status, 403..=405);
+            has_no_endpoint && theirs.status == 400 && difference.request.target.contains('%')
+        },
+        reason: "a path without an endpoint is not found, whatever its parameters would have been",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
+            let mut headers = theirs.headers.iter();
+            let is_root = |path: &str| path == "/" || path.starts_with("/?");
+            let redirects_to_root = headers.any(|(name, path)| name == "location" && is_root(path));
+            matches!(ours.status, 403..=405) && redirects_to_root
+        },
+        reason: "KrakenD sends some paths that end at `/` there, also where `/` is no endpoint",
+    },
+    IntendedDifference {
+        mismatch: "asked header x-lua",
+        applies: |difference| {
+            let is_lower_case = |value: &Value| value == "delete";
+            let mut backends = difference.endpoint["backend"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            difference.theirs.backend_requests.len() > 1
+                || backends.any(|it| is_lower_case(&it["method"]))
+        },
+        reason: "what a backend's Lua script writes into the headers, others get in KrakenD as well, when it comes in time; and methods are in capitals for scripts, too",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let endpoint = &difference.endpoint["extra_config"];
+            endpoint.get("modifier/lua-proxy").is_some()
+                && difference.request.target.contains("%00")
+        },
+        reason: "a script cannot set a header to what no header may hold; in KrakenD the request fails on its way to the backend",
+    },
+    IntendedDifference {
+        mismatch: "header allow",
+        applies: |difference| {
+            let methods = |it: &RequestOutcome| {
+                let mut headers = it.response.headers.iter();
+                let allow = headers.find(|(name, _)| name == "allow");
+                allow.map_or(String::new(), |(_, methods)| methods.clone())
+            };
+            let (ours, theirs) = (methods(&difference.ours), methods(&difference.theirs));
+            !ours.is_empty() && ours.split(", ").all(|method| theirs.contains(method))
+        },
+        reason: "KrakenD's router names methods that only a path beside this one has",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let (ours, theirs) = (
+                &difference.ours.backend_requests,
+                &difference.theirs.backend_requests,
+            );
+            let keeps_method = |it: &RecordedRequest| {
+                it.response.starts_with("307") || it.response.starts_with("308")
+            };
+            ours.len() > theirs.len() && theirs.iter().any(keeps_method)
+        },
+        reason: "redirects that keep the method are followed also where the client sent no body",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let encoded = |it: &RequestOutcome| {
+                let targets = it.backend_requests.iter().map(|upstream| &upstream.target);
+                let escapes = |target: &String| {
+                    let (path, query) = target.split_once('?').unwrap_or((target.as_str(), ""));
+                    let escapes = ["%20", "%22", "%23", "%26", "%3C", "%3F"].iter();
+                    let in_path = escapes.map(|escape| path.matches(escape).count());
+                    in_path.sum::<usize>() + query.matches('%').count()
+                };
+                targets.map(escapes).sum::<usize>()
+            };
+            encoded(&difference.ours) > encoded(&difference.theirs)
+        },
+        reason: "a value with `&`, `?`, `#` or a blank would add parameters to the backend's query, or end its address; and no query may hold letters beyond ASCII",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let upstream = |it: &RequestOutcome| {
+                it.backend_requests
+                    .iter()
+                    .any(|upstream| has_dot_segment(&upstream.target))
+            };
+            let is_rejected = difference.ours.response.status == 400;
+            is_rejected && has_dot_segment(&difference.request.target)
+                || upstream(&difference.theirs) && !upstream(&difference.ours)
+        },
+        reason: "a value that is `..` would leave the path that the backend's pattern names",
+    },
+    IntendedDifference {
+        mismatch: "",
+        applies: |difference| {
+            let endpoint = &difference.endpoint;
+            endpoint.get("concurrent_calls").is_some() && endpoint["output_encoding"] == "no-op"
+        },
+        reason: "with `concurrent_calls` an answer that passes through comes whole; KrakenD ends it with the other calls",
+    },
+    IntendedDifference {
+        mismatch: "asked header ",
+        applies: |difference| {
+            let is_hop_by_hop = |(name, _): &(String, String)| {
+                ["te", "keep-alive", "expect"].contains(&name.as_str())
+            };
+            let theirs = difference.theirs.backend_requests.iter();
+            let mut theirs = theirs.map(|upstream| {
+                let mut headers = upstream.headers.clone();
+                headers.retain(|header| !is_hop_by_hop(header));
+                headers
+            });
+            let mut ours = difference.ours.backend_requests.iter();
+            ours.all(|upstream| theirs.next().is_some_and(|it| it == upstream.headers))
+        },
+        reason: "headers of one connection, such as `TE`, end with it",
+    },
+    IntendedDifference {
+        mismatch: "body",
+        applies: |difference| {
+            difference.request.method == "HEAD" && difference.ours.response.body.is_empty()
+        },
+        reason: "an answer to HEAD has no body; KrakenD sends one to requests that it cannot read",
+    },
+];
+
+/// Whether a segment of a path steps up, or stays where it is.
+fn has_dot_segment(target: &str) -> bool {
+    let path = target.split('?').next().unwrap_or_default();
+    path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+fn is_merge_with_same_keys(difference: &OutcomeDiff) -> bool {
+    let names = |outcome: &RequestOutcome| {
+        // Numbers of any size: nobody reads them here.
+        let body: Option<BTreeMap<String, IgnoredAny>> =
+            serde_json::from_slice(&outcome.response.body).ok();
+        body.map(|body| body.into_keys().collect::<Vec<_>>())
+    };
+    let (ours, theirs) = (names(&difference.ours), names(&difference.theirs));
+    // Of other encodings only one backend's answers are compared.
+    difference.theirs.backend_requests.len() > 1 && ours == theirs
+}
+
+/// The reason of a difference that is meant.
+pub fn find_reason(mismatch: &str, difference: &OutcomeDiff) -> Option<&'static str> {
+    let mut intended = INTENDED_DIFFERENCES.iter();
+    let found = intended
+        .find(|intended| mismatch.starts_with(intended.mismatch) && (intended.applies)(difference));
+    found.map(|intended| intended.reason)
+}
