@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, ensure};
 use krakend_api as api;
 use krakend_domain::{BackupReport, BackupStatus, ClusterState, Command, Millis};
-use krakend_raft::{BackupMeta, Frozen, GroupHandle, peek_backup};
+use krakend_raft::{BackupMeta, BackupSource, GroupHandle, peek_backup};
 use krakend_storage::BackupFile;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -116,7 +116,7 @@ async fn write(
         .linearizable(Instant::now() + READ_WITHIN)
         .await
         .context("reading the state")?;
-    let frozen = group.frozen();
+    let frozen = group.backup_source();
     let (dir, keep) = (settings.dir.clone(), settings.keep);
     let data_dir = manager.data_dir.clone();
     let reserve_bytes = manager.disk_reserve_bytes;
@@ -133,7 +133,7 @@ async fn write(
 
 fn write_file(
     (dir, room): (&Path, Option<Headroom>),
-    frozen: &Frozen,
+    frozen: &BackupSource,
     keep: usize,
 ) -> anyhow::Result<(BackupMeta, u64)> {
     ensure!(
@@ -342,7 +342,7 @@ mod tests {
         }
         let write = |meta: BackupMeta| {
             let file = fs::File::create(dir.path().join(file_name(&meta))).expect("created");
-            Frozen::default().write(file, &meta).expect("written");
+            BackupSource::default().write(file, &meta).expect("written");
             file_name(&meta)
         };
         write(meta(2, 2));
@@ -363,7 +363,7 @@ mod tests {
             .expect("a directory")
             .path()
             .join("gone");
-        let frozen = krakend_raft::Frozen::default();
+        let frozen = krakend_raft::BackupSource::default();
         let error = write_file((&dir, None), &frozen, 1).expect_err("refused");
         assert!(error.to_string().contains("gone"), "{error}");
         assert!(!dir.exists());

@@ -14,7 +14,7 @@ use krakend_domain::{
     ClusterState, Command, Digest, LicenseRecord, LicenseState, LicenseStatus, ManagerId, SecretId,
     WatchTopic,
 };
-use krakend_raft::{CHANGE_WITHIN, GroupHandle, StateView};
+use krakend_raft::{GroupHandle, MEMBERSHIP_CHANGE_TIMEOUT, StateView};
 use sha2::Digest as _;
 use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
@@ -319,7 +319,7 @@ async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
         licensing.name,
         to.node.name
     );
-    let deadline = Instant::now() + CHANGE_WITHIN;
+    let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
     if let Err(error) = licensing.group.transfer_leadership(to.id, deadline).await {
         tracing::warn!("cannot transfer leadership: {error}");
     }

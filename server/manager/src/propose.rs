@@ -3,12 +3,15 @@
 use std::time::{Duration, Instant};
 
 use krakend_domain::Command;
-use krakend_raft::{GroupHandle, ProposeError, Proposed};
+use krakend_raft::{AppliedProposal, GroupHandle, ProposeError};
 
 pub const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Proposes with the usual deadline.
-pub async fn propose(group: &GroupHandle, command: Command) -> Result<Proposed, ProposeError> {
+pub async fn propose(
+    group: &GroupHandle,
+    command: Command,
+) -> Result<AppliedProposal, ProposeError> {
     group
         .propose(command, Instant::now() + PROPOSE_WITHIN)
         .await

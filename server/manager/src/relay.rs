@@ -87,7 +87,7 @@ pub async fn ask_for_vote(
     within: Duration,
 ) -> Option<Vec<u8>> {
     let body = postcard::to_stdvec(&Relayed::new(VOTE, license, within)).ok()?;
-    let answer = group.consult(manager, body, within).await?;
+    let answer = group.relay_to_member(manager, body, within).await?;
     postcard::from_bytes::<RelayedAnswer>(&answer).ok()?.ok()
 }
 

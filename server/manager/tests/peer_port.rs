@@ -9,7 +9,7 @@ use krakend_proto::{
     manager::{Envelope, Handshake, manager_peer_client::ManagerPeerClient},
     tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime},
 };
-use krakend_raft::{GroupConfig, GroupHandle, ManagerNode, PeerVerify};
+use krakend_raft::{GroupConfig, GroupHandle, ManagerNode, PeerCertVerifier};
 use rcgen::{CertificateParams, KeyPair};
 use tokio::net::TcpListener;
 use tonic::{
@@ -57,7 +57,7 @@ async fn serve() -> Port {
     let group = GroupHandle::open(config, Some(tls), clock)
         .await
         .expect("it opens");
-    let verify: PeerVerify = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
+    let verify: PeerCertVerifier = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
         CertifiedRole::Manager(_) => Ok(()),
         CertifiedRole::Node(id, _) => Err(format!("node {id} may not speak here")),
     });

@@ -6,7 +6,7 @@ use krakend_domain::Command;
 use krakend_storage::{LogPosition, LogRecord, VoteRecord};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::types::{Entry, LogId, Payload, Vote};
+use crate::types::{CommandPayload, LogId, RaftEntry, Vote};
 
 const FORMAT: u8 = 1;
 
@@ -28,35 +28,35 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
 }
 
 /// A [`krakend_domain::LogEntry`], byte for byte, of a command that its caller keeps.
-pub(crate) fn payload(time_ms: u64, command: &Command) -> io::Result<Payload> {
+pub(crate) fn encode_command(time_ms: u64, command: &Command) -> io::Result<CommandPayload> {
     #[derive(Serialize)]
-    struct Stamped<'a> {
+    struct LogEntryRef<'a> {
         time_ms: u64,
         command: &'a Command,
     }
-    encode(&Stamped { time_ms, command }).map(|bytes| Payload(bytes.into()))
+    encode(&LogEntryRef { time_ms, command }).map(|bytes| CommandPayload(bytes.into()))
 }
 
 /// The time of a [`krakend_domain::LogEntry`] alone, which stands first.
-pub(crate) fn stamp(bytes: &[u8]) -> io::Result<u64> {
+pub(crate) fn decode_timestamp(bytes: &[u8]) -> io::Result<u64> {
     decode(bytes)
 }
 
-pub(crate) fn entry_to_record(entry: &Entry) -> io::Result<LogRecord> {
+pub(crate) fn entry_to_record(entry: &RaftEntry) -> io::Result<LogRecord> {
     Ok(LogRecord {
         position: position(&entry.log_id),
         bytes: encode(&entry.payload)?.into(),
     })
 }
 
-pub(crate) fn record_to_entry(record: &LogRecord) -> io::Result<Entry> {
+pub(crate) fn record_to_entry(record: &LogRecord) -> io::Result<RaftEntry> {
     let payload = decode(&record.bytes).map_err(|error| {
         io::Error::new(
             error.kind(),
             format!("log entry {}: {error}", record.position.index),
         )
     })?;
-    Ok(Entry {
+    Ok(RaftEntry {
         log_id: log_id(record.position),
         payload,
     })
@@ -96,12 +96,12 @@ mod tests {
             level: 6,
             by: "admin".into(),
         };
-        let stamped = payload(7, &command).expect("encoded");
+        let stamped = encode_command(7, &command).expect("encoded");
         let entry = LogEntry {
             time_ms: 7,
             command,
         };
         assert_eq!(stamped.0, encode(&entry).expect("encoded"));
-        assert_eq!(stamp(&stamped.0).expect("a time"), 7);
+        assert_eq!(decode_timestamp(&stamped.0).expect("a time"), 7);
     }
 }

@@ -39,7 +39,7 @@ pub enum OpenError {
 
 /// The group cannot be formed or joined as the settings say.
 #[derive(Debug, thiserror::Error)]
-pub enum FormError {
+pub enum FormGroupError {
     #[error(
         "bootstrap_expect is {expect}, but {peers} peers are listed: list exactly the managers that form the group, this one included"
     )]
@@ -57,7 +57,7 @@ pub enum FormError {
     #[error("cannot initialise the group: {0}")]
     Raft(String),
     #[error("{0}")]
-    Refused(ChangeError),
+    Refused(MembershipError),
     #[error("the group is stopped")]
     Stopped,
 }
@@ -140,7 +140,7 @@ pub enum ReadError {
 
 /// A change of the membership that did not happen, or not completely.
 #[derive(Debug, thiserror::Error, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum ChangeError {
+pub enum MembershipError {
     #[error("the group has no leader, so its members cannot be changed")]
     NoLeader,
     #[error("there is no manager {0} in the group")]

@@ -8,36 +8,37 @@
 
 mod codec;
 mod error;
+mod feature_level;
 mod group;
 mod network;
 mod offline;
 #[cfg(any(test, feature = "planted-bugs"))]
-mod planted;
+mod planted_bugs;
 mod rt;
 #[cfg(test)]
 mod simulation;
 mod store;
-mod supported;
 mod timers;
 mod types;
 
-pub use error::{ChangeError, FormError, OpenError, ProposeError, ReadError, ServeError};
+pub use error::{FormGroupError, MembershipError, OpenError, ProposeError, ReadError, ServeError};
+pub use feature_level::{FeatureLevelError, check_level, supported_level};
 pub use group::{
-    Alarm, AlarmKind, CHANGE_WITHIN, ClockReading, ClockStatus, Confirmations, DiskFigures,
-    DiskProbe, DiskSettings, GroupConfig, GroupHandle, GroupStatus, Leadership, MemberPace,
-    MemberStatus, Proposed, RaftRole, RelayError, RelayHandler, SnapshotFigures, SnapshotSettings,
-    StateView,
+    Alarm, AlarmKind, AppliedProposal, ClockReading, ClockStatus, DiskProbe, DiskSettings,
+    DiskStats, GroupConfig, GroupHandle, GroupStatus, LeadershipConfirmations, LeadershipStatus,
+    MEMBERSHIP_CHANGE_TIMEOUT, MemberStatus, RaftRole, RelayError, RelayHandler, ReplicationLag,
+    SnapshotSettings, SnapshotStats, StateView,
 };
 #[doc(hidden)]
 pub use krakend_storage::failpoint;
 pub use krakend_storage::{
     DiskFaultInjector, DiskSpace, HistogramSnapshot, ManagerIdentity, WrittenBackup,
 };
-pub use network::{MAX_COMMAND_BYTES, PeerService, PeerVerify, WrongAddress};
+pub use network::{MAX_COMMAND_BYTES, PeerCertVerifier, PeerService, WrongAddress};
 pub use offline::{
-    BackupContents, BackupMeta, Founded, Frozen, KindSize, OfflineError, RestoreOrder, Survey,
-    SurveyedMember, peek_backup, read_backup, recover, restore, survey, verify_backup,
+    BackupContents, BackupMeta, BackupSource, DataDirReport, NewGroup, OfflineError,
+    RecordKindStats, RestoreOptions, StoredMember, inspect_data_dir, peek_backup, read_backup,
+    recover, restore, verify_backup,
 };
-pub use supported::{LevelError, check_level, supported_level};
-pub use timers::Timers;
+pub use timers::RaftTimers;
 pub use types::ManagerNode;

@@ -6,7 +6,7 @@ use crate::error::OpenError;
 
 /// Timers of the group. All members must use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timers {
+pub struct RaftTimers {
     /// How often the leader says that it is there, in milliseconds.
     pub heartbeat_ms: u64,
     /// A follower that hears nothing for a random time between these starts an election.
@@ -14,7 +14,7 @@ pub struct Timers {
     pub election_max_ms: u64,
 }
 
-impl Timers {
+impl RaftTimers {
     /// One site. A follower waits for the longest time below, then for a random one between the two, so 1.0 to 1.4 s: a
     /// leader whose process or disk stands still for half a second stays leader, and one that is cut off silently is
     /// succeeded within 1.5 s. One whose process ends need not be waited for.

@@ -11,17 +11,17 @@ use crate::store::StateMachine;
 
 openraft::declare_raft_types!(
     pub(crate) TypeConfig:
-        D = Payload,
-        R = Answer,
+        D = CommandPayload,
+        R = ApplyResponse,
         NodeId = MemberId,
-        Node = Member,
+        Node = GroupMember,
         AsyncRuntime = crate::rt::Runtime,
         // One leader in a term; the default allows several.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>,
 );
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
-pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
+pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
@@ -62,7 +62,7 @@ pub struct ManagerNode {
 
 /// What the membership keeps about a manager.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub(crate) struct GroupMember {
     pub node: ManagerNode,
     /// Its data directory. A wiped one has another, and is not the same member.
     pub store_id: Uuid,
@@ -70,16 +70,16 @@ pub(crate) struct Member {
 
 /// A [`krakend_domain::LogEntry`], encoded once by the leader for log, wire and apply.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Payload(pub Bytes);
+pub(crate) struct CommandPayload(pub Bytes);
 
-impl fmt::Debug for Payload {
+impl fmt::Debug for CommandPayload {
     /// Commands may carry secrets, so only their size is shown.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Payload({} bytes)", self.0.len())
     }
 }
 
-impl fmt::Display for Payload {
+impl fmt::Display for CommandPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -87,7 +87,7 @@ impl fmt::Display for Payload {
 
 /// What applying an entry answers to whoever proposed it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum ApplyResponse {
     /// The entry was Raft's own.
     None,
     Command(Result<CommandOutput, CommandError>),

@@ -13,7 +13,9 @@ use std::{
 use anyhow::Context;
 use krakend_gossip::{AdvertiseResolver, GossipHandle};
 use krakend_proto::{connection_limit::raise_open_file_limit, tls::ReloadableTls};
-use krakend_raft::{GroupConfig, GroupHandle, OpenError, PeerVerify, Timers, check_level};
+use krakend_raft::{
+    GroupConfig, GroupHandle, OpenError, PeerCertVerifier, RaftTimers, check_level,
+};
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -121,7 +123,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
     let settings = Arc::new(settings);
     let provision = Arc::new(Provision::open(settings.clone())?);
     let group = open_group(&settings, trust.managers()).await?;
-    check_level(group.look(|state| state.meta().feature_level))?;
+    check_level(group.inspect(|state| state.meta().feature_level))?;
     trust.begin(&group).map_err(WrongSettings)?;
     let (gossip, locator) = gossip::start(&settings, &trust, &group, socket).await?;
     let stop = CancellationToken::new();
@@ -209,8 +211,8 @@ fn open_verifier(settings: &Settings) -> anyhow::Result<Verifier> {
 async fn open_group(settings: &Settings, tls: ReloadableTls) -> anyhow::Result<GroupHandle> {
     let mut config = GroupConfig::new(settings.data_dir.clone(), settings.manager_node());
     config.timers = match settings.timers {
-        TimersProfile::Lan => Timers::lan(),
-        TimersProfile::Wan => Timers::wan(),
+        TimersProfile::Lan => RaftTimers::lan(),
+        TimersProfile::Wan => RaftTimers::wan(),
     };
     config.peers.clone_from(&settings.peers);
     config.disk.reserve_bytes = settings.disk_reserve_bytes;
@@ -230,7 +232,7 @@ async fn serve_managers(
     listener: TcpListener,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let verify: PeerVerify = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
+    let verify: PeerCertVerifier = Arc::new(|leaf: &[u8]| match role_of(leaf)? {
         CertifiedRole::Manager(_) => Ok(()),
         CertifiedRole::Node(id, _) => Err(format!(
             "node {id} may not speak to the manager port: only managers may"

@@ -5,7 +5,7 @@ use std::{io::IsTerminal, path::PathBuf};
 use anyhow::{Context, bail};
 use krakend_cli::{Output, output::say, tables::plural};
 use krakend_log::print_stderr;
-use krakend_raft::{Founded, Survey};
+use krakend_raft::{DataDirReport, NewGroup};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -66,7 +66,7 @@ pub struct Recover {
 impl Recover {
     pub async fn run(&self, output: Output) -> anyhow::Result<()> {
         let settings = self.place.settings()?;
-        let survey = krakend_raft::survey(&settings.data_dir).await?;
+        let survey = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
         if self.dry_run {
             return output.print(&as_json(&survey), |_| {
                 format!("{}\n\nNothing was changed.", plan(&survey))
@@ -99,7 +99,7 @@ fn ask() -> anyhow::Result<String> {
     Ok(line)
 }
 
-fn plan(survey: &Survey) -> String {
+fn plan(survey: &DataDirReport) -> String {
     let state = &survey.state;
     let committed = match survey.committed_index {
         Some(index) => format!("known committed up to {index}"),
@@ -115,7 +115,7 @@ fn plan(survey: &Survey) -> String {
         ),
         format!(
             "Kept        {} entries not known to have reached a quorum; they count as committed",
-            survey.uncertain()
+            survey.unconfirmed_entries()
         ),
         format!(
             "State       {}, {}, {}, generation {}",
@@ -125,7 +125,7 @@ fn plan(survey: &Survey) -> String {
             survey.generation
         ),
     ];
-    for member in survey.dropped() {
+    for member in survey.dropped_members() {
         let voter = if member.voter { "voter" } else { "learner" };
         lines.push(format!(
             "Dropped     {} ({}, {voter}, {})",
@@ -142,9 +142,9 @@ fn plan(survey: &Survey) -> String {
     lines.join("\n")
 }
 
-fn as_json(survey: &Survey) -> serde_json::Value {
+fn as_json(survey: &DataDirReport) -> serde_json::Value {
     let dropped: Vec<_> = survey
-        .dropped()
+        .dropped_members()
         .map(|it| {
             json!({
                 "id": it.id,
@@ -163,7 +163,7 @@ fn as_json(survey: &Survey) -> serde_json::Value {
         "last_index": survey.last_index,
         "last_term": survey.last_term,
         "committed_index": survey.committed_index,
-        "uncertain_entries": survey.uncertain(),
+        "uncertain_entries": survey.unconfirmed_entries(),
         "dropped": dropped,
         "nodes": survey.state.nodes().count(),
         "changed": false,
@@ -173,7 +173,7 @@ fn as_json(survey: &Survey) -> serde_json::Value {
 /// Says what was done, and what is left to do.
 pub fn tell(
     done: &str,
-    founded: &Founded,
+    founded: &NewGroup,
     settings: &Settings,
     output: Output,
 ) -> anyhow::Result<()> {

@@ -18,7 +18,7 @@ use krakend_cli::{
 };
 use krakend_domain::Digest;
 use krakend_log::print_stderr;
-use krakend_raft::{BackupContents, BackupMeta, RestoreOrder, read_backup, verify_backup};
+use krakend_raft::{BackupContents, BackupMeta, RestoreOptions, read_backup, verify_backup};
 use krakend_storage::{BackupFile, WrittenBackup};
 use serde_json::{Value, json};
 
@@ -191,7 +191,7 @@ fn show(contents: &BackupContents, file: &Path, output: Output) -> anyhow::Resul
 }
 
 fn backup_kinds(
-    kinds: &std::collections::BTreeMap<&'static str, krakend_raft::KindSize>,
+    kinds: &std::collections::BTreeMap<&'static str, krakend_raft::RecordKindStats>,
 ) -> String {
     let mut table = table(&["kind", "count", "bytes"]);
     for (kind, size) in kinds {
@@ -216,10 +216,10 @@ pub async fn restore(
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
     let contents = read(file)?;
-    let order = RestoreOrder {
+    let order = RestoreOptions {
         node: settings.manager_node(),
         epoch,
-        by: user::name(),
+        user: user::name(),
         now_ms: clock::now_ms(),
     };
     let restore = krakend_raft::restore(contents, file, &settings.data_dir, order);

@@ -9,7 +9,9 @@ use std::{
 use krakend_domain::{
     Command, GroupObservation, ManagerChange, ManagerObservation, MembershipStep, plan_managers,
 };
-use krakend_raft::{CHANGE_WITHIN, ChangeError, GroupStatus, ManagerNode, MemberStatus};
+use krakend_raft::{
+    GroupStatus, MEMBERSHIP_CHANGE_TIMEOUT, ManagerNode, MemberStatus, MembershipError,
+};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
@@ -163,7 +165,7 @@ fn new_node(member: &MemberStatus, told: Option<ManagerNode>) -> Option<ManagerN
 async fn execute(control: Arc<Control>, step: MembershipStep, members: Vec<MemberStatus>) {
     let find = |id: Uuid| members.iter().find(|it| it.id == id);
     let name = |id: Uuid| find(id).map_or_else(|| id.to_string(), |it| it.node.name.clone());
-    let deadline = Instant::now() + CHANGE_WITHIN;
+    let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
     let (done, told) = match step {
         MembershipStep::FinishJoint => {
             tracing::warn!("finishing a change of voters that was left half done");
@@ -192,7 +194,7 @@ async fn execute(control: Arc<Control>, step: MembershipStep, members: Vec<Membe
     match (done, told) {
         (Ok(()), Some((id, change, by))) => tell(&control, changed(id, name(id), change, by)).await,
         (Ok(()), None) => {}
-        (Err(ChangeError::NoLeader), _) => {}
+        (Err(MembershipError::NoLeader), _) => {}
         (Err(error), _) => tracing::warn!("cannot change the membership: {error}"),
     }
 }

@@ -24,7 +24,7 @@ use krakend_domain::{
     Command, LifeCycleSettings, ManagerRecord, RELEASED_LEVEL, TokenRecord, plan_life_cycle,
 };
 use krakend_gossip::{ClusterHint, GossipHandle, LeaderHint};
-use krakend_raft::{GroupHandle, Leadership, ProposeError, supported_level};
+use krakend_raft::{GroupHandle, LeadershipStatus, ProposeError, supported_level};
 use sha2::Digest as _;
 use tokio_util::sync::CancellationToken;
 
@@ -102,7 +102,11 @@ pub async fn run(control: Arc<Control>) -> anyhow::Result<()> {
 }
 
 /// One line for each leader that this manager follows, so that one machine's log tells who led when.
-fn tell_leader(control: &Control, now: &Leadership, followed: &mut Option<(uuid::Uuid, u64)>) {
+fn tell_leader(
+    control: &Control,
+    now: &LeadershipStatus,
+    followed: &mut Option<(uuid::Uuid, u64)>,
+) {
     // After a start Raft names the leader of before, who may be gone: one that is heard counts.
     let heard = control.group.stale().leader;
     let newest = heard.map(|leader| (leader, now.term));
@@ -237,7 +241,7 @@ async fn raise_feature_level(control: &Control, founded: bool) -> bool {
         return true;
     }
     // Refused as long as a voter has not answered. For the first release's level nobody is waited for.
-    if control.group.look(|state| state.is_forming())
+    if control.group.inspect(|state| state.is_forming())
         && let Err(error) = raise(RELEASED_LEVEL).await
     {
         tracing::debug!("the group is not raised to its first level, trying again: {error}");

@@ -59,7 +59,7 @@ pub async fn report_troubles(
         };
         let present = troubles(found, &group.status().members);
         let now = began.elapsed().as_millis() as u64;
-        for command in group.look(|state| watch.plan(state, &present, now)) {
+        for command in group.inspect(|state| watch.plan(state, &present, now)) {
             let until = Instant::now() + PROPOSE_WITHIN;
             if let Err(error) = group.propose_as_leader(term, command, until).await {
                 tracing::debug!("cannot record an alarm as an event, retrying: {error}");

@@ -156,7 +156,7 @@ impl Caller {
         let name = session.name();
         if api
             .group
-            .look(|state| api.shared.signed_out.has(state, &name))
+            .inspect(|state| api.shared.signed_out.has(state, &name))
         {
             return Err(signed_out());
         }
@@ -173,10 +173,10 @@ impl Caller {
 
     /// As far as this manager knows the token.
     fn known(api: &Api, sha256: &Digest, origin: &Origin) -> Result<Option<Self>, Failure> {
-        api.group.look(|state| {
+        api.group.inspect(|state| {
             let found = state.authenticate(sha256, clock::decide_ms(state));
             if found.is_none() && state.meta().group_id.is_none() {
-                let why = api.group.waits_for();
+                let why = api.group.waiting_reason();
                 let why = why.map_or(String::new(), |why| format!(": {why}"));
                 return Err(Failure::new(
                     StatusCode::SERVICE_UNAVAILABLE,

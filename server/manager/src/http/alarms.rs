@@ -46,7 +46,7 @@ pub fn of_addresses(api: &Api) -> impl Iterator<Item = api::Alarm> {
     members.filter_map(|member| {
         let wrong = member.wrong_address?;
         let since_ms = clock::now_ms().saturating_sub(wrong.duration.as_millis() as u64);
-        let error = krakend_raft::ChangeError::WrongAddress {
+        let error = krakend_raft::MembershipError::WrongAddress {
             name: member.node.name,
             address: wrong.address,
             error: wrong.error,
@@ -198,7 +198,7 @@ pub fn not_ready(api: &Api) -> Option<String> {
         .find(|alarm| {
             matches!(
                 alarm.kind,
-                AlarmKind::TakingOldPlace | AlarmKind::StateDiverged
+                AlarmKind::ReplacingOldId | AlarmKind::StateDiverged
             )
         })
         .map(|alarm| alarm.message)

@@ -326,7 +326,7 @@ pub(super) async fn submit(
         let newest = state.newest_version(&fleet);
         newest.is_some_and(|newest| newest.digest == digest)
     };
-    if !submission.even_if_unchanged && (parent == Some(digest) || api.group.look(is_newest)) {
+    if !submission.even_if_unchanged && (parent == Some(digest) || api.group.inspect(is_newest)) {
         let asked = (caller, headers, request);
         if let Some(answer) = Box::pin(unchanged::answer(api, asked, &submission)).await? {
             return Ok(answer);

@@ -73,7 +73,7 @@ pub async fn begin(
     let text = login.token.trim();
     let ring = api.trust.ring();
     let until = deadline::before_all_steps(&headers);
-    let now_s = api.group.look(clock::decide_ms) / 1000;
+    let now_s = api.group.inspect(clock::decide_ms) / 1000;
     // What is no ticket is taken for a token, so a wrong one counts as a guess.
     let followed = match ticket::is_one(&ring, text) {
         false => None,
@@ -90,7 +90,7 @@ pub async fn begin(
     let name = SessionName::new(&sha256, expires_s);
     if api
         .group
-        .look(|state| api.shared.signed_out.has(state, &name))
+        .inspect(|state| api.shared.signed_out.has(state, &name))
     {
         return Err(access::signed_out());
     }
@@ -129,7 +129,7 @@ async fn over(api: &Api, session: &Shown, origin: Origin, headers: &HeaderMap) {
     let until = Instant::now() + TOLD_WITHIN;
     // Of one that is over already nothing is left to be written.
     let caller = Caller::of_session(api, session, origin, until).await;
-    let now_ms = api.group.look(clock::decide_ms);
+    let now_ms = api.group.inspect(clock::decide_ms);
     api.shared.signed_out.end(name.clone(), now_ms);
     let Ok(caller) = caller else { return };
     let after = Some(name.as_str().to_owned());
@@ -189,7 +189,7 @@ pub fn shown(api: &Api, headers: &HeaderMap) -> Option<Shown> {
         sha256: sha256.parse().ok()?,
         expires_s: expires_s.parse().ok()?,
     };
-    let now_ms = api.group.look(clock::decide_ms);
+    let now_ms = api.group.inspect(clock::decide_ms);
     (now_ms / 1000 < session.expires_s).then_some(session)
 }
 

@@ -280,7 +280,7 @@ pub async fn rollback(
     };
     let (caller, to) = (caller.doing("rollback"), asked.to);
     let asked = (&caller, &headers, &request[..]);
-    let files = (api.group).look(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
+    let files = (api.group).inspect(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
     let submission = configuration::Submission {
         publication,
         how,

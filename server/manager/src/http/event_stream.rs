@@ -157,7 +157,7 @@ async fn between(api: &Api, reader: &Reader, after: (u64, u32), turn: u32) -> Op
     };
     if let Some(fleet) = &reader.live {
         text.push_str(&live_messages(api, fleet, turn).await?);
-        let now_ms = api.group.look(clock::decide_ms);
+        let now_ms = api.group.inspect(clock::decide_ms);
         if let Some(ticket) = ticket::issue(&api.trust.ring(), &reader.caller, now_ms) {
             // Writing into a string cannot fail.
             let _ = write!(text, "event: ticket\ndata: {ticket}\n\n");

@@ -91,7 +91,7 @@ pub async fn raise(
     let request: [&[u8]; 2] = [b"POST feature level", &body];
     let written = write::propose(&api, &caller, &headers, &request, command).await?;
     // One that is reached already changes nothing.
-    let reached = api.group.look(|state| state.meta().feature_level);
+    let reached = api.group.inspect(|state| state.meta().feature_level);
     let level = asked.level.max(reached);
     let body = api::FeatureLevelRaised { level };
     Ok(written.label((StatusCode::OK, Json(body)).into_response()))

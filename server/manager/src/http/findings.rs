@@ -56,7 +56,7 @@ pub fn warn_of_failed_content(
 ) {
     let rejection = api
         .group
-        .look(|state| state.rejection_of_failed_content(fleet, digest, expected));
+        .inspect(|state| state.rejection_of_failed_content(fleet, digest, expected));
     let Some(rejection) = rejection else { return };
     let warning = ConfigReport::from_finding(Finding {
         severity: FindingSeverity::Warning,

@@ -66,7 +66,7 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
         return not(&reason);
     }
     if view.state.meta().group_id.is_none() {
-        return not(&match api.group.waits_for() {
+        return not(&match api.group.waiting_reason() {
             Some(reason) => {
                 let advice = control::forming_advice()
                     .map(|it| format!("; {it}"))

@@ -78,7 +78,7 @@ impl Prepared {
     /// stages matters there, and is refused.
     pub fn with(mut self, api: &Api, mut how: RolloutOptions, files: Option<Vec<Digest>>) -> Self {
         how.needs_preparing = files.is_some();
-        let level = api.group.look(|state| state.meta().feature_level);
+        let level = api.group.inspect(|state| state.meta().feature_level);
         let matters =
             how.wants_stages() || (how != RolloutOptions::default() && level >= ROLLOUT_LEVEL);
         if let Some(publication) = self.command.publication().filter(|_| matters) {

@@ -11,7 +11,7 @@ use axum::{
 };
 use krakend_api as api;
 use krakend_domain::{Command, EventKind, FleetName, JoinRole, ManagerChange};
-use krakend_raft::{ChangeError, MemberStatus};
+use krakend_raft::{MemberStatus, MembershipError};
 use serde::Deserialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
@@ -257,7 +257,8 @@ impl Asked {
         request: [&str; 2],
     ) -> Result<Self, Failure> {
         // Any command that belongs to no fleet will do.
-        api.group.look(|state| caller.may(state, &Command::Tick))?;
+        api.group
+            .inspect(|state| caller.may(state, &Command::Tick))?;
         write::key(&caller, &headers)?;
         Ok(Self {
             until: deadline(&headers)?,
@@ -281,7 +282,7 @@ impl Asked {
 /// `members` as the leader sees them: nobody else knows who answers.
 fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberStatus, Failure> {
     if members.iter().all(|it| it.reachable.is_none()) {
-        return Err(ChangeError::NoLeader.into());
+        return Err(MembershipError::NoLeader.into());
     }
     members
         .into_iter()
@@ -326,7 +327,7 @@ async fn record(
     // The entry is written also when the caller no longer waits for it.
     let Ok(done) = tokio::time::timeout_at(until.into(), done).await else {
         let reason = "the request timed out".into();
-        return Err(ChangeError::Indeterminate(reason).into());
+        return Err(MembershipError::Indeterminate(reason).into());
     };
     done.map_err(|error| {
         Failure::new(
@@ -342,13 +343,13 @@ async fn carry_out(
     id: Uuid,
     change: ManagerChange,
     until: Instant,
-) -> Result<(), ChangeError> {
+) -> Result<(), MembershipError> {
     match change {
         ManagerChange::Promoted => api.group.promote(id, until).await,
         ManagerChange::MadeLeader => api.group.transfer_leadership(id, until).await,
         ManagerChange::Removed => match api.group.remove(id, until).await {
             // By an attempt before this one.
-            Err(ChangeError::NoSuchManager(_)) => Ok(()),
+            Err(MembershipError::NoSuchManager(_)) => Ok(()),
             removed => removed,
         },
         // Written by the leader alone.
@@ -358,7 +359,7 @@ async fn carry_out(
 
 /// A manager that is out of the group while nothing tells of it: whoever removed it was interrupted.
 fn untold(api: &Api, text: &str) -> Option<Member> {
-    api.group.look(|state| {
+    api.group.inspect(|state| {
         let record = state.managers().find(|it| {
             let is_meant = it.id.to_string() == text || it.name == text;
             is_meant && state.is_removed_manager(it.id)
@@ -373,7 +374,7 @@ fn untold(api: &Api, text: &str) -> Option<Member> {
 
 /// Who was given the lead by the entry at `index`.
 fn led_at(api: &Api, index: u64) -> Result<api::LeadershipTransfer, Failure> {
-    let found = api.group.look(|state| {
+    let found = api.group.inspect(|state| {
         let led = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index)
@@ -444,25 +445,25 @@ fn find_here(api: &Api, text: &str) -> Result<MemberStatus, Failure> {
     }
 }
 
-impl From<ChangeError> for Failure {
-    fn from(error: ChangeError) -> Self {
+impl From<MembershipError> for Failure {
+    fn from(error: MembershipError) -> Self {
         let (status, kind) = match &error {
-            ChangeError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
-            ChangeError::NoSuchManager(_) => (StatusCode::NOT_FOUND, "no-such-manager"),
-            ChangeError::LastVoter(_) => (StatusCode::CONFLICT, "last-voter"),
-            ChangeError::Wiped(_) => (StatusCode::CONFLICT, "wiped-manager"),
-            ChangeError::QuorumAtRisk { .. } => (StatusCode::CONFLICT, "quorum-at-risk"),
-            ChangeError::Removed(_) => (StatusCode::CONFLICT, "removed-manager"),
-            ChangeError::StillThere(_) => (StatusCode::CONFLICT, "still-there"),
-            ChangeError::CatchingUp { .. } => (StatusCode::CONFLICT, "catching-up"),
-            ChangeError::Silent(_) => (StatusCode::CONFLICT, "silent-manager"),
-            ChangeError::Refused(_) | ChangeError::WrongAddress { .. } => {
+            MembershipError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
+            MembershipError::NoSuchManager(_) => (StatusCode::NOT_FOUND, "no-such-manager"),
+            MembershipError::LastVoter(_) => (StatusCode::CONFLICT, "last-voter"),
+            MembershipError::Wiped(_) => (StatusCode::CONFLICT, "wiped-manager"),
+            MembershipError::QuorumAtRisk { .. } => (StatusCode::CONFLICT, "quorum-at-risk"),
+            MembershipError::Removed(_) => (StatusCode::CONFLICT, "removed-manager"),
+            MembershipError::StillThere(_) => (StatusCode::CONFLICT, "still-there"),
+            MembershipError::CatchingUp { .. } => (StatusCode::CONFLICT, "catching-up"),
+            MembershipError::Silent(_) => (StatusCode::CONFLICT, "silent-manager"),
+            MembershipError::Refused(_) | MembershipError::WrongAddress { .. } => {
                 (StatusCode::CONFLICT, "refused")
             }
-            ChangeError::Indeterminate(_) => (StatusCode::GATEWAY_TIMEOUT, "indeterminate"),
+            MembershipError::Indeterminate(_) => (StatusCode::GATEWAY_TIMEOUT, "indeterminate"),
         };
         let mut failure = Self::new(status, kind, error.to_string());
-        failure.0.indeterminate = matches!(error, ChangeError::Indeterminate(_));
+        failure.0.indeterminate = matches!(error, MembershipError::Indeterminate(_));
         failure
     }
 }

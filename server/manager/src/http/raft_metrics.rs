@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use krakend_raft::{DiskFigures, GroupStatus, HistogramSnapshot, StateView};
+use krakend_raft::{DiskStats, GroupStatus, HistogramSnapshot, StateView};
 use prometheus_client::{
     encoding::{EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
@@ -24,12 +24,12 @@ pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
     registry.register(
         "log_fsync_seconds",
         "How long fsyncs of the log took",
-        Histogram(api.group.syncs()),
+        Histogram(api.group.fsync_durations()),
     );
     registry.register(
         "raft_commit_seconds",
         "How long commits of this manager as leader took",
-        Histogram(api.group.commits()),
+        Histogram(api.group.commit_durations()),
     );
     number(
         registry,
@@ -144,7 +144,7 @@ fn members(status: &GroupStatus, registry: &mut Registry) {
 }
 
 /// What is not known yet is left out: 0 would be a full disk.
-fn disk(figures: &DiskFigures, registry: &mut Registry) {
+fn disk(figures: &DiskStats, registry: &mut Registry) {
     if let Some(available) = figures.available_bytes {
         number(
             registry,

@@ -175,12 +175,12 @@ pub async fn find<T>(
     until: Instant,
     look: impl Fn(&ClusterState) -> Option<T>,
 ) -> Result<Option<T>, Failure> {
-    let known = api.group.look(&look);
+    let known = api.group.inspect(&look);
     if known.is_some() {
         return Ok(known);
     }
     linearizable(api, until).await?;
-    Ok(api.group.look(&look))
+    Ok(api.group.inspect(&look))
 }
 
 /// The state as this manager has it, unless it is known to be wrong.

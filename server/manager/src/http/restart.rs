@@ -134,7 +134,7 @@ async fn tell(
 
 /// What came of the restart that the entry at `index` tells of.
 fn restarted_at(api: &Api, node_id: NodeId, index: u64) -> Result<api::NodeRestart, Failure> {
-    let told = api.group.look(|state| {
+    let told = api.group.inspect(|state| {
         let mut told = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index);

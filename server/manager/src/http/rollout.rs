@@ -139,7 +139,7 @@ async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout
         let has_same_content = serves.as_ref().is_some_and(|(fleet, number)| {
             let digest = api
                 .group
-                .look(|it| Some(it.version(fleet, *number)?.digest));
+                .inspect(|it| Some(it.version(fleet, *number)?.digest));
             digest.is_some_and(|it| it.to_string() == rollout.digest)
         });
         match serves.map(|(_, version)| version.cmp(&rollout.version)) {

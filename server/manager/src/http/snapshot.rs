@@ -17,7 +17,7 @@ use axum::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::StreamExt;
 use krakend_domain::Digest;
-use krakend_raft::{BackupMeta, Frozen, WrittenBackup};
+use krakend_raft::{BackupMeta, BackupSource, WrittenBackup};
 use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
@@ -72,7 +72,7 @@ pub async fn save(
         )
     })?;
     view(&api, &read, &[]).await?;
-    let frozen = api.group.frozen();
+    let frozen = api.group.backup_source();
     let Some(meta) = frozen.meta() else {
         return Err(Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -109,7 +109,7 @@ pub async fn save(
     Ok((answer, Body::from_stream(pieces)).into_response())
 }
 
-fn spool(room: Headroom, frozen: &Frozen, meta: BackupMeta) -> io::Result<Spooled> {
+fn spool(room: Headroom, frozen: &BackupSource, meta: BackupMeta) -> io::Result<Spooled> {
     let path = room
         .dir()
         .join(format!("backup-{}.part", uuid::Uuid::new_v4().simple()));

@@ -226,7 +226,7 @@ async fn a_quarantined_manager_feeds_no_streams_and_no_blocking_reads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_here() {
     let manager = Manager::start().await;
-    let has_trail = || manager.api.group.look(|state| !state.is_forming());
+    let has_trail = || manager.api.group.inspect(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
     let id = Uuid::from_u128(7);
     let create = Command::CreateToken(TokenRecord {
@@ -279,7 +279,7 @@ async fn a_browser_s_session_goes_on_elsewhere_by_its_ticket_and_no_longer_than_
 async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let manager = Manager::start().await;
     let api = &manager.api;
-    let has_trail = || api.group.look(|state| !state.is_forming());
+    let has_trail = || api.group.inspect(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
     let text = |id: Uuid| api.trust.ring().in_use().token_text(id);
     let [old, gone, stranger] = [7, 8, 9].map(Uuid::from_u128);
@@ -298,7 +298,7 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
     let revoked = manager.ask(&revoke, None).await;
     assert_eq!(revoked.status(), StatusCode::NO_CONTENT);
     until("its end", || {
-        api.group.look(|state| {
+        api.group.inspect(|state| {
             let expired = state.token(old).and_then(|token| token.expires_ms);
             Some(clock::decide_ms(state)) > expired
         })
@@ -322,7 +322,7 @@ async fn an_expired_a_revoked_and_an_unknown_token_are_told_apart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_ends_the_session_with_its_streams_and_tickets_and_no_other() {
     let manager = Manager::start().await;
-    let has_trail = || manager.api.group.look(|state| !state.is_forming());
+    let has_trail = || manager.api.group.inspect(|state| !state.is_forming());
     until("an audit trail", has_trail).await;
     let token = manager.token.clone();
     let [mine, other] = [manager.sign_in(&token).await, manager.sign_in(&token).await];

@@ -267,7 +267,10 @@ pub async fn revoke(
 ) -> Result<Response, Failure> {
     let is_provisioned =
         |it: &TokenRecord| it.id == id && it.created_by == crate::provision::TOKEN_AUTHOR;
-    if api.group.look(|state| state.tokens().any(is_provisioned)) {
+    if api
+        .group
+        .inspect(|state| state.tokens().any(is_provisioned))
+    {
         return Err(Failure::bad_request(
             "token-provisioned",
             "this token comes from `fleet_token_file` and would be created again: remove it there on every manager, which revokes it",

@@ -131,7 +131,11 @@ async fn allowed(
     command: &Command,
     until: Instant,
 ) -> Result<(), Failure> {
-    if api.group.look(|state| caller.may(state, command)).is_ok() {
+    if api
+        .group
+        .inspect(|state| caller.may(state, command))
+        .is_ok()
+    {
         return Ok(());
     }
     let newest = read::linearizable(api, until).await?;

@@ -47,17 +47,18 @@ pub fn own(measure: &Measure) -> Vec<OwnAlarm> {
         alarms.push(alarm("secret-file", since_ms, text));
     }
     if let Some(id) = measure.trust.lacks(&measure.group) {
-        let since_ms = measure.group.look(|state| state.secret().since_ms);
+        let since_ms = measure.group.inspect(|state| state.secret().since_ms);
         alarms.push(alarm("secret-missing", since_ms, missing_text(id)));
     }
-    let now_ms = measure.group.look(clock::decide_ms);
+    let now_ms = measure.group.inspect(clock::decide_ms);
     let end_ms = measure.trust.not_after_ms();
     if measure.trust.life.is_renewal_overdue(end_ms, now_ms) {
         let text = format!("its certificate expires at {}", rfc3339(end_ms));
         alarms.push(alarm("certificate-expiring", now_ms, text));
     }
     let foreign_epoch = |id| measure.sessions.info(id)?.foreign_epoch;
-    if let Some(text) = (measure.group).look(|state| epoch::foreign_nodes(state, foreign_epoch)) {
+    if let Some(text) = (measure.group).inspect(|state| epoch::foreign_nodes(state, foreign_epoch))
+    {
         alarms.push(alarm("foreign-nodes", clock::now_ms(), text));
     }
     if let Some(text) = measure.provision.error() {

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use krakend_raft::{HistogramSnapshot, MemberPace};
+use krakend_raft::{HistogramSnapshot, ReplicationLag};
 use uuid::Uuid;
 
 use super::{
@@ -118,7 +118,7 @@ impl Board {
     }
 
     /// What this manager, the leader, knows of all.
-    pub fn lead(&mut self, reading: &Reading, paces: &[MemberPace]) -> GroupFigures {
+    pub fn lead(&mut self, reading: &Reading, paces: &[ReplicationLag]) -> GroupFigures {
         let (commits, rate) = self.note_minute(reading);
         let own = self.report(reading);
         self.heard.forget(&own.heard);
@@ -171,12 +171,12 @@ impl Board {
         fresh.map(|(id, (_, it))| (*id, it.clone())).collect()
     }
 
-    fn member(&self, pace: &MemberPace) -> MemberFigures {
+    fn member(&self, pace: &ReplicationLag) -> MemberFigures {
         let ms = |it: Duration| it.as_millis() as u64;
         let report = self.reports.get(&pace.id);
         MemberFigures {
             id: pace.id,
-            heard_ms: pace.heard.map(ms),
+            heard_ms: pace.heartbeat_age.map(ms),
             lag_ms: pace.lag.map(ms),
             fsync_p99_us: report.and_then(|(_, it)| it.fsync_p99_us),
         }

@@ -137,7 +137,7 @@ pub async fn answer(measure: &Measure, report: &[u8]) -> Vec<u8> {
 }
 
 async fn lead(measure: &Measure) -> GroupFigures {
-    let paces = measure.group.paces().await;
+    let paces = measure.group.replication_lags().await;
     let told = measure.board().lead(&read(measure), &paces);
     with_own(measure, told)
 }
@@ -166,8 +166,8 @@ fn read(measure: &Measure) -> Reading {
         at: Instant::now(),
         now_ms: clock::now_ms(),
         me: measure.group.identity().manager_id,
-        syncs: measure.group.syncs(),
-        commits: measure.group.commits(),
+        syncs: measure.group.fsync_durations(),
+        commits: measure.group.commit_durations(),
         packets: Packets {
             refused: counters.bad_mac + counters.malformed + counters.oversized,
             replayed: counters.replayed,

@@ -107,7 +107,7 @@ fn judge(port: &NodePort, chain: &[CertificateDer<'_>]) -> Result<Certified, Unf
     let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
     match role_of(leaf) {
         // With this code a node that still has a valid join secret or token enrols as a new one.
-        Ok(CertifiedRole::Node(id, _)) if port.group.look(|state| state.is_revoked(NodeId(id))) => Err(refused(
+        Ok(CertifiedRole::Node(id, _)) if port.group.inspect(|state| state.is_revoked(NodeId(id))) => Err(refused(
             "certificate-unknown",
             "an operator revoked this node: with a valid join secret or a new join token it enrols as a new one".into(),
         )),
@@ -178,7 +178,7 @@ pub async fn renew(
     let fleet = |state: &ClusterState| state.node(node_id).map(|node| node.fleet.clone());
     let known = match certified.expired {
         true => find(port, FIND_WITHIN, fleet).await?,
-        false => port.group.look(fleet),
+        false => port.group.inspect(fleet),
     };
     if certified.expired && known.is_none() {
         return Err(Status::permission_denied(

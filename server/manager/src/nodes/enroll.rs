@@ -49,7 +49,7 @@ pub async fn enroll(
         // The secret of one fleet must not give the id, and with it the documents, of another fleet's node.
         let of_fleet = |id: &Uuid| {
             port.group
-                .look(|state| state.node(NodeId(*id)).is_some_and(|it| it.fleet == fleet))
+                .inspect(|state| state.node(NodeId(*id)).is_some_and(|it| it.fleet == fleet))
         };
         let wanted = Uuid::from_slice(&request.wanted_node_id)
             .ok()
@@ -153,7 +153,7 @@ async fn known(
         kept.filter(|it| it.secret_sha256 == secret_sha256)
             .map(drop)
     };
-    if port.group.look(look).is_some() {
+    if port.group.inspect(look).is_some() {
         return Ok(());
     }
     let limits = &port.joining;
@@ -240,7 +240,8 @@ fn key(token_id: TokenId, nonce: &[u8]) -> String {
 /// An id that the node had before is given back only while nobody runs under it.
 async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
     let wanted = Uuid::from_slice(wanted).ok().map(NodeId);
-    let Some(wanted) = wanted.filter(|id| !port.group.look(|state| state.is_revoked(*id))) else {
+    let Some(wanted) = wanted.filter(|id| !port.group.inspect(|state| state.is_revoked(*id)))
+    else {
         return Ok(NodeId(Uuid::new_v4()));
     };
     match find(port, FIND_WITHIN, |state| {
@@ -354,7 +355,7 @@ mod tests {
         let left = |nonce: &[u8]| {
             let key = key(id, nonce);
             port.group
-                .look(|state| state.idempotency_record(&key).is_some())
+                .inspect(|state| state.idempotency_record(&key).is_some())
         };
         assert!(left(&one) && !left(&other), "who is refused leaves no key");
 

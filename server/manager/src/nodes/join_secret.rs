@@ -15,7 +15,7 @@ pub(super) fn discover(port: &NodePort, nonce: &[u8]) -> Result<wire::DiscoverRe
     if nonce.len() != NONCE_BYTES {
         return Err(Status::invalid_argument("a nonce has 32 bytes"));
     }
-    if port.group.look(|state| state.meta().group_id.is_none()) {
+    if port.group.inspect(|state| state.meta().group_id.is_none()) {
         return Err(Status::unavailable("its group has not formed yet"));
     }
     let ring = port.trust.ring();

@@ -20,7 +20,7 @@ pub fn of(hello: &Hello) -> NodeLabels {
 
 /// What is known already costs no entry. Asked again with each heartbeat, because the feature level may be raised meanwhile.
 pub async fn record(port: &NodePort, node_id: NodeId, labels: &NodeLabels) {
-    let is_due = port.group.look(|state| {
+    let is_due = port.group.inspect(|state| {
         let known = state.labels(node_id);
         state.meta().feature_level >= ROLLOUT_LEVEL
             && known.map_or(!labels.is_empty(), |known| known != labels)

@@ -120,7 +120,7 @@ async fn find<T>(
     within: Duration,
     look: impl Fn(&ClusterState) -> Option<T>,
 ) -> Result<Option<T>, Status> {
-    if let Some(found) = port.group.look(&look) {
+    if let Some(found) = port.group.inspect(&look) {
         return Ok(Some(found));
     }
     let newest = port.group.linearizable(Instant::now() + within).await;
@@ -221,10 +221,11 @@ impl NodeService for Service {
         let fleet = self
             .port
             .group
-            .look(|state| state.node(node_id).map(|node| node.fleet.clone()));
+            .inspect(|state| state.node(node_id).map(|node| node.fleet.clone()));
         let fleet = fleet.unwrap_or(certified.fleet);
         // A node that asks for a file has the document that names it, so this manager has the file, too.
-        if let Some(file) = (self.port.group).look(|state| state.file(&fleet, &digest).cloned()) {
+        if let Some(file) = (self.port.group).inspect(|state| state.file(&fleet, &digest).cloned())
+        {
             let file = self
                 .port
                 .sessions

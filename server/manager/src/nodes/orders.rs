@@ -122,7 +122,7 @@ pub async fn prepare(
     if !session.prepares {
         let is_bundle =
             |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
-        let is_beyond = rollout.change != RolloutChange::Version || port.group.look(is_bundle);
+        let is_beyond = rollout.change != RolloutChange::Version || port.group.inspect(is_bundle);
         return Ok(is_beyond.then(|| TOO_OLD.into()));
     }
     let order = NodeOrder {
@@ -133,7 +133,7 @@ pub async fn prepare(
         },
         ..NodeOrder::default()
     };
-    let standing = (port.group).look(|state| Standing::new(state, &rollout.fleet, order));
+    let standing = (port.group).inspect(|state| Standing::new(state, &rollout.fleet, order));
     if let Some(lack) = standing.lack(port, &session).await {
         return Ok(Some(lack));
     }

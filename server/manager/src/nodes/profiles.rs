@@ -45,7 +45,7 @@ pub fn ejected_hosts(heartbeat: &Heartbeat) -> Vec<EjectedHost> {
 
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
 pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
-    let is_due = port.group.look(|state| {
+    let is_due = port.group.inspect(|state| {
         let stored = state.node_profile(node_id);
         state.meta().feature_level >= PROFILE_LEVEL
             && stored.map_or(*profile != NodeProfile::default(), |it| it != profile)

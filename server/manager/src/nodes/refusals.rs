@@ -77,7 +77,7 @@ pub(super) async fn report(port: &NodePort, peer: Option<IpAddr>, reason: &str) 
     tracing::warn!("{message}");
     if port
         .group
-        .look(|state| state.meta().feature_level >= PROFILE_LEVEL)
+        .inspect(|state| state.meta().feature_level >= PROFILE_LEVEL)
         && let Err(error) = propose(&port.group, Command::ReportRefusedEnrollment { message }).await
     {
         tracing::debug!("a refused enrolment was not recorded: {error}");

@@ -67,7 +67,7 @@ impl ServingOffer {
         out: &Outgoing,
     ) -> Result<(), Status> {
         self.knows_fleet_is_empty = true;
-        let is_newer = port.group.look(|state| {
+        let is_newer = port.group.inspect(|state| {
             let order = self.due_order(state);
             order.is_some_and(|it| (state.meta().epoch, it.generation) > self.applied_order)
         });

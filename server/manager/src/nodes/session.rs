@@ -139,7 +139,7 @@ async fn drive(
         prepares: hello.prepares,
         foreign_epoch: port
             .group
-            .look(|state| crate::epoch::foreign_epoch(state, &hello)),
+            .inspect(|state| crate::epoch::foreign_epoch(state, &hello)),
         capabilities: NodeCapability::ALL
             .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };
@@ -252,7 +252,7 @@ async fn talk(
             drain_told = Some(drain);
             say(out, Out::Drain(drain)).await?;
         }
-        let order = port.group.look(|state| Standing::of(state, node_id));
+        let order = port.group.inspect(|state| Standing::of(state, node_id));
         if let Some(order) = order.filter(|order| sent != Some(order.key())) {
             sent = Some(order.key());
             if let Some(refusal) = order.beyond(port, &guard.announced).await {

@@ -208,7 +208,7 @@ async fn install_license(licensing: &Licensing, token: &str) -> anyhow::Result<(
         .map_err(|refusal| anyhow::anyhow!(refusal.text))?
         .license
         .claims;
-    let installed = licensing.group.look(|state| state.license().cloned());
+    let installed = licensing.group.inspect(|state| state.license().cloned());
     if installed
         .is_some_and(|it| it.installed_by != AUTHOR && it.claims.expires_ms >= claims.expires_ms)
     {

@@ -16,23 +16,23 @@ pub(super) fn resolve(partial: &Partial) -> Result<SnapshotSettings, SettingsErr
     let default = SnapshotSettings::default();
     let every = match &partial.raft_snapshot_interval {
         Some(text) => interval(text)?,
-        None => default.every,
+        None => default.interval,
     };
     Ok(SnapshotSettings {
-        every_bytes: within(
+        threshold_bytes: within(
             "raft_snapshot_threshold_bytes",
             partial.raft_snapshot_threshold_bytes,
             THRESHOLD_BYTES,
         )?
-        .unwrap_or(default.every_bytes),
-        every,
+        .unwrap_or(default.threshold_bytes),
+        interval: every,
         keep_entries: within(
             "raft_trailing_logs",
             partial.raft_trailing_logs,
             TRAILING_LOGS,
         )?
         .unwrap_or(default.keep_entries),
-        look_every: default.look_every.min(every),
+        poll_interval: default.poll_interval.min(every),
     })
 }
 
@@ -74,14 +74,14 @@ mod tests {
     #[test]
     fn snapshots_are_written_after_64_mib_or_ten_minutes_unless_the_settings_say_otherwise() {
         let usual = resolved("name: x").expect("settings");
-        assert_eq!(usual.every_bytes, 64 << 20);
-        assert_eq!(usual.every, Duration::from_secs(600));
+        assert_eq!(usual.threshold_bytes, 64 << 20);
+        assert_eq!(usual.interval, Duration::from_secs(600));
         assert_eq!(usual.keep_entries, 100_000);
         let text = "raft_snapshot_threshold_bytes: 8192\nraft_snapshot_interval: 2s\nraft_trailing_logs: 16";
         let often = resolved(text).expect("settings");
-        assert_eq!((often.every_bytes, often.keep_entries), (8_192, 16));
-        assert_eq!(often.every, Duration::from_secs(2));
-        assert!(often.look_every <= often.every, "{often:?}");
+        assert_eq!((often.threshold_bytes, often.keep_entries), (8_192, 16));
+        assert_eq!(often.interval, Duration::from_secs(2));
+        assert!(often.poll_interval <= often.interval, "{often:?}");
     }
 
     #[test]

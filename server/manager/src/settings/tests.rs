@@ -155,8 +155,11 @@ fn snapshots_are_set_in_the_environment_as_in_the_file() {
     ];
     let settings = load(Partial::default(), &env, "raft_trailing_logs: 16").expect("settings");
     let snapshots = settings.snapshots;
-    assert_eq!((snapshots.every_bytes, snapshots.keep_entries), (8_192, 16));
-    assert_eq!(snapshots.every.as_secs(), 2);
+    assert_eq!(
+        (snapshots.threshold_bytes, snapshots.keep_entries),
+        (8_192, 16)
+    );
+    assert_eq!(snapshots.interval.as_secs(), 2);
 }
 
 #[test]

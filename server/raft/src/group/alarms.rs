@@ -3,7 +3,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::network::Clock;
+use crate::network::WallClock;
 
 /// What is wrong with this manager. Stays until its cause is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -11,7 +11,7 @@ pub enum AlarmKind {
     /// Damaged files were set aside and are kept for whoever wants to look.
     DamagedFiles,
     /// The log or vote was damaged: this manager waits to take its old place under a new id.
-    TakingOldPlace,
+    ReplacingOldId,
     /// This manager's state is not what the majority has: it is quarantined.
     StateDiverged,
     /// Said by the leader: the managers' states are not the same.
@@ -31,7 +31,7 @@ impl AlarmKind {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::DamagedFiles => "damaged-files",
-            Self::TakingOldPlace => "taking-old-place",
+            Self::ReplacingOldId => "taking-old-place",
             Self::StateDiverged => "state-diverged",
             Self::StatesDiffer => "states-differ",
             Self::DiskLow => "disk-low",
@@ -53,13 +53,13 @@ pub struct Alarm {
 }
 
 /// The alarms that this manager raises by itself: one of a kind.
-pub(crate) struct Alarms {
-    clock: Clock,
+pub(crate) struct ActiveAlarms {
+    clock: WallClock,
     raised: Mutex<BTreeMap<AlarmKind, Alarm>>,
 }
 
-impl Alarms {
-    pub(crate) fn new(clock: Clock) -> Self {
+impl ActiveAlarms {
+    pub(crate) fn new(clock: WallClock) -> Self {
         Self {
             clock,
             raised: Mutex::default(),
@@ -77,9 +77,9 @@ impl Alarms {
             message,
             since_ms,
         };
-        let before = raised.insert(kind, alarm);
+        let previous = raised.insert(kind, alarm);
         drop(raised);
-        if before.is_none() {
+        if previous.is_none() {
             tracing::warn!(alarm = kind.as_str(), "alarm raised");
         }
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use uuid::Uuid;
 
-use super::Inner;
+use super::GroupInner;
 use crate::{
-    network::{AskError, ProbeReply, ProbeRequest},
+    network::{PeerRequestError, ProbeReply, ProbeRequest},
     rt,
     types::{ManagerNode, MemberId},
 };
@@ -19,27 +19,27 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Addresses that are asked at once.
 const MAX_ADDRESSES: usize = 64;
 
-impl Inner {
+impl GroupInner {
     /// Returns how many members responded.
     pub(super) async fn announce(&self, addresses: &[String]) -> usize {
-        let own = &self.local.node().raft_address;
-        let others = addresses.iter().filter(|address| *address != own);
+        let own_address = &self.local.node().raft_address;
+        let others = addresses.iter().filter(|address| *address != own_address);
         let requests = others.take(MAX_ADDRESSES).map(|it| self.announce_to(it));
         let replies = join_all(requests).await.into_iter().flatten();
         let replies: Vec<_> = replies.filter(|it| self.is_member(it.manager_id)).collect();
         let me = self.local.id();
         let has_moved = self
-            .known(me)
-            .is_some_and(|it| it.node.raft_address != *own);
+            .find_member(me)
+            .is_some_and(|it| it.node.raft_address != *own_address);
         if has_moved && !replies.is_empty() {
             let mut moved = replies.iter().flat_map(|it| &it.moved);
-            let result = if moved.any(|(id, node)| *id == me && node.raft_address == *own) {
+            let result = if moved.any(|(id, node)| *id == me && node.raft_address == *own_address) {
                 Ok(())
             } else {
                 Err("no other manager reaches it there".to_owned())
             };
             let checks = &self.local.address_checks;
-            checks.record(me, own, result, rt::Instant::now());
+            checks.record(me, own_address, result, rt::Instant::now());
         }
         replies.len()
     }
@@ -47,11 +47,11 @@ impl Inner {
     /// `None` unless a manager of this group responds.
     async fn announce_to(&self, address: &str) -> Option<ProbeReply> {
         let request = ProbeRequest {
-            here: Some(self.local.node().clone()),
+            advertised: Some(self.local.node().clone()),
         };
-        let reply: Result<ProbeReply, AskError> = self
+        let reply: Result<ProbeReply, PeerRequestError> = self
             .peers
-            .ask(
+            .send(
                 address,
                 None,
                 &request,
@@ -65,8 +65,8 @@ impl Inner {
         }
         // Second-hand addresses never replace one that a member has given itself.
         for (id, node) in &reply.moved {
-            if !self.local.book.all().contains_key(id) {
-                self.local.note_address(*id, None, node.clone());
+            if !self.local.address_book.all().contains_key(id) {
+                self.local.record_address(*id, None, node.clone());
             }
         }
         let (id, node) = (MemberId(reply.manager_id), reply.node.clone());
@@ -76,21 +76,21 @@ impl Inner {
 
     /// Uses the address that a member advertises, if it is the known one or the member responds there.
     pub(crate) async fn adopt_address(&self, id: MemberId, store_id: Uuid, node: ManagerNode) {
-        let member = self.known(id).filter(|it| it.store_id == store_id);
+        let member = self.find_member(id).filter(|it| it.store_id == store_id);
         let Some(member) = member.filter(|_| id != self.local.id()) else {
             return;
         };
         let address = &node.raft_address;
-        let result = if *address == self.local.book.raft_address(id, &member) {
+        let result = if *address == self.local.address_book.raft_address(id, &member) {
             Ok(())
         } else {
             self.check_address(id.0, address).await
         };
-        let is_right = result.is_ok();
+        let is_verified = result.is_ok();
         let checks = &self.local.address_checks;
         checks.record(id, address, result, rt::Instant::now());
-        if is_right {
-            self.local.note_address(id, Some(store_id), node);
+        if is_verified {
+            self.local.record_address(id, Some(store_id), node);
         }
     }
 

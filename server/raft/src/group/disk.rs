@@ -14,13 +14,13 @@ use std::{
 use krakend_domain::Command;
 use krakend_storage::{DiskSpace, ReserveFile, SnapshotFiles};
 
-use super::{AlarmKind, Inner, status::note_fault};
+use super::{AlarmKind, GroupInner, status::report_fatal};
 use crate::{error::ProposeError, rt};
 
 const MIB: u64 = 1024 * 1024;
 /// LowDisks for many votes, a purge and a small snapshot.
 const RESERVE_FILE_BYTES: u64 = 16 * MIB;
-const STALL_AFTER: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks how much room there is.
 pub type DiskProbe = Arc<dyn Fn(&Path) -> io::Result<DiskSpace> + Send + Sync>;
@@ -33,7 +33,7 @@ pub struct DiskSettings {
     /// An fsync or a read of the log that takes longer makes the manager hand over and stop.
     pub stall_after: Duration,
     /// How often both are looked at.
-    pub look_every: Duration,
+    pub poll_interval: Duration,
     pub probe: DiskProbe,
 }
 
@@ -50,8 +50,8 @@ impl Default for DiskSettings {
     fn default() -> Self {
         Self {
             reserve_bytes: None,
-            stall_after: STALL_AFTER,
-            look_every: Duration::from_secs(1),
+            stall_after: STALL_TIMEOUT,
+            poll_interval: Duration::from_secs(1),
             probe: Arc::new(DiskSpace::of),
         }
     }
@@ -59,25 +59,25 @@ impl Default for DiskSettings {
 
 /// What the last look found: an answer does not wait for a disk that hangs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskFigures {
+pub struct DiskStats {
     /// What this program may still use where the data lies; `None` before the first look.
     pub available_bytes: Option<u64>,
-    pub snapshot: Option<SnapshotFigures>,
+    pub snapshot: Option<SnapshotStats>,
 }
 
 /// The newest snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotFigures {
+pub struct SnapshotStats {
     /// The last entry in it.
     pub index: u64,
     pub bytes: u64,
     pub written: SystemTime,
 }
 
-fn newest_snapshot(files: &SnapshotFiles) -> Option<SnapshotFigures> {
+fn newest_snapshot(files: &SnapshotFiles) -> Option<SnapshotStats> {
     let newest = files.newest().ok()??;
     let written = std::fs::metadata(&newest.path).and_then(|it| it.modified());
-    Some(SnapshotFigures {
+    Some(SnapshotStats {
         index: newest.position.index,
         bytes: newest.bytes,
         written: written.ok()?,
@@ -85,38 +85,38 @@ fn newest_snapshot(files: &SnapshotFiles) -> Option<SnapshotFigures> {
 }
 
 /// Looks for as long as the group is open.
-pub(super) async fn run(inner: Weak<Inner>, settings: DiskSettings) {
+pub(super) async fn run(inner: Weak<GroupInner>, settings: DiskSettings) {
     let mut waited = Duration::ZERO;
     loop {
-        rt::sleep(settings.look_every).await;
+        rt::sleep(settings.poll_interval).await;
         let Some(inner) = inner.upgrade() else { return };
-        inner.tell_troubles();
-        waited = longer(waited, inner.log.stalled_for(), settings.look_every);
+        inner.update_write_alarms();
+        waited = accumulate_stall(waited, inner.log.stalled_for(), settings.poll_interval);
         if waited >= settings.stall_after {
-            return inner.give_up_disk(waited).await;
+            return inner.stop_on_stalled_disk(waited).await;
         }
-        if !inner.looks_for_room(&settings).await {
-            return inner.give_up_disk(settings.stall_after).await;
+        if !inner.check_space_with_timeout(&settings).await {
+            return inner.stop_on_stalled_disk(settings.stall_after).await;
         }
     }
 }
 
 /// How long the disk is waited for, counted in looks: the time in which this process itself stood still (a stopped
 /// process, a suspended machine) says nothing about the disk.
-fn longer(waited: Duration, stalled: Duration, look_every: Duration) -> Duration {
-    if stalled < look_every {
+fn accumulate_stall(waited: Duration, stalled: Duration, poll_interval: Duration) -> Duration {
+    if stalled < poll_interval {
         return stalled;
     }
-    waited + look_every
+    waited + poll_interval
 }
 
-impl Inner {
+impl GroupInner {
     /// Raises alarms for what is not written and will be tried again, and ends them.
-    fn tell_troubles(&self) {
-        let snapshot = self.shared.snapshot_trouble.reason().map(|reason| {
+    fn update_write_alarms(&self) {
+        let snapshot = self.shared.snapshot_error.reason().map(|reason| {
             format!("cannot write a snapshot, so the log keeps growing. Retrying: {reason}")
         });
-        let state = self.shared.state_trouble.reason().map(|reason| {
+        let state = self.shared.state_error.reason().map(|reason| {
             format!("cannot write the applied state to disk, so the next start will take longer. Retrying: {reason}")
         });
         for (kind, message) in [
@@ -131,11 +131,14 @@ impl Inner {
     }
 
     /// A probe hangs with the disk, and must not take the watch over the log with it. False when it hangs for too long.
-    async fn looks_for_room(&self, settings: &DiskSettings) -> bool {
-        let mut looked = std::pin::pin!(self.look_for_room(settings));
+    async fn check_space_with_timeout(&self, settings: &DiskSettings) -> bool {
+        let mut check = std::pin::pin!(self.check_space(settings));
         let mut waited = Duration::ZERO;
-        while rt::timeout(settings.look_every, &mut looked).await.is_err() {
-            waited += settings.look_every;
+        while rt::timeout(settings.poll_interval, &mut check)
+            .await
+            .is_err()
+        {
+            waited += settings.poll_interval;
             if waited >= settings.stall_after {
                 return false;
             }
@@ -143,31 +146,31 @@ impl Inner {
         true
     }
 
-    async fn look_for_room(&self, settings: &DiskSettings) {
+    async fn check_space(&self, settings: &DiskSettings) {
         let dir = self.local.data_dir().to_owned();
         let (probe, reserve) = (settings.probe.clone(), settings.reserve_bytes);
         let files = self.files.clone();
-        let looked = rt::spawn_blocking(move || {
+        let check = rt::spawn_blocking(move || {
             let space = probe(&dir)?;
             let reserve = reserve.unwrap_or_else(|| space.default_reserve());
-            keep_reserve(&dir, space, reserve);
+            maintain_reserve_file(&dir, space, reserve);
             io::Result::Ok((space, reserve, newest_snapshot(&files)))
         });
-        let (space, reserve, snapshot) = match looked.await {
-            Ok(Ok(found)) => found,
+        let (space, reserve, snapshot) = match check.await {
+            Ok(Ok(stats)) => stats,
             Ok(Err(error)) => return tracing::warn!(%error, "cannot read the disk's free space"),
             Err(_) => return,
         };
-        self.disk.send_replace(DiskFigures {
+        self.disk.send_replace(DiskStats {
             available_bytes: Some(space.available),
             snapshot,
         });
         // Some room above the mark, so that the alarm does not come and go with each write.
-        let mark = match self.alarms.is_raised(AlarmKind::DiskLow) {
+        let threshold = match self.alarms.is_raised(AlarmKind::DiskLow) {
             true => reserve + reserve / 10,
             false => reserve,
         };
-        let is_low = space.available < mark;
+        let is_low = space.available < threshold;
         self.local.low_disks.set_own_low(is_low);
         if is_low {
             self.alarms.raise(
@@ -185,7 +188,7 @@ impl Inner {
     }
 
     /// Hands over where that is possible, and has the process end: it cannot say what is on its disk.
-    async fn give_up_disk(self: Arc<Self>, stalled: Duration) {
+    async fn stop_on_stalled_disk(self: Arc<Self>, stalled: Duration) {
         let reason = format!(
             "the disk under {} has not answered for {stalled:?}",
             self.local.data_dir().display()
@@ -198,12 +201,12 @@ impl Inner {
         {
             tracing::warn!(%error, "cannot transfer leadership; the others will elect a leader when this manager stops");
         }
-        note_fault(&self, reason);
+        report_fatal(&self, reason);
     }
 
     /// Refuses what can wait while the disk is nearly full.
-    pub(super) fn refuse_when_low(&self, command: &Command) -> Option<ProposeError> {
-        if keeps_group_alive(command) {
+    pub(super) fn reject_if_disk_low(&self, command: &Command) -> Option<ProposeError> {
+        if is_essential(command) {
             return None;
         }
         let alarms = self.alarms.list();
@@ -211,19 +214,19 @@ impl Inner {
             .into_iter()
             .find(|it| it.kind == AlarmKind::DiskLow)
             .map(|it| it.message);
-        let reason = own.or_else(|| self.majority_is_low())?;
+        let reason = own.or_else(|| self.low_disk_quorum_reason())?;
         Some(ProposeError::ReadOnly { reason })
     }
 
     /// The leader's own disk has room, and those of so many others do not that no quorum is left.
-    fn majority_is_low(&self) -> Option<String> {
+    fn low_disk_quorum_reason(&self) -> Option<String> {
         let low_disks = &self.local.low_disks;
         if !low_disks.is_any_low() {
             return None;
         }
-        let lacking = low_disks.lacking(&self.voters(), self.local.id())?;
+        let low_voters = low_disks.blocking_voters(&self.voters(), self.local.id())?;
         let members = self.status().members;
-        let names = lacking.iter().map(|id| {
+        let names = low_voters.iter().map(|id| {
             let member = members.iter().find(|it| it.id == id.0);
             member.map_or_else(|| id.to_string(), |it| it.node.name.clone())
         });
@@ -236,13 +239,13 @@ impl Inner {
 
 /// Small, and needed by what goes on by itself: whatever a node's session writes but its statistics, because a session
 /// that ends takes the lease with it. Or it gives room back.
-fn keeps_group_alive(command: &Command) -> bool {
-    is_of_managers(command.unwrapped())
-        || is_of_nodes(command.unwrapped())
-        || gives_room(command.unwrapped())
+fn is_essential(command: &Command) -> bool {
+    is_manager_upkeep(command.unwrapped())
+        || is_node_upkeep(command.unwrapped())
+        || frees_space(command.unwrapped())
 }
 
-fn is_of_managers(command: &Command) -> bool {
+fn is_manager_upkeep(command: &Command) -> bool {
     matches!(
         command,
         Command::Tick
@@ -260,7 +263,7 @@ fn is_of_managers(command: &Command) -> bool {
     )
 }
 
-fn is_of_nodes(command: &Command) -> bool {
+fn is_node_upkeep(command: &Command) -> bool {
     matches!(
         command,
         Command::EnrollNode { .. }
@@ -284,7 +287,7 @@ fn is_of_nodes(command: &Command) -> bool {
     )
 }
 
-fn gives_room(command: &Command) -> bool {
+fn frees_space(command: &Command) -> bool {
     matches!(
         command,
         Command::PruneVersions { .. }
@@ -295,19 +298,19 @@ fn gives_room(command: &Command) -> bool {
 }
 
 /// Taken while there is plenty of room, given up before there is none.
-fn keep_reserve(dir: &Path, space: DiskSpace, reserve: u64) {
+fn maintain_reserve_file(dir: &Path, space: DiskSpace, reserve: u64) {
     let bytes = RESERVE_FILE_BYTES.min(reserve / 4);
     let file = ReserveFile::new(dir, bytes);
-    let taken = file.is_allocated();
-    let done = if taken && space.available < bytes {
+    let is_allocated = file.is_allocated();
+    let result = if is_allocated && space.available < bytes {
         tracing::warn!("the disk is full: releasing the reserve file for essential writes");
         file.release()
-    } else if !taken && bytes > 0 && space.available >= reserve + 2 * bytes {
+    } else if !is_allocated && bytes > 0 && space.available >= reserve + 2 * bytes {
         file.allocate()
     } else {
         Ok(())
     };
-    if let Err(error) = done {
+    if let Err(error) = result {
         tracing::warn!(%error, "cannot maintain the reserve file");
     }
 }
@@ -320,12 +323,15 @@ mod tests {
     fn a_process_that_stood_still_does_not_blame_its_disk() {
         let second = Duration::from_secs(1);
         // Stopped for eleven seconds in the middle of an fsync, which ends right after.
-        let waited = longer(Duration::ZERO, 11 * second, second);
+        let waited = accumulate_stall(Duration::ZERO, 11 * second, second);
         assert_eq!(waited, second);
-        assert_eq!(longer(waited, Duration::ZERO, second), Duration::ZERO);
+        assert_eq!(
+            accumulate_stall(waited, Duration::ZERO, second),
+            Duration::ZERO
+        );
         // A disk that does not answer is counted look by look.
         let ten = (1..=10).fold(Duration::ZERO, |waited, n| {
-            longer(waited, n * second, second)
+            accumulate_stall(waited, n * second, second)
         });
         assert_eq!(ten, 10 * second);
     }

@@ -15,13 +15,14 @@ use tokio::{
 use uuid::Uuid;
 
 use super::{
-    Alarm, ClockStatus, Confirmations, DiskFigures, GroupConfig, GroupStatus, Inner, Leadership,
-    MemberPace, Proposed, RelayError, RelayHandler, StateView, serve,
+    Alarm, AppliedProposal, ClockStatus, DiskStats, GroupConfig, GroupInner, GroupStatus,
+    LeadershipConfirmations, LeadershipStatus, RelayError, RelayHandler, ReplicationLag, StateView,
+    serve,
 };
 use crate::{
-    error::{ChangeError, FormError, OpenError, ProposeError, ReadError, ServeError},
-    network::{MembershipChange, PeerService, PeerVerify},
-    offline::Frozen,
+    error::{FormGroupError, MembershipError, OpenError, ProposeError, ReadError, ServeError},
+    network::{MembershipChange, PeerCertVerifier, PeerService},
+    offline::BackupSource,
     rt::Instant,
     types::{ManagerNode, MemberId},
 };
@@ -29,7 +30,7 @@ use crate::{
 /// This manager's part of the group. Clones share it.
 #[derive(Clone, Debug)]
 pub struct GroupHandle {
-    inner: Arc<Inner>,
+    inner: Arc<GroupInner>,
 }
 
 impl GroupHandle {
@@ -39,7 +40,7 @@ impl GroupHandle {
         tls: Option<ReloadableTls>,
         clock: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Result<Self, OpenError> {
-        let inner = Inner::open(config, tls, Arc::new(clock)).await?;
+        let inner = GroupInner::open(config, tls, Arc::new(clock)).await?;
         Ok(Self { inner })
     }
 
@@ -47,11 +48,11 @@ impl GroupHandle {
     #[cfg(test)]
     pub(crate) async fn simulated(
         config: GroupConfig,
-        opened: super::Opened,
-        clock: crate::network::Clock,
+        opened: super::OpenedStorage,
+        clock: crate::network::WallClock,
     ) -> Result<Self, OpenError> {
-        let dialer = crate::network::Dialer::new(None);
-        let inner = Inner::start(config, opened, dialer, clock).await?;
+        let dialer = crate::network::PeerDialer::new(None);
+        let inner = GroupInner::start(config, opened, dialer, clock).await?;
         Ok(Self { inner })
     }
 
@@ -63,7 +64,7 @@ impl GroupHandle {
 
     /// All that is applied.
     #[cfg(test)]
-    pub(crate) fn current(&self) -> crate::store::Current {
+    pub(crate) fn applied_state(&self) -> crate::store::AppliedState {
         self.inner.shared.read().clone()
     }
 
@@ -89,7 +90,7 @@ impl GroupHandle {
     }
 
     /// What to serve on port 7001. `verify` sees each caller's certificate; without one everybody is believed.
-    pub fn service(&self, verify: Option<PeerVerify>) -> ManagerPeerServer<PeerService> {
+    pub fn service(&self, verify: Option<PeerCertVerifier>) -> ManagerPeerServer<PeerService> {
         serve::service(&self.inner, verify)
     }
 
@@ -97,21 +98,21 @@ impl GroupHandle {
     pub async fn serve(
         &self,
         listener: TcpListener,
-        verify: Option<PeerVerify>,
-        until: impl Future<Output = ()> + Send,
+        verify: Option<PeerCertVerifier>,
+        shutdown: impl Future<Output = ()> + Send,
     ) -> Result<(), ServeError> {
-        serve::serve(&self.inner, listener, verify, until).await
+        serve::serve(&self.inner, listener, verify, shutdown).await
     }
 
     /// Forms the group with `peers` (`host:port`, this manager included), or joins the one that they have. Returns
     /// when this manager is a member; may be cancelled and called again. Port 7001 must be served meanwhile.
-    pub async fn form(&self, peers: &[String], expect: usize) -> Result<(), FormError> {
+    pub async fn form(&self, peers: &[String], expect: usize) -> Result<(), FormGroupError> {
         self.inner.form(peers, expect).await
     }
 
     /// What [`Self::form`] waits for, for people; `None` before its first step and once this manager is a member.
-    pub fn waits_for(&self) -> Option<String> {
-        self.inner.waits_for.borrow().clone()
+    pub fn waiting_reason(&self) -> Option<String> {
+        self.inner.waiting_reason.borrow().clone()
     }
 
     /// Has a command committed and applied, wherever the leader is. The leader stamps it.
@@ -119,7 +120,7 @@ impl GroupHandle {
         &self,
         command: Command,
         deadline: Instant,
-    ) -> Result<Proposed, ProposeError> {
+    ) -> Result<AppliedProposal, ProposeError> {
         self.inner.propose(command, deadline).await
     }
 
@@ -133,7 +134,7 @@ impl GroupHandle {
         term: u64,
         command: Command,
         deadline: Instant,
-    ) -> Result<Proposed, ProposeError> {
+    ) -> Result<AppliedProposal, ProposeError> {
         self.inner.propose_as_leader(term, command, deadline).await
     }
 
@@ -148,13 +149,13 @@ impl GroupHandle {
     }
 
     /// Looks at the state as it is here and now, without a copy: whoever applies waits meanwhile, so for moments only.
-    pub fn look<T>(&self, look: impl FnOnce(&ClusterState) -> T) -> T {
-        look(&self.inner.shared.read().state)
+    pub fn inspect<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
+        inspect(&self.inner.shared.read().state)
     }
 
     /// The state for a backup, as it is here and now; after [`Self::linearizable`] it contains what that one did.
-    pub fn frozen(&self) -> Frozen {
-        Frozen::new(self.inner.shared.read().clone())
+    pub fn backup_source(&self) -> BackupSource {
+        BackupSource::new(self.inner.shared.read().clone())
     }
 
     /// The managers' clocks, and whether this one's may stamp entries.
@@ -188,8 +189,8 @@ impl GroupHandle {
     }
 
     /// The same, with what only the leader knows of the others; it is asked and has `within` to answer.
-    pub async fn observed_status(&self, within: Duration) -> GroupStatus {
-        self.inner.observed_status(within).await
+    pub async fn observed_status(&self, timeout: Duration) -> GroupStatus {
+        self.inner.observed_status(timeout).await
     }
 
     /// Who answers what other managers relay to this one as leader, or ask just this one. The first to be set stays.
@@ -198,39 +199,46 @@ impl GroupHandle {
     }
 
     /// Asks whoever runs above the group on the leader, wherever that is.
-    pub async fn relay(&self, body: Vec<u8>, within: Duration) -> Result<Vec<u8>, RelayError> {
-        self.inner.relay(body, within).await
+    pub async fn relay(&self, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, RelayError> {
+        self.inner.relay(body, timeout).await
     }
 
     /// Asks whoever runs above the group on another member, whether that leads or not. `None`: it does not answer, or is of
     /// an earlier version.
-    pub async fn consult(&self, id: Uuid, body: Vec<u8>, within: Duration) -> Option<Vec<u8>> {
-        self.inner.consult(MemberId(id), body, within).await
+    pub async fn relay_to_member(
+        &self,
+        id: Uuid,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Option<Vec<u8>> {
+        self.inner
+            .relay_to_member(MemberId(id), body, timeout)
+            .await
     }
 
     /// How the members follow; empty where this manager does not lead.
-    pub async fn paces(&self) -> Vec<MemberPace> {
-        self.inner.paces().await
+    pub async fn replication_lags(&self) -> Vec<ReplicationLag> {
+        self.inner.replication_lags().await
     }
 
     /// How long the log's fsyncs took since the start.
-    pub fn syncs(&self) -> HistogramSnapshot {
-        self.inner.log.syncs()
+    pub fn fsync_durations(&self) -> HistogramSnapshot {
+        self.inner.log.sync_durations()
     }
 
     /// How long proposals took while this manager led, since its start: from their arrival until they were committed and
     /// applied. What got no answer in time is not in it.
-    pub fn commits(&self) -> HistogramSnapshot {
+    pub fn commit_durations(&self) -> HistogramSnapshot {
         self.inner.commits.snapshot()
     }
 
     /// What the state's records take, uncompressed, as they were written last.
     pub fn state_bytes(&self) -> u64 {
-        self.inner.behind.bytes()
+        self.inner.write_behind.bytes()
     }
 
     /// Room on the disk and the newest snapshot, as they were at most a second or so ago.
-    pub fn disk(&self) -> DiskFigures {
+    pub fn disk(&self) -> DiskStats {
         *self.inner.disk.borrow()
     }
 
@@ -240,8 +248,8 @@ impl GroupHandle {
     }
 
     /// How often this manager made certain that it still leads, since its start.
-    pub fn confirmations(&self) -> Confirmations {
-        self.inner.lines.confirmations()
+    pub fn confirmations(&self) -> LeadershipConfirmations {
+        self.inner.voter_connections.confirmations()
     }
 
     /// What is wrong with this manager.
@@ -270,7 +278,7 @@ impl GroupHandle {
     /// Changes the state of this manager alone, as a fault in its memory would. For tests.
     #[doc(hidden)]
     #[cfg(debug_assertions)]
-    pub fn spoil(&self, command: Command) {
+    pub fn corrupt_state(&self, command: Command) {
         let entry = krakend_domain::LogEntry {
             time_ms: 0,
             command,
@@ -278,7 +286,7 @@ impl GroupHandle {
         let mut current = self.inner.shared.write();
         let outcome = current.state.apply(0, &entry);
         current.unwritten.extend(outcome.changed);
-        current.unwritten.any = true;
+        current.unwritten.is_dirty = true;
     }
 
     /// Quarantines this manager, as a leader does that finds its state to differ. For tests.
@@ -295,7 +303,7 @@ impl GroupHandle {
     }
 
     /// Follows who leads.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+    pub fn leadership(&self) -> watch::Receiver<LeadershipStatus> {
         self.inner.leadership.subscribe()
     }
 
@@ -310,7 +318,7 @@ impl GroupHandle {
         id: Uuid,
         store_id: Uuid,
         node: ManagerNode,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), MembershipError> {
         let change = MembershipChange::AddLearner {
             id: MemberId(id),
             store_id,
@@ -320,13 +328,13 @@ impl GroupHandle {
     }
 
     /// Makes a learner a voter, once it answers and has caught up. Past its deadline a change is indeterminate.
-    pub async fn promote(&self, id: Uuid, deadline: Instant) -> Result<(), ChangeError> {
+    pub async fn promote(&self, id: Uuid, deadline: Instant) -> Result<(), MembershipError> {
         let change = MembershipChange::Promote(MemberId(id));
         self.inner.change_until(change, deadline).await
     }
 
     /// Takes a manager out of the group.
-    pub async fn remove(&self, id: Uuid, deadline: Instant) -> Result<(), ChangeError> {
+    pub async fn remove(&self, id: Uuid, deadline: Instant) -> Result<(), MembershipError> {
         let change = MembershipChange::Remove(MemberId(id));
         self.inner.change_until(change, deadline).await
     }
@@ -336,18 +344,18 @@ impl GroupHandle {
         &self,
         to: Uuid,
         deadline: Instant,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), MembershipError> {
         let change = MembershipChange::Transfer(MemberId(to));
         self.inner.change_until(change, deadline).await
     }
 
     /// Ends a change of voters that was left half done.
-    pub async fn finish_joint(&self) -> Result<(), ChangeError> {
+    pub async fn finish_joint(&self) -> Result<(), MembershipError> {
         self.inner.change(MembershipChange::FinishJoint).await
     }
 
     /// Writes a member's new names and addresses into the membership.
-    pub async fn move_member(&self, id: Uuid, node: ManagerNode) -> Result<(), ChangeError> {
+    pub async fn move_member(&self, id: Uuid, node: ManagerNode) -> Result<(), MembershipError> {
         let id = MemberId(id);
         self.inner.change(MembershipChange::Move { id, node }).await
     }
@@ -359,16 +367,16 @@ impl GroupHandle {
     }
 
     /// Writes a snapshot file soon, where there is room for one.
-    pub async fn snapshot(&self) -> Result<(), ChangeError> {
-        if let Some(reason) = self.inner.no_room_for_snapshot() {
-            return Err(ChangeError::Refused(reason));
+    pub async fn snapshot(&self) -> Result<(), MembershipError> {
+        if let Some(reason) = self.inner.snapshot_space_error() {
+            return Err(MembershipError::Refused(reason));
         }
         self.inner
             .raft
             .trigger()
             .snapshot()
             .await
-            .map_err(|error| ChangeError::Refused(error.to_string()))
+            .map_err(|error| MembershipError::Refused(error.to_string()))
     }
 
     /// Hands the leadership over where there is somebody to take it, then stops. The data directory is free on
@@ -391,16 +399,16 @@ impl GroupHandle {
 
     /// Resolves when a connection to the leader stands that tells of its end. For tests.
     #[doc(hidden)]
-    pub async fn attending(&self) {
-        let mut attended = self.inner.attended.subscribe();
-        let _ = attended.wait_for(Option::is_some).await;
+    pub async fn wait_for_leader_watch(&self) {
+        let mut watched_leader = self.inner.watched_leader.subscribe();
+        let _ = watched_leader.wait_for(Option::is_some).await;
     }
 
     /// Resolves when Raft has died, with the reason. The process should exit then, and be started again.
     pub async fn fatal(&self) -> String {
         let mut fault = self.inner.fault.subscribe();
-        let found = fault.wait_for(Option::is_some).await;
-        let reason = found.ok().and_then(|reason| reason.clone());
+        let result = fault.wait_for(Option::is_some).await;
+        let reason = result.ok().and_then(|reason| reason.clone());
         match reason {
             Some(reason) => reason,
             None => std::future::pending().await,

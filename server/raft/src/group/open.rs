@@ -9,59 +9,57 @@ use krakend_storage::{DiskFaultInjector, DurationHistogram, LogPosition};
 use tokio::sync::{Semaphore, watch};
 
 use super::{
-    Inner,
-    alarms::Alarms,
-    check, clock,
-    confirm::Lines,
+    GroupInner,
+    alarms::ActiveAlarms,
+    clock_skew,
+    confirm::VoterConnections,
+    data_dir::{self, OpenedStorage},
     disk::{self, DiskSettings},
-    fetch,
-    files::{self, Opened},
-    gate::Gates,
-    known,
-    proposals::Proposals,
+    divergence, fetch_snapshot, known_managers, leader_watch,
+    proposal_queue::ProposalQueue,
+    read_coalescer::CoalescerPerRuntime,
     replace, snapshots, status,
-    status::Leadership,
-    vigil,
+    status::LeadershipStatus,
 };
 use crate::{
     error::OpenError,
-    network::{Clock, Dialer, Local, NetworkFactory, Peers},
+    network::{LocalManager, NetworkFactory, PeerClient, PeerDialer, WallClock},
     rt,
-    store::{LogStorage, LogStore, StateMachine, Votes, build_snapshot},
-    timers::Timers,
+    store::{LatestVote, LogStorage, LogStore, StateMachine, build_snapshot},
+    timers::RaftTimers,
     types::{ManagerNode, Raft},
 };
 
 /// Threads for Raft alone, so that it does not wait behind the manager's other work: half of the processors. On a
 /// small machine it is one, because two that hand their tasks to each other cost more than they do.
-fn threads() -> usize {
+fn raft_thread_count() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     (processors / 2).clamp(1, 4)
 }
 
 /// Hashing a whole state costs each manager some CPU.
-const CHECK_EVERY: Duration = Duration::from_secs(300);
+const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// When snapshots are written, and how much log stays behind them.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotSettings {
     /// After so many bytes of log.
-    pub every_bytes: u64,
+    pub threshold_bytes: u64,
     /// After so long, when anything was applied since.
-    pub every: Duration,
+    pub interval: Duration,
     /// Entries that stay in the log, so that a manager that was away for a while needs no snapshot.
     pub keep_entries: u64,
     /// How often the two limits are looked at.
-    pub look_every: Duration,
+    pub poll_interval: Duration,
 }
 
 impl Default for SnapshotSettings {
     fn default() -> Self {
         Self {
-            every_bytes: 64 * 1024 * 1024,
-            every: Duration::from_secs(600),
+            threshold_bytes: 64 * 1024 * 1024,
+            interval: Duration::from_secs(600),
             keep_entries: 100_000,
-            look_every: Duration::from_secs(5),
+            poll_interval: Duration::from_secs(5),
         }
     }
 }
@@ -75,11 +73,11 @@ pub struct GroupConfig {
     pub manager: ManagerNode,
     /// The other managers as the settings know them, as `host:port`: whom to ask when files of this one are damaged.
     pub peers: Vec<String>,
-    pub timers: Timers,
+    pub timers: RaftTimers,
     pub snapshots: SnapshotSettings,
     pub disk: DiskSettings,
     /// How often the leader compares the managers' states.
-    pub check_every: Duration,
+    pub divergence_check_interval: Duration,
     /// Lets tests fail the fsyncs of the log.
     pub sync_fault: Option<DiskFaultInjector>,
 }
@@ -91,166 +89,174 @@ impl GroupConfig {
             data_dir,
             manager,
             peers: Vec::new(),
-            timers: Timers::lan(),
+            timers: RaftTimers::lan(),
             snapshots: SnapshotSettings::default(),
             disk: DiskSettings::default(),
-            check_every: CHECK_EVERY,
+            divergence_check_interval: DIVERGENCE_CHECK_INTERVAL,
             sync_fault: None,
         }
     }
 }
 
-impl Inner {
+impl GroupInner {
     pub(super) async fn open(
         config: GroupConfig,
         tls: Option<ReloadableTls>,
-        clock: Clock,
+        clock: WallClock,
     ) -> Result<Arc<Self>, OpenError> {
         config.timers.config(config.snapshots.keep_entries)?;
-        let dialer = Dialer::new(tls);
-        let to_open = config.clone();
-        let opened = rt::spawn_blocking(move || files::open(&to_open))
+        let dialer = PeerDialer::new(tls);
+        let storage_config = config.clone();
+        let storage = rt::spawn_blocking(move || data_dir::open(&storage_config))
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))??;
-        Self::start(config, opened, dialer, clock).await
+        Self::start(config, storage, dialer, clock).await
     }
 
     /// Starts Raft, and everything that watches it.
     pub(crate) async fn start(
         config: GroupConfig,
-        opened: Opened,
-        dialer: Dialer,
-        clock: Clock,
+        storage: OpenedStorage,
+        dialer: PeerDialer,
+        clock: WallClock,
     ) -> Result<Arc<Self>, OpenError> {
         let raft_config = config.timers.config(config.snapshots.keep_entries)?;
         let tls = dialer.tls();
-        let local = Arc::new(Local::new(
+        let local = Arc::new(LocalManager::new(
             config.data_dir,
             config.manager,
-            opened.identity.clone(),
-            opened.shared.clone(),
+            storage.identity.clone(),
+            storage.shared.clone(),
             clock.clone(),
         ));
-        fill_gap(&opened, &dialer, &local).await?;
-        cover_gap(&opened).await?;
-        let Opened {
+        fetch_missing_snapshot(&storage, &dialer, &local).await?;
+        build_missing_snapshot(&storage).await?;
+        let OpenedStorage {
             lock,
             log,
             files,
             shared,
-            behind,
-            others,
+            write_behind,
+            peer_addresses,
             ..
-        } = opened;
-        let runtime = rt::Pool::new(threads(), "raft").map_err(OpenError::Thread)?;
-        let machine = StateMachine::new(shared.clone(), behind.clone(), files.clone());
+        } = storage;
+        let runtime = rt::Pool::new(raft_thread_count(), "raft").map_err(OpenError::Thread)?;
+        let machine = StateMachine::new(shared.clone(), write_behind.clone(), files.clone());
         let network = NetworkFactory::new(dialer.clone(), local.clone());
-        let votes = Votes::default();
+        let latest_vote = LatestVote::default();
         let start = Raft::new(
             local.id(),
             raft_config,
             network,
-            LogStorage::new(log.clone(), votes.clone()),
+            LogStorage::new(log.clone(), latest_vote.clone()),
             machine,
         );
         let raft = match runtime.spawn(start).await {
             Ok(Ok(raft)) => raft,
-            Ok(Err(error)) => return Err(give_up(runtime, &log, error.to_string()).await),
-            Err(error) => return Err(give_up(runtime, &log, error.to_string()).await),
+            Ok(Err(error)) => return Err(abort_start(runtime, &log, error.to_string()).await),
+            Err(error) => return Err(abort_start(runtime, &log, error.to_string()).await),
         };
         let inner = Arc::new(Self {
             raft,
-            peers: Peers::new(dialer, local.clone()),
+            peers: PeerClient::new(dialer, local.clone()),
             local,
             files,
             shared,
             log,
-            behind,
+            write_behind,
             tls,
             timers: config.timers,
-            alarms: Alarms::new(clock),
+            alarms: ActiveAlarms::new(clock),
             disk: watch::Sender::default(),
-            proposals: Proposals::default(),
+            proposals: ProposalQueue::default(),
             commits: DurationHistogram::default(),
-            reads: Gates::default(),
-            votes,
-            lines: Lines::default(),
-            fetches: Arc::new(Semaphore::new(1)),
-            leadership: watch::Sender::new(Leadership::default()),
+            reads: CoalescerPerRuntime::default(),
+            latest_vote,
+            voter_connections: VoterConnections::default(),
+            fetch_permits: Arc::new(Semaphore::new(1)),
+            leadership: watch::Sender::new(LeadershipStatus::default()),
             forming: tokio::sync::Mutex::default(),
-            waits_for: watch::Sender::new(None),
+            waiting_reason: watch::Sender::new(None),
             fault: watch::Sender::new(None),
             leader_changes: AtomicU64::new(0),
-            attended: watch::Sender::new(None),
-            dead: watch::Sender::new(None),
-            threads: runtime.handle(),
+            watched_leader: watch::Sender::new(None),
+            dead_leader: watch::Sender::new(None),
+            runtime_handle: runtime.handle(),
             runtime: Mutex::new(None),
             lock: Mutex::new(lock),
-            relay: super::relay::Relay::default(),
+            relay: super::relay::RelayHandlerSlot::default(),
         });
         runtime.spawn(status::watch_leadership(Arc::downgrade(&inner)));
-        runtime.spawn(clock::watch(Arc::downgrade(&inner)));
+        runtime.spawn(clock_skew::watch(Arc::downgrade(&inner)));
         runtime.spawn(status::watch_health(Arc::downgrade(&inner)));
-        runtime.spawn(vigil::keep(Arc::downgrade(&inner)));
+        runtime.spawn(leader_watch::run(Arc::downgrade(&inner)));
         runtime.spawn(snapshots::run(Arc::downgrade(&inner), config.snapshots));
-        runtime.spawn(check::run(Arc::downgrade(&inner), config.check_every));
+        runtime.spawn(divergence::run(
+            Arc::downgrade(&inner),
+            config.divergence_check_interval,
+        ));
         runtime.spawn(disk::run(Arc::downgrade(&inner), config.disk));
-        runtime.spawn(known::keep(Arc::downgrade(&inner)));
-        runtime.spawn(replace::run(Arc::downgrade(&inner), others));
-        if let Ok(mut kept) = inner.runtime.lock() {
-            *kept = Some(runtime);
+        runtime.spawn(known_managers::run(Arc::downgrade(&inner)));
+        runtime.spawn(replace::run(Arc::downgrade(&inner), peer_addresses));
+        if let Ok(mut slot) = inner.runtime.lock() {
+            *slot = Some(runtime);
         }
         Ok(inner)
     }
 }
 
 /// Where the log begins behind everything that is known of the state, another manager has to help.
-async fn fill_gap(opened: &Opened, dialer: &Dialer, local: &Local) -> Result<(), OpenError> {
-    let summary = opened.log.summary().await?;
+async fn fetch_missing_snapshot(
+    storage: &OpenedStorage,
+    dialer: &PeerDialer,
+    local: &LocalManager,
+) -> Result<(), OpenError> {
+    let summary = storage.log.summary().await?;
     let Some(purged) = summary.purged.map(|it| it.index) else {
         return Ok(());
     };
-    if opened.have.is_some_and(|it| it.index >= purged) {
+    if storage.last_covered.is_some_and(|it| it.index >= purged) {
         return Ok(());
     }
-    let others = &opened.others;
-    if others.is_empty() {
-        opened.log.close().await;
+    let peer_addresses = &storage.peer_addresses;
+    if peer_addresses.is_empty() {
+        storage.log.close().await;
         return Err(OpenError::StateLost { purged });
     }
-    let found = fetch::fetch(dialer, local, &opened.files, others, purged).await;
-    Ok(fetch::reconcile(&opened.log, found.position).await?)
+    let snapshot =
+        fetch_snapshot::fetch(dialer, local, &storage.files, peer_addresses, purged).await;
+    Ok(fetch_snapshot::truncate_conflicts(&storage.log, snapshot.position).await?)
 }
 
 /// A log that ends before the applied state is purged up to there when Raft starts, and a purged log wants a snapshot
 /// that reaches as far. So it comes to be: a follower applies what the others have on disk before it has it on its own,
 /// the state is written, and then the power goes.
-async fn cover_gap(opened: &Opened) -> Result<(), OpenError> {
-    let summary = opened.log.summary().await?;
+async fn build_missing_snapshot(storage: &OpenedStorage) -> Result<(), OpenError> {
+    let summary = storage.log.summary().await?;
     let index = |it: Option<LogPosition>| it.map_or(0, |it| it.index);
-    let frozen = opened.shared.read().clone();
-    let applied = frozen.last_applied.map_or(0, |it| it.index);
-    let begins = match index(summary.last) < applied {
+    let state = storage.shared.read().clone();
+    let applied = state.last_applied.map_or(0, |it| it.index);
+    let log_start = match index(summary.last) < applied {
         true => applied,
         false => index(summary.purged),
     };
-    let newest = opened.files.newest()?.map(|it| it.position);
-    if applied < begins || begins <= index(newest) {
+    let newest = storage.files.newest()?.map(|it| it.position);
+    if applied < log_start || log_start <= index(newest) {
         return Ok(());
     }
     tracing::warn!(
         applied,
         "no snapshot reaches the start of the log: writing one"
     );
-    let files = opened.files.clone();
-    let written = rt::spawn_blocking(move || build_snapshot(&frozen, &files)).await;
-    let failed = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
-    let written = written.map_err(|error| failed(&error))?;
-    written.map(drop).map_err(|error| failed(&error))
+    let files = storage.files.clone();
+    let written = rt::spawn_blocking(move || build_snapshot(&state, &files)).await;
+    let to_error = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
+    let written = written.map_err(|error| to_error(&error))?;
+    written.map(drop).map_err(|error| to_error(&error))
 }
 
 /// Leaves nothing running behind an error.
-async fn give_up(runtime: rt::Pool, log: &LogStore, reason: String) -> OpenError {
+async fn abort_start(runtime: rt::Pool, log: &LogStore, reason: String) -> OpenError {
     runtime.shutdown_background();
     log.close().await;
     OpenError::Raft(reason)

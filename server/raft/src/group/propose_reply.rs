@@ -8,16 +8,18 @@ use serde::{
     ser::{self, SerializeTuple},
 };
 
-use super::propose::Proposed;
+use super::propose::AppliedProposal;
 use crate::error::ProposeError;
 
 #[derive(Debug)]
-pub(crate) struct ProposeReply(pub Result<Proposed, ProposeError>);
+pub(crate) struct ProposeReply(pub Result<AppliedProposal, ProposeError>);
 
 impl Serialize for ProposeReply {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let mut bytes = match &self.0 {
-            Ok(done) => return out.serialize_newtype_variant("ProposeReply", 0, "Ok", done),
+            Ok(proposal) => {
+                return out.serialize_newtype_variant("ProposeReply", 0, "Ok", proposal);
+            }
             Err(error) => postcard::to_stdvec(error).map_err(ser::Error::custom)?,
         };
         // The first byte is the variant's number.
@@ -29,14 +31,14 @@ impl Serialize for ProposeReply {
 }
 
 impl<'de> Deserialize<'de> for ProposeReply {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_enum("ProposeReply", &[], Visitor)
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_enum("ProposeReply", &[], ProposeReplyVisitor)
     }
 }
 
-struct Visitor;
+struct ProposeReplyVisitor;
 
-impl<'de> de::Visitor<'de> for Visitor {
+impl<'de> de::Visitor<'de> for ProposeReplyVisitor {
     type Value = ProposeReply;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,7 +49,8 @@ impl<'de> de::Visitor<'de> for Visitor {
         Ok(ProposeReply(match reply.variant::<u32>()? {
             (0, fields) => Ok(fields.newtype_variant()?),
             (number, fields) => {
-                let error = value::EnumAccessDeserializer::new(Variant(number - 1, fields));
+                let error =
+                    value::EnumAccessDeserializer::new(IndexedVariantAccess(number - 1, fields));
                 Err(ProposeError::deserialize(error)?)
             }
         }))
@@ -55,9 +58,9 @@ impl<'de> de::Visitor<'de> for Visitor {
 }
 
 /// A variant whose number has been read, and its unread fields.
-struct Variant<F>(u32, F);
+struct IndexedVariantAccess<F>(u32, F);
 
-impl<'de, F: VariantAccess<'de>> EnumAccess<'de> for Variant<F> {
+impl<'de, F: VariantAccess<'de>> EnumAccess<'de> for IndexedVariantAccess<F> {
     type Error = F::Error;
     type Variant = F;
 
@@ -76,14 +79,14 @@ mod tests {
         use ProposeError::*;
         let (a, b) = (|| "a".to_owned(), || "b".to_owned());
         let rejected = krakend_domain::CommandError::JoinTokenUnknown;
-        let no = postcard::to_stdvec(&(1_u8, 99_u8, &rejected)).expect("encoded");
+        let rejected_bytes = postcard::to_stdvec(&(1_u8, 99_u8, &rejected)).expect("encoded");
         let cases: [(_, &[u8]); _] = [
             (
                 Rejected {
                     index: 99,
                     rejected,
                 },
-                &no,
+                &rejected_bytes,
             ),
             (NoLeader, &[2]),
             (Indeterminate { reason: a() }, &[3, 1, b'a']),

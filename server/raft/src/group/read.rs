@@ -8,7 +8,7 @@ use openraft::{
 };
 use uuid::Uuid;
 
-use super::{Inner, confirm::Stand, inner::RETRY};
+use super::{GroupInner, confirm::LeadershipVerdict, inner::RETRY_DELAY};
 use crate::{
     error::ReadError,
     network::{ReadIndexReply, ReadIndexRequest},
@@ -34,33 +34,33 @@ pub struct StateView {
 
 /// What came of asking for a read index.
 #[derive(Clone, Debug)]
-pub(super) enum ReadIndex {
+pub(super) enum ReadIndexOutcome {
     Index(u64),
     NotLeader,
     Stopped,
     Failed(String),
 }
 
-impl Inner {
+impl GroupInner {
     pub(super) fn stale(&self) -> StateView {
-        let leadership = self.leadership_now();
+        let leadership = self.current_leadership();
         // Raft goes on naming a leader until it knows another.
-        let patience = 2 * self.timers.election_max();
-        let (staleness_ms, lives) = if leadership.is_me {
+        let leader_timeout = 2 * self.timers.election_max();
+        let (staleness_ms, is_leader_alive) = if leadership.is_me {
             // One that no quorum has answered yet knows no more than it knew as a follower.
-            let silence_ms = self.quorum_silence_ms();
-            let silence_ms = silence_ms.unwrap_or_else(|| self.local.silence_ms());
-            (silence_ms, Duration::from_millis(silence_ms) <= patience)
+            let age_ms = self.quorum_ack_age_ms();
+            let age_ms = age_ms.unwrap_or_else(|| self.local.staleness_ms());
+            (age_ms, Duration::from_millis(age_ms) <= leader_timeout)
         } else {
-            let lives = self.local.heard_within(patience);
-            (self.local.silence_ms(), lives)
+            let is_leader_alive = self.local.had_leader_contact(leader_timeout);
+            (self.local.staleness_ms(), is_leader_alive)
         };
         let current = self.shared.read();
         StateView {
             state: current.state.clone(),
             applied_index: current.last_applied.map_or(0, |it| it.index),
             term: leadership.term,
-            leader: leadership.leader.filter(|_| lives),
+            leader: leadership.leader.filter(|_| is_leader_alive),
             staleness_ms,
             membership_index: current.membership.log_id().map_or(0, |it| it.index),
         }
@@ -68,7 +68,7 @@ impl Inner {
 
     /// A leader that is cut off does not know that it was deposed, so its state ages as well.
     /// `None`: no quorum has answered it since it leads.
-    fn quorum_silence_ms(&self) -> Option<u64> {
+    fn quorum_ack_age_ms(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.membership_config.voter_ids().count() == 1 {
@@ -79,16 +79,16 @@ impl Inner {
     }
 
     /// A leader hears of itself, so that it does not look old when it has just handed over.
-    pub(super) fn note_leading(&self) {
-        let Some(silence_ms) = self.quorum_silence_ms() else {
+    pub(super) fn record_own_freshness(&self) {
+        let Some(age_ms) = self.quorum_ack_age_ms() else {
             return;
         };
-        let silence = Duration::from_millis(silence_ms);
+        let age = Duration::from_millis(age_ms);
         let committed = self.status().committed.unwrap_or(0);
         if self.is_leader()
-            && let Some(at) = Instant::now().checked_sub(silence)
+            && let Some(at) = Instant::now().checked_sub(age)
         {
-            self.local.heard_leader(committed, at);
+            self.local.record_leader_contact(committed, at);
         }
     }
 
@@ -97,33 +97,33 @@ impl Inner {
         deadline: Instant,
     ) -> Result<StateView, ReadError> {
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted::has(crate::planted::Bug::ReadWithoutReadIndex) {
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::ReadWithoutReadIndex) {
             return Ok(self.stale());
         }
         if self.is_quarantined() {
             return Err(ReadError::Quarantined);
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut failure = None;
         let index = loop {
             match self.read_index(deadline).await {
-                ReadIndex::Index(index) => break index,
-                ReadIndex::Stopped => return Err(ReadError::Stopped),
-                ReadIndex::NotLeader => {}
-                ReadIndex::Failed(reason) => failure = Some(reason),
+                ReadIndexOutcome::Index(index) => break index,
+                ReadIndexOutcome::Stopped => return Err(ReadError::Stopped),
+                ReadIndexOutcome::NotLeader => {}
+                ReadIndexOutcome::Failed(reason) => failure = Some(reason),
             }
-            if Instant::now() + RETRY >= deadline {
+            if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(match failure {
                     None => ReadError::NoLeader,
                     Some(reason) => ReadError::Timeout {
-                        waited: begun.elapsed(),
+                        waited: started.elapsed(),
                         reason,
                     },
                 });
             }
-            rt::sleep(RETRY).await;
+            rt::sleep(RETRY_DELAY).await;
         };
-        self.wait_applied(index, begun, deadline).await?;
+        self.wait_applied(index, started, deadline).await?;
         let mut view = self.stale();
         view.staleness_ms = 0;
         Ok(view)
@@ -132,7 +132,7 @@ impl Inner {
     pub(super) async fn wait_applied(
         &self,
         index: u64,
-        begun: Instant,
+        started: Instant,
         deadline: Instant,
     ) -> Result<(), ReadError> {
         if self.shared.applied_index() >= index {
@@ -144,7 +144,7 @@ impl Inner {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ReadError::Stopped),
             Err(_) => Err(ReadError::Timeout {
-                waited: begun.elapsed(),
+                waited: started.elapsed(),
                 reason: format!("entry {index} is not applied here yet"),
             }),
         }
@@ -158,105 +158,115 @@ impl Inner {
         if !self.is_leader() {
             return ReadIndexReply::NotLeader;
         }
-        let deadline = Instant::now() + Duration::from_millis(request.within_ms);
+        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         match self.read_index(deadline).await {
-            ReadIndex::Index(index) => ReadIndexReply::Index(index),
-            ReadIndex::NotLeader | ReadIndex::Stopped => ReadIndexReply::NotLeader,
-            ReadIndex::Failed(reason) => ReadIndexReply::Failed { reason },
+            ReadIndexOutcome::Index(index) => ReadIndexReply::Index(index),
+            ReadIndexOutcome::NotLeader | ReadIndexOutcome::Stopped => ReadIndexReply::NotLeader,
+            ReadIndexOutcome::Failed(reason) => ReadIndexReply::Failed { reason },
         }
     }
 
     /// Readers that come while a question is on its way share the next one.
-    async fn read_index(self: &Arc<Self>, deadline: Instant) -> ReadIndex {
+    async fn read_index(self: &Arc<Self>, deadline: Instant) -> ReadIndexOutcome {
         let inner = Arc::downgrade(self);
-        let ask = move || {
+        let send_request = move || {
             let inner = inner.upgrade();
             async move {
                 let Some(inner) = inner else {
-                    return ReadIndex::Stopped;
+                    return ReadIndexOutcome::Stopped;
                 };
                 // A leader that died is found out after a while, and the new one asked.
-                let within = 2 * inner.timers.election_max();
+                let timeout = 2 * inner.timers.election_max();
                 if inner.is_leader() {
-                    inner.read_index_here(within).await
+                    inner.local_read_index(timeout).await
                 } else {
-                    inner.read_index_there(within).await
+                    inner.remote_read_index(timeout).await
                 }
             }
         };
-        match rt::timeout_at(deadline, self.reads.here().pass(ask)).await {
-            Ok(Some(found)) => found,
-            Ok(None) => ReadIndex::Failed("asking for the commit index failed".into()),
-            Err(_) => ReadIndex::Failed("the leader did not answer".into()),
+        match rt::timeout_at(
+            deadline,
+            self.reads.for_current_runtime().request(send_request),
+        )
+        .await
+        {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) => ReadIndexOutcome::Failed("asking for the commit index failed".into()),
+            Err(_) => ReadIndexOutcome::Failed("the leader did not answer".into()),
         }
     }
 
     /// Asks a quorum whether we still lead; no clock takes part. By heartbeats where it cannot be told otherwise: by a
     /// leader that has applied nothing of its own yet, or when a question was lost.
-    async fn read_index_here(&self, within: Duration) -> ReadIndex {
-        let patience = 2 * Duration::from_millis(self.timers.heartbeat_ms);
-        let confirmed = self.confirmed_index(patience.min(within)).await;
-        self.lines.count(confirmed.is_some());
+    async fn local_read_index(&self, timeout: Duration) -> ReadIndexOutcome {
+        let confirm_timeout = 2 * Duration::from_millis(self.timers.heartbeat_ms);
+        let confirmed = self.confirmed_index(confirm_timeout.min(timeout)).await;
+        self.voter_connections.count(confirmed.is_some());
         if let Some(index) = confirmed {
-            return ReadIndex::Index(index);
+            return ReadIndexOutcome::Index(index);
         }
-        let asked = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-        match rt::timeout(within, asked).await {
-            Err(_) => ReadIndex::Failed("a quorum did not answer".into()),
+        let call = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+        match rt::timeout(timeout, call).await {
+            Err(_) => ReadIndexOutcome::Failed("a quorum did not answer".into()),
             Ok(Ok(linearizer)) => {
                 let index = linearizer.read_log_id().index();
-                self.checked_by_votes(index, patience.min(within)).await
+                self.verify_by_votes(index, confirm_timeout.min(timeout))
+                    .await
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
-                ReadIndex::NotLeader
+                ReadIndexOutcome::NotLeader
             }
-            Ok(Err(RaftError::APIError(error))) => ReadIndex::Failed(error.to_string()),
-            Ok(Err(RaftError::Fatal(_))) => ReadIndex::Stopped,
+            Ok(Err(RaftError::APIError(error))) => ReadIndexOutcome::Failed(error.to_string()),
+            Ok(Err(RaftError::Fatal(_))) => ReadIndexOutcome::Stopped,
         }
     }
 
     /// Raft takes an answer for every message up to its log position. After a pause an old answer lies in the socket, and a
     /// message that was sent since at the same position counts as answered, by a voter that has voted for another leader
     /// meanwhile: so its heartbeats alone are believed only where a voter cannot be asked.
-    async fn checked_by_votes(&self, index: u64, within: Duration) -> ReadIndex {
+    async fn verify_by_votes(&self, index: u64, timeout: Duration) -> ReadIndexOutcome {
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted::has(crate::planted::Bug::HeartbeatsBelieved) {
-            return ReadIndex::Index(index);
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::HeartbeatsBelieved) {
+            return ReadIndexOutcome::Index(index);
         }
-        match self.stand_now(within).await {
-            Stand::Leads => ReadIndex::Index(index),
-            Stand::Unknown if self.lines.is_lacking() => ReadIndex::Index(index),
-            Stand::Deposed => ReadIndex::NotLeader,
-            Stand::Unknown => ReadIndex::Failed("too few voters said that it still leads".into()),
+        match self.confirm_leadership(timeout).await {
+            LeadershipVerdict::Confirmed => ReadIndexOutcome::Index(index),
+            LeadershipVerdict::Unknown if self.voter_connections.has_unsupported_voter() => {
+                ReadIndexOutcome::Index(index)
+            }
+            LeadershipVerdict::Deposed => ReadIndexOutcome::NotLeader,
+            LeadershipVerdict::Unknown => {
+                ReadIndexOutcome::Failed("too few voters said that it still leads".into())
+            }
         }
     }
 
-    async fn read_index_there(&self, within: Duration) -> ReadIndex {
-        let Some((leader, member)) = self.other_leader() else {
-            return ReadIndex::NotLeader;
+    async fn remote_read_index(&self, timeout: Duration) -> ReadIndexOutcome {
+        let Some((leader, member)) = self.remote_leader() else {
+            return ReadIndexOutcome::NotLeader;
         };
         let request = ReadIndexRequest {
-            within_ms: within.as_millis() as u64,
+            timeout_ms: timeout.as_millis() as u64,
         };
-        let asked = self.peers.ask(
+        let call = self.peers.send(
             &member.node.raft_address,
             Some((leader, member.store_id)),
             &request,
-            within,
+            timeout,
             |mut client, request| async move { client.read_index(request).await },
         );
         let mut leadership = self.leadership.subscribe();
         let deposed = leadership.wait_for(|now| now.leader.is_some_and(|it| it != leader.0));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = asked => answer,
-            _ = deposed => return ReadIndex::NotLeader,
+            response = call => response,
+            _ = deposed => return ReadIndexOutcome::NotLeader,
         };
-        match answer {
-            Ok(ReadIndexReply::Index(index)) => ReadIndex::Index(index),
-            Ok(ReadIndexReply::NotLeader) => ReadIndex::NotLeader,
-            Ok(ReadIndexReply::Failed { reason }) => ReadIndex::Failed(reason),
-            Err(error) => ReadIndex::Failed(error.to_string()),
+        match response {
+            Ok(ReadIndexReply::Index(index)) => ReadIndexOutcome::Index(index),
+            Ok(ReadIndexReply::NotLeader) => ReadIndexOutcome::NotLeader,
+            Ok(ReadIndexReply::Failed { reason }) => ReadIndexOutcome::Failed(reason),
+            Err(error) => ReadIndexOutcome::Failed(error.to_string()),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::{fmt, sync::OnceLock, time::Duration};
 
 use futures::future::BoxFuture;
 
-use super::Inner;
+use super::GroupInner;
 use crate::{
     network::{RelayReply, RelayRequest},
     types::MemberId,
@@ -15,9 +15,9 @@ pub type RelayHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Sen
 
 /// Set once, after the group is open.
 #[derive(Default)]
-pub(super) struct Relay(OnceLock<RelayHandler>);
+pub(super) struct RelayHandlerSlot(OnceLock<RelayHandler>);
 
-impl fmt::Debug for Relay {
+impl fmt::Debug for RelayHandlerSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Relay").finish_non_exhaustive()
     }
@@ -32,7 +32,7 @@ pub enum RelayError {
     Unanswered(String),
 }
 
-impl Inner {
+impl GroupInner {
     pub(super) fn set_relay(&self, handler: RelayHandler) {
         // The first one stays: there is one program above a group.
         let _ = self.relay.0.set(handler);
@@ -42,59 +42,59 @@ impl Inner {
     pub(super) async fn relay(
         &self,
         body: Vec<u8>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Vec<u8>, RelayError> {
         if self.is_leader() {
             return match self.handle_relay(RelayRequest { body }).await {
-                RelayReply::Answered(answer) => Ok(answer),
+                RelayReply::Response(response) => Ok(response),
                 RelayReply::NotLeader => Err(RelayError::NoLeader),
             };
         }
-        let (leader, member) = self.other_leader().ok_or(RelayError::NoLeader)?;
-        let question = RelayRequest { body };
-        let answer = self.peers.ask(
+        let (leader, member) = self.remote_leader().ok_or(RelayError::NoLeader)?;
+        let request = RelayRequest { body };
+        let response = self.peers.send(
             &member.node.raft_address,
             Some((leader, member.store_id)),
-            &question,
-            within,
+            &request,
+            timeout,
             |mut client, request| async move { client.relay(request).await },
         );
-        match answer.await {
-            Ok(RelayReply::Answered(answer)) => Ok(answer),
+        match response.await {
+            Ok(RelayReply::Response(response)) => Ok(response),
             Ok(RelayReply::NotLeader) => Err(RelayError::NoLeader),
             Err(error) => Err(RelayError::Unanswered(error.to_string())),
         }
     }
 
     /// Asks another member, whether it leads or not. `None`: it does not answer, or is of a version that is not asked so.
-    pub(super) async fn consult(
+    pub(super) async fn relay_to_member(
         &self,
         id: MemberId,
         body: Vec<u8>,
-        within: Duration,
+        timeout: Duration,
     ) -> Option<Vec<u8>> {
         let member = self.member(id)?;
-        let address = self.local.book.raft_address(id, &member);
-        let question = RelayRequest { body };
-        let answer = self.peers.ask(
+        let address = self.local.address_book.raft_address(id, &member);
+        let request = RelayRequest { body };
+        let response = self.peers.send(
             &address,
             Some((id, member.store_id)),
-            &question,
-            within,
+            &request,
+            timeout,
             |mut client, request| async move { client.consult(request).await },
         );
-        answer.await.ok().flatten()
+        response.await.ok().flatten()
     }
 
-    pub(crate) async fn handle_consult(&self, question: RelayRequest) -> Option<Vec<u8>> {
+    pub(crate) async fn handle_consult(&self, request: RelayRequest) -> Option<Vec<u8>> {
         let handler = self.relay.0.get()?;
-        Some(handler(question.body).await)
+        Some(handler(request.body).await)
     }
 
-    pub(crate) async fn handle_relay(&self, question: RelayRequest) -> RelayReply {
+    pub(crate) async fn handle_relay(&self, request: RelayRequest) -> RelayReply {
         let handler = self.relay.0.get().filter(|_| self.is_leader());
         match handler {
-            Some(handler) => RelayReply::Answered(handler(question.body).await),
+            Some(handler) => RelayReply::Response(handler(request.body).await),
             None => RelayReply::NotLeader,
         }
     }

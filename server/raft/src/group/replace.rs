@@ -6,36 +6,36 @@ use std::{collections::BTreeSet, sync::Weak, time::Duration};
 use krakend_storage::GrantMember;
 use openraft::{ChangeMembers, async_runtime::WatchReceiver};
 
-use super::{AlarmKind, Inner, members::within};
+use super::{AlarmKind, GroupInner, membership::await_change};
 use crate::{
-    error::ChangeError,
-    network::{AskError, MembershipChange, ReplaceReply, Replacement},
+    error::MembershipError,
+    network::{MembershipChange, PeerRequestError, ReplaceMemberReply, ReplaceMemberRequest},
     rt::{self, Instant},
-    types::{Member, MemberId},
+    types::{GroupMember, MemberId},
 };
 
-const ASK_EVERY: Duration = Duration::from_secs(1);
-const ASK_WITHIN: Duration = Duration::from_secs(40);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Questions between two lines in the log.
-const SAY_EVERY: u32 = 5;
+const ATTEMPTS_PER_LOG_LINE: u32 = 5;
 /// A learner so few entries behind counts as caught up.
-const CLOSE: u64 = 1000;
+const MAX_CAUGHT_UP_LAG: u64 = 1000;
 
 /// Asks for the old place until the group has given it.
-pub(super) async fn run(inner: Weak<Inner>, others: Vec<String>) {
-    let mut asked = 0u32;
+pub(super) async fn run(inner: Weak<GroupInner>, peers: Vec<String>) {
+    let mut attempts = 0u32;
     loop {
         let Some(inner) = inner.upgrade() else { return };
         let Some(old) = inner.local.identity().replaces.first().cloned() else {
-            inner.alarms.clear(AlarmKind::TakingOldPlace);
+            inner.alarms.clear(AlarmKind::ReplacingOldId);
             return;
         };
-        match inner.ask_for_place(&others, &old).await {
+        match inner.request_replacement(&peers, &old).await {
             Ok(()) => {
-                let forgotten = inner
+                let saved = inner
                     .local
-                    .change(|identity| identity.replaces.retain(|it| *it != old));
-                match forgotten {
+                    .update_identity(|identity| identity.replaces.retain(|it| *it != old));
+                match saved {
                     Ok(()) => {
                         tracing::info!(old = %old.manager_id, "this manager has taken the place of its old id");
                         continue;
@@ -48,42 +48,42 @@ pub(super) async fn run(inner: Weak<Inner>, others: Vec<String>) {
                     "the log of this manager was damaged; it waits to take the place of manager {} under its new id: {reason}",
                     old.manager_id
                 );
-                if asked.is_multiple_of(SAY_EVERY) {
+                if attempts.is_multiple_of(ATTEMPTS_PER_LOG_LINE) {
                     tracing::warn!("{message}");
                 }
-                inner.alarms.raise(AlarmKind::TakingOldPlace, message);
+                inner.alarms.raise(AlarmKind::ReplacingOldId, message);
             }
         }
         drop(inner);
-        asked = asked.wrapping_add(1);
-        rt::sleep(ASK_EVERY).await;
+        attempts = attempts.wrapping_add(1);
+        rt::sleep(RETRY_DELAY).await;
     }
 }
 
-impl Inner {
-    async fn ask_for_place(&self, others: &[String], old: &GrantMember) -> Result<(), String> {
+impl GroupInner {
+    async fn request_replacement(&self, peers: &[String], old: &GrantMember) -> Result<(), String> {
         let identity = self.local.identity();
-        let request = Replacement {
+        let request = ReplaceMemberRequest {
             old: old.clone(),
             id: MemberId(identity.manager_id),
             store_id: identity.store_id,
             node: self.local.node().clone(),
         };
         let mut reasons = Vec::new();
-        for address in others {
-            let answer: Result<ReplaceReply, AskError> = self
+        for address in peers {
+            let response: Result<ReplaceMemberReply, PeerRequestError> = self
                 .peers
-                .ask(
+                .send(
                     address,
                     None,
                     &request,
-                    ASK_WITHIN,
+                    REQUEST_TIMEOUT,
                     |mut client, request| async move { client.replace(request).await },
                 )
                 .await;
-            match answer {
-                Ok(ReplaceReply::Done) => return Ok(()),
-                Ok(ReplaceReply::Failed(error)) => reasons.push(error.to_string()),
+            match response {
+                Ok(ReplaceMemberReply::Done) => return Ok(()),
+                Ok(ReplaceMemberReply::Failed(error)) => reasons.push(error.to_string()),
                 Err(error) => reasons.push(error.to_string()),
             }
         }
@@ -93,42 +93,45 @@ impl Inner {
     }
 
     /// For a manager that asks for its old place; the leader, wherever it is, decides.
-    pub(crate) async fn handle_replace(&self, request: Replacement) -> ReplaceReply {
+    pub(crate) async fn handle_replace(&self, request: ReplaceMemberRequest) -> ReplaceMemberReply {
         match self.change(MembershipChange::Replace(request)).await {
-            Ok(()) => ReplaceReply::Done,
-            Err(error) => ReplaceReply::Failed(error),
+            Ok(()) => ReplaceMemberReply::Done,
+            Err(error) => ReplaceMemberReply::Failed(error),
         }
     }
 
     /// One step of the exchange. Safe to repeat: each step begins with what the membership says.
-    pub(super) async fn replace(&self, request: Replacement) -> Result<(), ChangeError> {
+    pub(super) async fn replace(
+        &self,
+        request: ReplaceMemberRequest,
+    ) -> Result<(), MembershipError> {
         let (old, id) = (MemberId(request.old.manager_id), request.id);
-        let known = self.known(old);
+        let known = self.find_member(old);
         if known.is_some_and(|known| known.store_id != request.old.store_id) {
-            return Err(ChangeError::Wiped(old.0));
+            return Err(MembershipError::Wiped(old.0));
         }
-        if self.reachable(old) {
-            return Err(ChangeError::StillThere(old.0));
+        if self.is_reachable(old) {
+            return Err(MembershipError::StillThere(old.0));
         }
-        if self.known(id).is_none() {
-            let member = Member {
+        if self.find_member(id).is_none() {
+            let member = GroupMember {
                 node: request.node,
                 store_id: request.store_id,
             };
-            self.may_come(id).await?;
-            within(self.raft.add_learner(id, member, false)).await?;
+            self.check_not_removed(id).await?;
+            await_change(self.raft.add_learner(id, member, false)).await?;
         }
         let voters = self.voters();
         if voters.contains(&id) {
             return self.remove_old(old, &voters).await;
         }
-        self.caught_up(id)?;
-        self.safe_without(old, &voters)?;
-        let mut exchanged = voters;
-        exchanged.remove(&old);
-        exchanged.insert(id);
-        let change = ChangeMembers::ReplaceAllVoters(exchanged);
-        within(self.raft.change_membership(change, false)).await?;
+        self.check_caught_up(id)?;
+        self.check_quorum_without(old, &voters)?;
+        let mut new_voters = voters;
+        new_voters.remove(&old);
+        new_voters.insert(id);
+        let change = ChangeMembers::ReplaceAllVoters(new_voters);
+        await_change(self.raft.change_membership(change, false)).await?;
         self.remove_old(old, &self.voters()).await
     }
 
@@ -137,17 +140,17 @@ impl Inner {
         &self,
         old: MemberId,
         voters: &BTreeSet<MemberId>,
-    ) -> Result<(), ChangeError> {
-        if self.known(old).is_none() {
+    ) -> Result<(), MembershipError> {
+        if self.find_member(old).is_none() {
             return Ok(());
         }
         if voters.contains(&old) {
-            self.safe_without(old, voters)?;
+            self.check_quorum_without(old, voters)?;
         }
         self.remove(old).await
     }
 
-    pub(super) fn caught_up(&self, id: MemberId) -> Result<(), ChangeError> {
+    pub(super) fn check_caught_up(&self, id: MemberId) -> Result<(), MembershipError> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -155,18 +158,22 @@ impl Inner {
         let matched = replication.copied().flatten().map(|it| it.index);
         let behind = last.saturating_sub(matched.unwrap_or(0));
         match matched {
-            Some(_) if behind <= CLOSE => Ok(()),
-            _ => Err(ChangeError::CatchingUp { id: id.0, behind }),
+            Some(_) if behind <= MAX_CAUGHT_UP_LAG => Ok(()),
+            _ => Err(MembershipError::CatchingUp { id: id.0, behind }),
         }
     }
 
     /// The change is committed by a majority of the old voters as well, and the old id gives nothing.
-    fn safe_without(&self, old: MemberId, voters: &BTreeSet<MemberId>) -> Result<(), ChangeError> {
+    fn check_quorum_without(
+        &self,
+        old: MemberId,
+        voters: &BTreeSet<MemberId>,
+    ) -> Result<(), MembershipError> {
         let others = voters.iter().filter(|id| **id != old);
         let remaining = others.clone().count();
-        let answering = others.filter(|id| self.reachable(**id)).count();
+        let answering = others.filter(|id| self.is_reachable(**id)).count();
         if answering <= voters.len() / 2 {
-            return Err(ChangeError::QuorumAtRisk {
+            return Err(MembershipError::QuorumAtRisk {
                 id: old.0,
                 answering,
                 remaining,
@@ -176,23 +183,23 @@ impl Inner {
     }
 
     /// Whether a member answered one of the last heartbeats. Only a leader knows.
-    pub(super) fn reachable(&self, id: MemberId) -> bool {
+    pub(super) fn is_reachable(&self, id: MemberId) -> bool {
         let status = self.status();
         let member = status.members.iter().find(|it| it.id == id.0);
         member.is_some_and(|it| it.reachable == Some(true))
     }
 
     /// Waits until the group has let this manager in again.
-    pub(super) async fn wait_for_place(&self) {
-        let begun = Instant::now();
+    pub(super) async fn wait_for_readmission(&self) {
+        let started = Instant::now();
         let reason = "asking the others to admit it under its new id";
-        self.waits_for.send_replace(Some(reason.into()));
+        self.waiting_reason.send_replace(Some(reason.into()));
         while !self.is_member(self.local.identity().manager_id) {
-            rt::sleep(super::inner::RETRY).await;
+            rt::sleep(super::inner::RETRY_DELAY).await;
         }
-        self.waits_for.send_replace(None);
+        self.waiting_reason.send_replace(None);
         tracing::info!(
-            took_ms = begun.elapsed().as_millis() as u64,
+            took_ms = started.elapsed().as_millis() as u64,
             "the group has let this manager in under its new id"
         );
     }

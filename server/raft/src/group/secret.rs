@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use krakend_domain::{Command, ManagerSecrets, SecretId, voters_without};
 use uuid::Uuid;
 
-use super::Inner;
-use crate::{error::ProposeError, network::Said, types::MemberId};
+use super::GroupInner;
+use crate::{error::ProposeError, network::ReportedSecrets, types::MemberId};
 
-impl Inner {
+impl GroupInner {
     pub(super) fn set_secrets(&self, holds: &[SecretId], uses: SecretId) {
         let holds = holds.to_vec();
-        self.local.secrets.set(&Said { uses, holds });
+        self.local.secrets.set(&ReportedSecrets { uses, holds });
     }
 
     /// Which secrets each member holds, as far as this manager knows.
@@ -24,8 +24,8 @@ impl Inner {
                 secrets: self
                     .local
                     .secrets
-                    .of(MemberId(member.id), me)
-                    .map(|said| said.holds),
+                    .get(MemberId(member.id), me)
+                    .map(|reported| reported.holds),
                 name: member.node.name,
                 voter: member.voter,
             })
@@ -38,9 +38,10 @@ impl Inner {
     pub(super) fn secrets_used(&self) -> BTreeMap<Uuid, SecretId> {
         let me = self.local.id();
         let members = self.status().members.into_iter();
-        let said =
-            members.map(|member| (member.id, self.local.secrets.of(MemberId(member.id), me)));
-        said.filter_map(|(id, said)| Some((id, said?.uses)))
+        let reported =
+            members.map(|member| (member.id, self.local.secrets.get(MemberId(member.id), me)));
+        reported
+            .filter_map(|(id, reported)| Some((id, reported?.uses)))
             .collect()
     }
 
@@ -51,8 +52,8 @@ impl Inner {
             _ => return Ok(()),
         };
         let holders = self.secret_holders();
-        let lacking = voters_without(id, &holders);
-        let Some(first) = lacking.first() else {
+        let missing = voters_without(id, &holders);
+        let Some(first) = missing.first() else {
             return Ok(());
         };
         let who = match &first.secrets {

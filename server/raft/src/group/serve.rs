@@ -14,18 +14,18 @@ use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
-use super::Inner;
+use super::GroupInner;
 use crate::{
     error::ServeError,
-    network::{MAX_MESSAGE_BYTES, PeerService, PeerVerify},
+    network::{MAX_MESSAGE_BYTES, PeerCertVerifier, PeerService},
 };
 
 /// A connection whose other end is gone without a word ends after twice that.
-const STILL_THERE_EVERY: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) fn service(
-    inner: &Arc<Inner>,
-    verify: Option<PeerVerify>,
+    inner: &Arc<GroupInner>,
+    verify: Option<PeerCertVerifier>,
 ) -> ManagerPeerServer<PeerService> {
     ManagerPeerServer::new(PeerService::new(inner.clone(), verify))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -33,17 +33,17 @@ pub(super) fn service(
 }
 
 pub(super) async fn serve(
-    inner: &Arc<Inner>,
+    inner: &Arc<GroupInner>,
     listener: TcpListener,
-    verify: Option<PeerVerify>,
-    until: impl Future<Output = ()> + Send,
+    verify: Option<PeerCertVerifier>,
+    shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let stop = CancellationToken::new();
     // Connections are cut and not drained: append streams last as long as the peer does.
-    let _cut = stop.clone().drop_guard();
+    let _close_guard = stop.clone().drop_guard();
     let mut server = Server::builder()
-        .http2_keepalive_interval(Some(STILL_THERE_EVERY))
-        .http2_keepalive_timeout(Some(STILL_THERE_EVERY));
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_INTERVAL));
     let router = server.add_service(service(inner, verify));
     let Some(tls) = inner.tls.clone() else {
         let incoming = TcpListenerStream::new(listener).map(move |io| {
@@ -51,33 +51,41 @@ pub(super) async fn serve(
             let io = io.and_then(|io| io.set_nodelay(true).map(|()| io))?;
             Ok::<_, std::io::Error>(CancellableStream::new(io, stop.child_token()))
         });
-        let served = router.serve_with_incoming(incoming);
-        return serving(on(inner.threads.clone(), served), until).await;
+        let server_future = router.serve_with_incoming(incoming);
+        return run_until(
+            in_runtime(inner.runtime_handle.clone(), server_future),
+            shutdown,
+        )
+        .await;
     };
     let incoming = {
-        let _entered = inner.threads.as_ref().map(Handle::enter);
+        let _entered = inner.runtime_handle.as_ref().map(Handle::enter);
         accept(listener, tls, "the managers' port", stop)
     };
-    let served = router.serve_with_incoming(incoming);
-    serving(on(inner.threads.clone(), served), until).await
+    let server_future = router.serve_with_incoming(incoming);
+    run_until(
+        in_runtime(inner.runtime_handle.clone(), server_future),
+        shutdown,
+    )
+    .await
 }
 
-async fn serving(
-    served: impl Future<Output = Result<(), tonic::transport::Error>>,
-    until: impl Future<Output = ()> + Send,
+async fn run_until(
+    server_future: impl Future<Output = Result<(), tonic::transport::Error>>,
+    shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     tokio::select! {
-        () = until => Ok(()),
-        served = served => served.map_err(|error| ServeError::Transport(error.to_string())),
+        () = shutdown => Ok(()),
+        server_future = server_future => server_future.map_err(|error| ServeError::Transport(error.to_string())),
     }
 }
 
 /// Has what `future` spawns, connections above all, run on those threads: between Raft and its messages lies no other
 /// thread then, and nothing that an API caller does keeps them waiting.
-async fn on<F: Future>(threads: Option<Handle>, future: F) -> F::Output {
+async fn in_runtime<F: Future>(runtime: Option<Handle>, future: F) -> F::Output {
     let mut future = pin!(future);
     poll_fn(|context| {
-        let _entered = threads.as_ref().map(Handle::enter);
+        let _entered = runtime.as_ref().map(Handle::enter);
         future.as_mut().poll(context)
     })
     .await

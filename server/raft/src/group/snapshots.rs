@@ -2,31 +2,31 @@ use std::{sync::Weak, time::Duration};
 
 use openraft::{async_runtime::WatchReceiver, errors::Fatal};
 
-use super::{AlarmKind, Inner, open::SnapshotSettings};
+use super::{AlarmKind, GroupInner, open::SnapshotSettings};
 use crate::{
     rt::{self, Instant},
     types::TypeConfig,
 };
 
 /// Snapshot files above are due less often, in bytes.
-const LARGE: u64 = 16 * 1024 * 1024;
+const LARGE_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
 /// Bytes of log for each byte of the newest file. A file is compressed to about a quarter.
-const LOG_A_BYTE: u64 = 4;
+const LOG_TO_SNAPSHOT_RATIO: u64 = 4;
 
 /// After one that was not written, unless they are due more often.
-const AGAIN: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// What a new file leaves to the log: a manager ends that cannot write it.
-const LEFT_TO_LOG: u64 = 1024 * 1024;
+const LOG_HEADROOM_BYTES: u64 = 1024 * 1024;
 const MIB: u64 = 1024 * 1024;
 
 /// Has Raft write a snapshot after so many bytes of log or after so long, on every manager by itself.
-pub(super) async fn run(inner: Weak<Inner>, settings: SnapshotSettings) {
-    let mut look = rt::interval(settings.look_every);
-    let mut last = Mark::default();
+pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
+    let mut ticker = rt::interval(settings.poll_interval);
+    let mut last = LastSnapshot::default();
     loop {
-        look.tick().await;
+        ticker.tick().await;
         let Some(inner) = inner.upgrade() else { return };
-        look_for_damaged(&inner).await;
+        update_damaged_files_alarm(&inner).await;
         let Ok(summary) = inner.log.summary().await else {
             return;
         };
@@ -36,34 +36,35 @@ pub(super) async fn run(inner: Weak<Inner>, settings: SnapshotSettings) {
             (metrics.last_applied, metrics.snapshot, metrics.purged)
         };
         let Some(since) = last.at else {
-            last = Mark {
+            last = LastSnapshot {
                 at: Some(Instant::now()),
                 bytes: summary.end_offset,
             };
             // A log that was cut beyond the newest file has nothing to give to a follower that is behind.
-            if purged > snapshot && begin(&inner).await.is_err() {
+            if purged > snapshot && trigger_snapshot(&inner).await.is_err() {
                 return;
             }
             continue;
         };
-        let trouble = &inner.shared.snapshot_trouble;
+        let last_error = &inner.shared.snapshot_error;
         if applied <= snapshot {
-            trouble.clear();
+            last_error.clear();
             continue;
         }
         let written = summary.end_offset.saturating_sub(last.bytes);
         let newest = inner.files.newest().ok().flatten();
-        let every_bytes = due_after(settings.every_bytes, newest.map_or(0, |it| it.bytes));
-        let every = match trouble.reason() {
-            Some(_) => settings.every.min(AGAIN),
-            None => settings.every,
+        let threshold_bytes =
+            scaled_threshold(settings.threshold_bytes, newest.map_or(0, |it| it.bytes));
+        let interval = match last_error.reason() {
+            Some(_) => settings.interval.min(RETRY_DELAY),
+            None => settings.interval,
         };
-        if written < every_bytes && since.elapsed() < every {
+        if written < threshold_bytes && since.elapsed() < interval {
             continue;
         }
-        match begin(&inner).await {
+        match trigger_snapshot(&inner).await {
             Ok(true) => {
-                last = Mark {
+                last = LastSnapshot {
                     at: Some(Instant::now()),
                     bytes: summary.end_offset,
                 };
@@ -76,60 +77,60 @@ pub(super) async fn run(inner: Weak<Inner>, settings: SnapshotSettings) {
 }
 
 /// False: there is no room for it.
-async fn begin(inner: &Inner) -> Result<bool, Fatal<TypeConfig>> {
-    if let Some(reason) = inner.no_room_for_snapshot() {
-        inner.shared.snapshot_trouble.note(reason);
+async fn trigger_snapshot(inner: &GroupInner) -> Result<bool, Fatal<TypeConfig>> {
+    if let Some(reason) = inner.snapshot_space_error() {
+        inner.shared.snapshot_error.set(reason);
         return Ok(false);
     }
     inner.raft.trigger().snapshot().await.map(|()| true)
 }
 
-impl Inner {
+impl GroupInner {
     /// Why no snapshot may be written now, if so.
-    pub(super) fn no_room_for_snapshot(&self) -> Option<String> {
-        let figures = *self.disk.borrow();
-        let available = figures.available_bytes?;
-        let newest = figures.snapshot.map(|it| it.bytes);
-        let wanted = room_for(newest, self.behind.bytes());
-        (available < wanted).then(|| {
+    pub(super) fn snapshot_space_error(&self) -> Option<String> {
+        let stats = *self.disk.borrow();
+        let available = stats.available_bytes?;
+        let newest = stats.snapshot.map(|it| it.bytes);
+        let required = required_space(newest, self.write_behind.bytes());
+        (available < required).then(|| {
             format!(
                 "{} MiB are available on the disk of {}, and a snapshot may need {} MiB: free some space",
                 available / MIB,
                 self.local.data_dir().display(),
-                wanted.div_ceil(MIB)
+                required.div_ceil(MIB)
             )
         })
     }
 }
 
 /// Twice the newest file, because the state may have grown, but no more than its records take uncompressed.
-fn room_for(newest_bytes: Option<u64>, state_bytes: u64) -> u64 {
+fn required_space(newest_bytes: Option<u64>, state_bytes: u64) -> u64 {
     let grown = newest_bytes.map_or(u64::MAX, |it| it.saturating_mul(2));
-    grown.min(state_bytes).saturating_add(LEFT_TO_LOG)
+    grown.min(state_bytes).saturating_add(LOG_HEADROOM_BYTES)
 }
 
 /// Bytes of log after which a snapshot is due, where the newest file has so many. Each writes the whole state, so a large
 /// one is written after more: what snapshots cost then stays a share of what is written anyway.
-fn due_after(every_bytes: u64, newest_bytes: u64) -> u64 {
+fn scaled_threshold(threshold_bytes: u64, newest_bytes: u64) -> u64 {
     match newest_bytes {
-        ..=LARGE => every_bytes,
-        _ => every_bytes.max(newest_bytes.saturating_mul(LOG_A_BYTE)),
+        ..=LARGE_SNAPSHOT_BYTES => threshold_bytes,
+        _ => threshold_bytes.max(newest_bytes.saturating_mul(LOG_TO_SNAPSHOT_RATIO)),
     }
 }
 
 /// What was set aside wants to be looked at and then deleted; until then the alarm stays.
-async fn look_for_damaged(inner: &Inner) {
+async fn update_damaged_files_alarm(inner: &GroupInner) {
     let (dir, files) = (inner.local.data_dir().to_owned(), inner.files.clone());
-    let found = rt::spawn_blocking(move || {
-        let mut found = krakend_storage::quarantine_dirs(&dir).unwrap_or_default();
-        found.extend(files.damaged().unwrap_or_default());
-        found
+    let damaged = rt::spawn_blocking(move || {
+        let mut damaged = krakend_storage::quarantine_dirs(&dir).unwrap_or_default();
+        damaged.extend(files.damaged().unwrap_or_default());
+        damaged
     });
-    let found = found.await.unwrap_or_default();
-    if found.is_empty() {
+    let damaged = damaged.await.unwrap_or_default();
+    if damaged.is_empty() {
         return inner.alarms.clear(AlarmKind::DamagedFiles);
     }
-    let names: Vec<_> = found.iter().map(|it| it.display().to_string()).collect();
+    let names: Vec<_> = damaged.iter().map(|it| it.display().to_string()).collect();
     inner.alarms.raise(
         AlarmKind::DamagedFiles,
         format!(
@@ -141,7 +142,7 @@ async fn look_for_damaged(inner: &Inner) {
 
 /// Where the log stood at the last snapshot.
 #[derive(Default)]
-struct Mark {
+struct LastSnapshot {
     at: Option<Instant>,
     bytes: u64,
 }
@@ -152,18 +153,18 @@ mod tests {
 
     #[test]
     fn a_large_state_is_written_after_as_much_log_as_it_is_large() {
-        let usual = 64 << 20;
-        assert_eq!(due_after(usual, 0), usual);
-        assert_eq!(due_after(usual, LARGE), usual);
-        assert_eq!(due_after(usual, 100 << 20), 400 << 20);
-        assert_eq!(due_after(1, LARGE), 1);
+        let threshold = 64 << 20;
+        assert_eq!(scaled_threshold(threshold, 0), threshold);
+        assert_eq!(scaled_threshold(threshold, LARGE_SNAPSHOT_BYTES), threshold);
+        assert_eq!(scaled_threshold(threshold, 100 << 20), 400 << 20);
+        assert_eq!(scaled_threshold(1, LARGE_SNAPSHOT_BYTES), 1);
     }
 
     #[test]
     fn a_state_that_has_shrunk_needs_no_more_room_than_it_takes() {
-        let room = |newest, state| room_for(newest, state) - LEFT_TO_LOG;
-        assert_eq!(room(Some(10 << 20), 100 << 20), 20 << 20);
-        assert_eq!(room(Some(10 << 20), 3 << 20), 3 << 20);
-        assert_eq!(room(None, 100 << 20), 100 << 20);
+        let space = |newest, state| required_space(newest, state) - LOG_HEADROOM_BYTES;
+        assert_eq!(space(Some(10 << 20), 100 << 20), 20 << 20);
+        assert_eq!(space(Some(10 << 20), 3 << 20), 3 << 20);
+        assert_eq!(space(None, 100 << 20), 100 << 20);
     }
 }

@@ -6,19 +6,19 @@ use std::{
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver};
 use uuid::Uuid;
 
-use super::Inner;
+use super::GroupInner;
 use crate::{
-    network::{AskError, ObserveReply, SeenMember, WrongAddress},
+    network::{MemberProgress, MemberProgressReply, PeerRequestError, WrongAddress},
     rt,
     types::{ManagerNode, MemberId},
 };
 
 /// Heartbeats that a member may miss before it counts as not reachable.
-const MISSED: u32 = 3;
+const MAX_MISSED_HEARTBEATS: u32 = 3;
 
 /// Who leads, as this manager knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
+pub struct LeadershipStatus {
     pub leader: Option<Uuid>,
     pub term: u64,
     pub is_me: bool,
@@ -75,40 +75,40 @@ pub struct MemberStatus {
     pub last_error: Option<String>,
 }
 
-impl Inner {
+impl GroupInner {
     pub(super) fn status(&self) -> GroupStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let leads = metrics.state == ServerState::Leader;
-        let patience = Duration::from_millis(self.timers.heartbeat_ms) * MISSED;
+        let is_leader = metrics.state == ServerState::Leader;
+        let ack_timeout = Duration::from_millis(self.timers.heartbeat_ms) * MAX_MISSED_HEARTBEATS;
         let membership = metrics.membership_config.membership();
         let voters: Vec<MemberId> = membership.voter_ids().collect();
         let checks = &self.local.address_checks;
-        let member = |(id, member): (&MemberId, &crate::types::Member)| {
-            let me = *id == metrics.id;
+        let member = |(id, member): (&MemberId, &crate::types::GroupMember)| {
+            let is_me = *id == metrics.id;
             let replicated = metrics.replication.as_ref().and_then(|it| it.get(id));
             let acked = metrics.heartbeat.as_ref().and_then(|it| it.get(id));
             let reachable = acked
                 .copied()
                 .flatten()
-                .is_some_and(|at| at.elapsed() <= patience);
+                .is_some_and(|at| at.elapsed() <= ack_timeout);
             MemberStatus {
                 id: id.0,
                 node: member.node.clone(),
                 voter: voters.contains(id),
-                matched: match (leads, me) {
+                matched: match (is_leader, is_me) {
                     (true, true) => metrics.last_log_index,
                     (true, false) => replicated.copied().flatten().map(|it| it.index),
                     (false, _) => None,
                 },
-                reachable: leads.then_some(me || reachable),
-                moved: if me {
-                    let here = self.local.node();
-                    (*here != member.node).then(|| here.clone())
+                reachable: is_leader.then_some(is_me || reachable),
+                moved: if is_me {
+                    let own_node = self.local.node();
+                    (*own_node != member.node).then(|| own_node.clone())
                 } else {
-                    self.local.book.moved(*id, member)
+                    self.local.address_book.moved(*id, member)
                 },
-                is_move_unverified: me
+                is_move_unverified: is_me
                     && self.local.node().raft_address != member.node.raft_address
                     && membership.nodes().count() > 1
                     && !checks.has_passed(*id),
@@ -136,58 +136,58 @@ impl Inner {
     }
 
     /// The status with what only the leader knows, asked of it where it is somebody else and answers in time.
-    pub(super) async fn observed_status(&self, within: Duration) -> GroupStatus {
+    pub(super) async fn observed_status(&self, timeout: Duration) -> GroupStatus {
         let mut status = self.status();
-        let Some((leader, member)) = self.other_leader() else {
+        let Some((leader, member)) = self.remote_leader() else {
             return status;
         };
-        let answer: Result<ObserveReply, AskError> = self
+        let response: Result<MemberProgressReply, PeerRequestError> = self
             .peers
-            .ask(
+            .send(
                 &member.node.raft_address,
                 Some((leader, member.store_id)),
                 &(),
-                within,
+                timeout,
                 |mut client, request| async move { client.observe(request).await },
             )
             .await;
-        let Ok(ObserveReply {
-            seen: Some(seen),
+        let Ok(MemberProgressReply {
+            members: Some(progress),
             last_log_index,
-        }) = answer
+        }) = response
         else {
             return status;
         };
         status.last_log_index = status.last_log_index.max(last_log_index);
         for member in &mut status.members {
-            if let Some(seen) = seen.iter().find(|it| it.id.0 == member.id) {
-                member.matched = seen.matched;
-                member.reachable = Some(seen.reachable);
+            if let Some(progress) = progress.iter().find(|it| it.id.0 == member.id) {
+                member.matched = progress.matched;
+                member.reachable = Some(progress.reachable);
             }
         }
         status
     }
 
-    pub(crate) fn handle_observe(&self) -> ObserveReply {
+    pub(crate) fn handle_observe(&self) -> MemberProgressReply {
         if !self.is_leader() {
-            return ObserveReply::default();
+            return MemberProgressReply::default();
         }
         let status = self.status();
-        let seen = status.members.iter().map(|it| SeenMember {
+        let progress = status.members.iter().map(|it| MemberProgress {
             id: MemberId(it.id),
             matched: it.matched,
             reachable: it.reachable == Some(true),
         });
-        ObserveReply {
-            seen: Some(seen.collect()),
+        MemberProgressReply {
+            members: Some(progress.collect()),
             last_log_index: status.last_log_index,
         }
     }
 
-    pub(super) fn leadership_now(&self) -> Leadership {
+    pub(super) fn current_leadership(&self) -> LeadershipStatus {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        Leadership {
+        LeadershipStatus {
             leader: metrics.current_leader.map(|it| it.0),
             term: metrics.vote.leader_id.term,
             is_me: metrics.state == ServerState::Leader,
@@ -206,19 +206,21 @@ fn role(state: ServerState) -> RaftRole {
 }
 
 /// Follows Raft's metrics for as long as the group is open.
-pub(super) async fn watch_leadership(inner: Weak<Inner>) {
+pub(super) async fn watch_leadership(inner: Weak<GroupInner>) {
     let Some(mut metrics) = inner.upgrade().map(|inner| inner.raft.server_metrics()) else {
         return;
     };
     loop {
         let Some(inner) = inner.upgrade() else { return };
-        let now = inner.leadership_now();
-        inner.leadership.send_if_modified(|known| {
-            let changed = *known != now;
-            if now.leader.is_some() && (now.leader, now.term) != (known.leader, known.term) {
+        let current = inner.current_leadership();
+        inner.leadership.send_if_modified(|stored| {
+            let changed = *stored != current;
+            if current.leader.is_some()
+                && (current.leader, current.term) != (stored.leader, stored.term)
+            {
                 inner.leader_changes.fetch_add(1, Ordering::Relaxed);
             }
-            *known = now;
+            *stored = current;
             changed
         });
         drop(inner);
@@ -228,10 +230,10 @@ pub(super) async fn watch_leadership(inner: Weak<Inner>) {
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Notes why Raft has died, when it dies by itself.
-pub(super) async fn watch_health(inner: Weak<Inner>) {
+pub(super) async fn watch_health(inner: Weak<GroupInner>) {
     let Some(mut metrics) = inner.upgrade().map(|inner| inner.raft.metrics()) else {
         return;
     };
@@ -242,29 +244,29 @@ pub(super) async fn watch_health(inner: Weak<Inner>) {
             if let Some(inner) = inner.upgrade()
                 && !stopped
             {
-                note_fault(&inner, error.to_string());
+                report_fatal(&inner, error.to_string());
             }
             return;
         }
         // They change with every entry.
-        rt::sleep(LOOK_EVERY).await;
+        rt::sleep(HEALTH_POLL_INTERVAL).await;
         if metrics.changed().await.is_err() {
             // Gone without a last word: Raft's task has panicked. A stop says so first.
-            let silent = metrics.borrow_watched().running_state.is_ok();
+            let has_panicked = metrics.borrow_watched().running_state.is_ok();
             if let Some(inner) = inner.upgrade()
-                && silent
+                && has_panicked
             {
-                note_fault(&inner, "Raft's task has panicked".into());
+                report_fatal(&inner, "Raft's task has panicked".into());
             }
             return;
         }
     }
 }
 
-pub(super) fn note_fault(inner: &Arc<Inner>, reason: String) {
-    inner.fault.send_if_modified(|known| {
-        let first = known.is_none();
-        known.get_or_insert(reason);
+pub(super) fn report_fatal(inner: &Arc<GroupInner>, reason: String) {
+    inner.fault.send_if_modified(|stored| {
+        let first = stored.is_none();
+        stored.get_or_insert(reason);
         first
     });
 }

@@ -9,7 +9,7 @@ use std::{
 use crate::{rt::Instant, types::MemberId};
 
 /// A name may take this long to resolve to a manager that has just started.
-const GRACE: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// A member repeats a new address every second. After this long it has stopped, or was corrected.
 const EXPIRY: Duration = Duration::from_secs(5);
 
@@ -24,10 +24,10 @@ pub struct WrongAddress {
 
 /// The latest check of each member.
 #[derive(Debug, Default)]
-pub(crate) struct AddressChecks(Mutex<BTreeMap<MemberId, Check>>);
+pub(crate) struct AddressChecks(Mutex<BTreeMap<MemberId, AddressCheck>>);
 
 #[derive(Debug)]
-struct Check {
+struct AddressCheck {
     address: String,
     result: Result<(), String>,
     first: Instant,
@@ -46,7 +46,7 @@ impl AddressChecks {
         checks.retain(|_, it| now.saturating_duration_since(it.last) <= EXPIRY);
         let same = checks.get(&id);
         let same = same.filter(|it| it.address == address && it.result.is_ok() == result.is_ok());
-        let check = Check {
+        let check = AddressCheck {
             address: address.to_owned(),
             result,
             first: same.map_or(now, |it| it.first),
@@ -68,11 +68,11 @@ impl AddressChecks {
             error: check.result.clone().err()?,
             duration: now.saturating_duration_since(check.first),
         };
-        (is_current && check.last.saturating_duration_since(check.first) >= GRACE)
+        (is_current && check.last.saturating_duration_since(check.first) >= GRACE_PERIOD)
             .then_some(failure)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Check>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, AddressCheck>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -85,10 +85,13 @@ mod tests {
     fn a_failure_counts_once_it_repeats_and_until_it_passes_or_expires() {
         let (checks, id, start) = (AddressChecks::default(), MemberId::from(2), Instant::now());
         checks.record(id, "a:1", Err("refused".into()), start);
-        let later = start + GRACE;
+        let later = start + GRACE_PERIOD;
         assert_eq!(checks.failure(id, later), None);
         checks.record(id, "a:1", Err("refused".into()), later);
-        assert_eq!(checks.failure(id, later).map(|it| it.duration), Some(GRACE));
+        assert_eq!(
+            checks.failure(id, later).map(|it| it.duration),
+            Some(GRACE_PERIOD)
+        );
         assert_eq!(checks.failure(id, later + 2 * EXPIRY), None);
         assert!(!checks.has_passed(id));
         checks.record(id, "b:1", Ok(()), later);

@@ -21,31 +21,31 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{io::AsyncReadExt, sync::Semaphore};
 use tonic::{Code, Response, Status};
 
-use super::{Local, MAX_MESSAGE_BYTES, Transport, message::SnapshotHead};
+use super::{LocalManager, MAX_MESSAGE_BYTES, Transport, message::SnapshotHeader};
 use crate::{
     codec, rt,
-    types::{Member, MemberId, Snapshot, TypeConfig, Vote},
+    types::{GroupMember, MemberId, Snapshot, TypeConfig, Vote},
 };
 
 /// Bytes of a snapshot in one message.
-pub(crate) const PIECE_BYTES: usize = 256 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Messages of an append stream that wait for their answers. Raft makes each when it is asked for, with everything that
 /// has come meanwhile: few of them carry much, and a commit travels with the next entries.
-const WINDOW: usize = 2;
+const MAX_APPENDS_IN_FLIGHT: usize = 2;
 
 /// For so long a message that carries nothing but a commit index waits for one with entries to carry it: right after a
 /// commit its writers have their answers and send what comes next. Followers apply so much later when nothing comes.
-const HOLD: Duration = Duration::from_millis(1);
+const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(1);
 
 type RpcError = RPCError<TypeConfig>;
-type Append = AppendEntriesRequest<TypeConfig>;
+type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
 /// One of Raft's connections to another manager. Making it does not dial.
 pub(crate) struct PeerConnection {
     target: MemberId,
-    member: Member,
-    local: Arc<Local>,
+    member: GroupMember,
+    local: Arc<LocalManager>,
     /// Absent when the address or the TLS material cannot be used.
     client: Result<ManagerPeerClient<Transport>, String>,
 }
@@ -53,8 +53,8 @@ pub(crate) struct PeerConnection {
 impl PeerConnection {
     pub(super) fn new(
         target: MemberId,
-        member: Member,
-        local: Arc<Local>,
+        member: GroupMember,
+        local: Arc<LocalManager>,
         channel: Result<Transport, String>,
     ) -> Self {
         let client = channel.map(|channel| {
@@ -73,18 +73,18 @@ impl PeerConnection {
     fn client(&self) -> Result<ManagerPeerClient<Transport>, RpcError> {
         self.client
             .clone()
-            .map_err(|reason| unreachable(&self.target, &reason))
+            .map_err(|reason| unreachable_error(&self.target, &reason))
     }
 
     fn envelope<T: Serialize>(&self, message: &T) -> Result<Envelope, RpcError> {
         let to = Some((self.target, self.member.store_id));
-        envelope(self.local.handshake(to), message).map_err(|error| network(&error))
+        envelope(self.local.handshake(to), message).map_err(|error| network_error(&error))
     }
 
     async fn call<T, F, Fut>(
         &self,
         request: Envelope,
-        within: Duration,
+        timeout: Duration,
         call: F,
     ) -> Result<T, RpcError>
     where
@@ -92,15 +92,22 @@ impl PeerConnection {
         F: FnOnce(ManagerPeerClient<Transport>, Envelope) -> Fut,
         Fut: Future<Output = Result<Response<Reply>, Status>>,
     {
-        let asked = self.local.clocks().ask();
-        self.local.unanswered.asked(self.target, rt::Instant::now());
-        let reply = rt::timeout(within, call(self.client()?, request))
+        let sent_at = self.local.clocks().start_request();
+        self.local
+            .unanswered
+            .record_request(self.target, rt::Instant::now());
+        let reply = rt::timeout(timeout, call(self.client()?, request))
             .await
-            .map_err(|_| network_text(format!("manager {}: no answer in {within:?}", self.target)))?
-            .map_err(|status| failed(&self.local, &self.target, &status))?;
+            .map_err(|_| {
+                network_error_from_text(format!(
+                    "manager {}: no answer in {timeout:?}",
+                    self.target
+                ))
+            })?
+            .map_err(|status| status_to_error(&self.local, &self.target, &status))?;
         let reply = reply.get_ref();
-        self.local.answered(asked, self.target, reply);
-        codec::decode(&reply.payload).map_err(|error| network(&error))
+        self.local.record_response(sent_at, self.target, reply);
+        codec::decode(&reply.payload).map_err(|error| network_error(&error))
     }
 
     async fn send_snapshot(
@@ -108,20 +115,20 @@ impl PeerConnection {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
-        let head = self.envelope(&SnapshotHead {
+        let head = self.envelope(&SnapshotHeader {
             vote,
             meta: snapshot.meta,
         })?;
-        let pieces = pieces(&snapshot.snapshot)
+        let chunks = read_chunks(&snapshot.snapshot)
             .await
-            .map_err(|error| network(&error))?;
-        let messages = futures::stream::iter([head]).chain(pieces);
+            .map_err(|error| network_error(&error))?;
+        let messages = futures::stream::iter([head]).chain(chunks);
         let reply = self
             .client()?
             .install_snapshot(messages)
             .await
-            .map_err(|status| failed(&self.local, &self.target, &status))?;
-        codec::decode(&reply.get_ref().payload).map_err(|error| network(&error))
+            .map_err(|status| status_to_error(&self.local, &self.target, &status))?;
+        codec::decode(&reply.get_ref().payload).map_err(|error| network_error(&error))
     }
 }
 
@@ -134,7 +141,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let request = self.envelope(&rpc)?;
-        self.local.tells_committed(rpc.leader_commit);
+        self.local.record_sent_commit(rpc.leader_commit);
         self.call(
             request,
             option.hard_ttl(),
@@ -163,30 +170,30 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
                 // A heartbeat, alone: a call is less work on both sides than a stream.
                 let (prev, last) = (first.prev_log_id, first.entries.last());
                 let last = last.map(|entry| entry.log_id).or(prev);
-                let answer = self.append_entries(first, option).await?;
-                let result = Ok(answer.into_stream_result(prev, last));
+                let response = self.append_entries(first, option).await?;
+                let result = Ok(response.into_stream_result(prev, last));
                 return Ok(futures::stream::iter([result]).boxed());
             }
-            let ahead = futures::stream::iter([first].into_iter().chain(second.flatten()));
-            let places = Arc::new(Semaphore::new(WINDOW));
+            let peeked = futures::stream::iter([first].into_iter().chain(second.flatten()));
+            let permits = Arc::new(Semaphore::new(MAX_APPENDS_IN_FLIGHT));
             let input = futures::stream::unfold(
-                (ahead.chain(input).fuse(), places.clone()),
-                async |(mut input, places)| {
+                (peeked.chain(input).fuse(), permits.clone()),
+                async |(mut input, permits)| {
                     // Given back with the answer. It is never closed.
-                    places.acquire().await.ok()?.forget();
+                    permits.acquire().await.ok()?.forget();
                     let next = next_append(&mut input).await?;
-                    Some((next, (input, places)))
+                    Some((next, (input, permits)))
                 },
             );
             let mut handshake = Some(
                 self.local
                     .handshake(Some((self.target, self.member.store_id))),
             );
-            let telling = self.local.clone();
+            let local_manager = self.local.clone();
             // A message that does not encode ends the stream; Raft then sends its batch again.
             let messages = input
                 .map(move |rpc| {
-                    telling.tells_committed(rpc.leader_commit);
+                    local_manager.record_sent_commit(rpc.leader_commit);
                     codec::encode(&rpc).map(|payload| Envelope {
                         handshake: handshake.take(),
                         payload: payload.into(),
@@ -196,23 +203,26 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
                 .filter_map(|message| futures::future::ready(message.ok()));
             let target = self.target;
             // The first answer shows the other's clock. Later ones belong to later messages, so they show nothing.
-            let (local, mut asked) = (self.local.clone(), Some(self.local.clocks().ask()));
+            let (local, mut sent_at) = (
+                self.local.clone(),
+                Some(self.local.clocks().start_request()),
+            );
             let replies = self
                 .client()?
                 .append_stream(messages)
                 .await
-                .map_err(|status| failed(&local, &target, &status))?
+                .map_err(|status| status_to_error(&local, &target, &status))?
                 .into_inner();
             let results = replies.map(move |reply| match reply {
                 Ok(reply) => {
-                    places.add_permits(1);
-                    if let Some(asked) = asked.take() {
-                        local.answered(asked, target, &reply);
+                    permits.add_permits(1);
+                    if let Some(sent_at) = sent_at.take() {
+                        local.record_response(sent_at, target, &reply);
                     }
                     codec::decode::<StreamAppendResult<TypeConfig>>(&reply.payload)
-                        .map_err(|error| network(&error))
+                        .map_err(|error| network_error(&error))
                 }
-                Err(status) => Err(failed(&local, &target, &status)),
+                Err(status) => Err(status_to_error(&local, &target, &status)),
             });
             Ok(results.boxed())
         })
@@ -253,13 +263,13 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let within = option.hard_ttl();
-        let send = rt::timeout(within, self.send_snapshot(vote, snapshot));
+        let timeout = option.hard_ttl();
+        let send = rt::timeout(timeout, self.send_snapshot(vote, snapshot));
         tokio::select! {
             biased;
             sent = send => match sent {
                 Ok(sent) => Ok(sent?),
-                Err(_) => Err(network_text(format!("manager {}: the snapshot took more than {within:?}", self.target)).into()),
+                Err(_) => Err(network_error_from_text(format!("manager {}: the snapshot took more than {timeout:?}", self.target)).into()),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
@@ -282,10 +292,12 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
 
 /// The next message worth sending. Raft takes an answer for all messages up to its position, so one may be left out for a
 /// later one.
-async fn next_append(input: &mut (impl FusedStream<Item = Append> + Unpin)) -> Option<Append> {
+async fn next_append(
+    input: &mut (impl FusedStream<Item = AppendRequest> + Unpin),
+) -> Option<AppendRequest> {
     let mut next = input.next().await?;
     while next.entries.is_empty() {
-        match rt::timeout(HOLD, input.next()).await {
+        match rt::timeout(COMMIT_PIGGYBACK_DELAY, input.next()).await {
             Ok(Some(later)) => next = later,
             Ok(None) | Err(_) => break,
         }
@@ -305,19 +317,19 @@ pub(crate) fn envelope<T: Serialize>(
 }
 
 /// The file, piece by piece. A read error ends it early, which the receiver's checksum notices.
-async fn pieces(file: &SnapshotFile) -> std::io::Result<impl Stream<Item = Envelope> + use<>> {
+async fn read_chunks(file: &SnapshotFile) -> std::io::Result<impl Stream<Item = Envelope> + use<>> {
     let file = rt::File::open(&file.path).await?;
     Ok(futures::stream::unfold(file, |mut file| async move {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let read = (&mut file)
-            .take(PIECE_BYTES as u64)
-            .read_to_end(&mut piece)
+            .take(CHUNK_BYTES as u64)
+            .read_to_end(&mut chunk)
             .await;
         match read {
             Ok(bytes) if bytes > 0 => Some((
                 Envelope {
                     handshake: None,
-                    payload: Bytes::from(piece),
+                    payload: Bytes::from(chunk),
                 },
                 file,
             )),
@@ -326,33 +338,33 @@ async fn pieces(file: &SnapshotFile) -> std::io::Result<impl Stream<Item = Envel
     }))
 }
 
-fn network(error: &std::io::Error) -> RpcError {
-    network_text(error.to_string())
+fn network_error(error: &std::io::Error) -> RpcError {
+    network_error_from_text(error.to_string())
 }
 
-fn network_text(reason: String) -> RpcError {
+fn network_error_from_text(reason: String) -> RpcError {
     RPCError::Network(NetworkError::from_string(reason))
 }
 
-fn unreachable(target: &MemberId, reason: &str) -> RpcError {
+fn unreachable_error(target: &MemberId, reason: &str) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(format!(
         "manager {target}: {reason}"
     )))
 }
 
 /// A peer that refuses us, or is not there, is tried less often.
-fn failed(local: &Local, target: &MemberId, status: &Status) -> RpcError {
-    local.unanswered.failed(*target, status.message());
+fn status_to_error(local: &LocalManager, target: &MemberId, status: &Status) -> RpcError {
+    local.unanswered.record_failure(*target, status.message());
     let reason = format!("manager {target}: {}", status.message());
     match status.code() {
-        Code::Unavailable => unreachable(target, status.message()),
+        Code::Unavailable => unreachable_error(target, status.message()),
         Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
-            if local.refusals.is_due(&reason, rt::Instant::now()) {
+            if local.rejection_log.should_log(&reason, rt::Instant::now()) {
                 tracing::warn!(reason, "another manager refuses us");
             }
-            unreachable(target, status.message())
+            unreachable_error(target, status.message())
         }
-        _ => network_text(reason),
+        _ => network_error_from_text(reason),
     }
 }
 
@@ -364,14 +376,14 @@ mod tests {
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
-    use crate::types::{Entry, LogId};
+    use crate::types::{LogId, RaftEntry};
 
-    fn append(entries: u64, committed: u64) -> Append {
-        let entry = |index| Entry {
+    fn append(entries: u64, committed: u64) -> AppendRequest {
+        let entry = |index| RaftEntry {
             log_id: LogId::new_term_index(1, index),
             payload: openraft::EntryPayload::Blank,
         };
-        Append {
+        AppendRequest {
             vote: Vote::new_committed(1, MemberId::from(1)),
             prev_log_id: None,
             entries: (0..entries).map(entry).collect(),
@@ -379,7 +391,7 @@ mod tests {
         }
     }
 
-    fn committed(append: Option<Append>) -> Option<u64> {
+    fn committed(append: Option<AppendRequest>) -> Option<u64> {
         append.map(|it| it.leader_commit.expect("given").index)
     }
 
@@ -401,9 +413,9 @@ mod tests {
         let (send, receive) = mpsc::unbounded_channel();
         let mut input = UnboundedReceiverStream::new(receive).fuse();
         send.send(append(0, 7)).expect("open");
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(committed(next_append(&mut input).await), Some(7));
-        assert!(begun.elapsed() >= HOLD);
+        assert!(started.elapsed() >= COMMIT_PIGGYBACK_DELAY);
         send.send(append(0, 8)).expect("open");
         drop(send);
         assert_eq!(committed(next_append(&mut input).await), Some(8));

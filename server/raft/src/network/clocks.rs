@@ -9,51 +9,51 @@ use krakend_domain::{ClockVerdict, check_clock_skew};
 use crate::{rt::Instant, types::MemberId};
 
 /// Gives UTC in milliseconds since 1970.
-pub(crate) type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
+pub(crate) type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A reading that took longer says too little.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
 /// An older reading no longer counts.
-const KEEP: Duration = Duration::from_secs(10);
+const MAX_READING_AGE: Duration = Duration::from_secs(10);
 /// Managers whose clocks are remembered; a group has few.
 const MAX_READINGS: usize = 64;
 
 /// This manager's clock, and the others' as their answers show them.
-pub(crate) struct Clocks {
-    clock: Clock,
-    readings: Mutex<BTreeMap<MemberId, Reading>>,
+pub(crate) struct PeerClocks {
+    clock: WallClock,
+    readings: Mutex<BTreeMap<MemberId, ClockSample>>,
 }
 
 /// Another manager's clock. It is right within half the round trip.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
-    theirs_ms: u64,
+pub(crate) struct ClockSample {
+    peer_ms: u64,
     pub round_trip: Duration,
     pub at: Instant,
 }
 
-impl Reading {
+impl ClockSample {
     /// Theirs minus ours, in milliseconds, when ours says `ours_ms` now. Theirs has gone on meanwhile by the steady
     /// clock, so a jump of ours shows before the next answer.
-    pub(crate) fn ahead_ms(&self, ours_ms: u64) -> i64 {
-        let passed = (self.at.elapsed() + self.round_trip / 2).as_millis() as i128;
-        let ahead = self.theirs_ms as i128 + passed - ours_ms as i128;
+    pub(crate) fn ahead_ms(&self, local_ms: u64) -> i64 {
+        let elapsed = (self.at.elapsed() + self.round_trip / 2).as_millis() as i128;
+        let ahead = self.peer_ms as i128 + elapsed - local_ms as i128;
         i64::try_from(ahead).unwrap_or(i64::MAX)
     }
 }
 
 /// When a question was sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked(Instant);
+pub(crate) struct RequestSendTime(Instant);
 
-impl std::fmt::Debug for Clocks {
+impl std::fmt::Debug for PeerClocks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Clocks").finish_non_exhaustive()
     }
 }
 
-impl Clocks {
-    pub(crate) fn new(clock: Clock) -> Self {
+impl PeerClocks {
+    pub(crate) fn new(clock: WallClock) -> Self {
         Self {
             clock,
             readings: Mutex::default(),
@@ -64,18 +64,18 @@ impl Clocks {
         (self.clock)()
     }
 
-    pub(crate) fn ask(&self) -> Asked {
-        Asked(Instant::now())
+    pub(crate) fn start_request(&self) -> RequestSendTime {
+        RequestSendTime(Instant::now())
     }
 
     /// Takes the clock out of an answer. 0 comes from a program that does not say.
-    pub(crate) fn answered(&self, asked: Asked, from: MemberId, theirs_ms: u64) {
-        let round_trip = asked.0.elapsed();
-        if theirs_ms == 0 || round_trip > MAX_ROUND_TRIP {
+    pub(crate) fn record_response(&self, sent_at: RequestSendTime, from: MemberId, peer_ms: u64) {
+        let round_trip = sent_at.0.elapsed();
+        if peer_ms == 0 || round_trip > MAX_ROUND_TRIP {
             return;
         }
-        let reading = Reading {
-            theirs_ms,
+        let reading = ClockSample {
+            peer_ms,
             round_trip,
             at: Instant::now(),
         };
@@ -85,21 +85,21 @@ impl Clocks {
         }
     }
 
-    fn readings(&self) -> std::sync::MutexGuard<'_, BTreeMap<MemberId, Reading>> {
+    fn readings(&self) -> std::sync::MutexGuard<'_, BTreeMap<MemberId, ClockSample>> {
         self.readings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The readings that still count.
-    pub(crate) fn fresh(&self) -> BTreeMap<MemberId, Reading> {
+    pub(crate) fn fresh_readings(&self) -> BTreeMap<MemberId, ClockSample> {
         let mut readings = self.readings();
-        readings.retain(|_, reading| reading.at.elapsed() <= KEEP);
+        readings.retain(|_, reading| reading.at.elapsed() <= MAX_READING_AGE);
         readings.clone()
     }
 
     /// What the voters' clocks say of ours, when it says `ours_ms` now.
     pub(crate) fn verdict(
         &self,
-        ours_ms: u64,
+        local_ms: u64,
         me: MemberId,
         voters: &BTreeSet<MemberId>,
     ) -> ClockVerdict {
@@ -107,9 +107,9 @@ impl Clocks {
         let others: Vec<i64> = readings
             .iter()
             .filter(|(id, reading)| {
-                **id != me && voters.contains(id) && reading.at.elapsed() <= KEEP
+                **id != me && voters.contains(id) && reading.at.elapsed() <= MAX_READING_AGE
             })
-            .map(|(_, reading)| reading.ahead_ms(ours_ms))
+            .map(|(_, reading)| reading.ahead_ms(local_ms))
             .collect();
         check_clock_skew(&others, voters.len())
     }
@@ -126,20 +126,20 @@ mod tests {
 
     #[test]
     fn an_answer_shows_the_others_clock_and_old_or_empty_ones_show_nothing() {
-        let clocks = Clocks::new(Arc::new(|| 1_000_000));
-        let asked = clocks.ask();
-        clocks.answered(asked, id(2), 1_090_000);
-        clocks.answered(asked, id(3), 0);
-        let fresh = clocks.fresh();
-        assert_eq!(fresh.len(), 1);
-        let ahead_ms = fresh[&id(2)].ahead_ms(1_000_000);
+        let clocks = PeerClocks::new(Arc::new(|| 1_000_000));
+        let sent_at = clocks.start_request();
+        clocks.record_response(sent_at, id(2), 1_090_000);
+        clocks.record_response(sent_at, id(3), 0);
+        let fresh_readings = clocks.fresh_readings();
+        assert_eq!(fresh_readings.len(), 1);
+        let ahead_ms = fresh_readings[&id(2)].ahead_ms(1_000_000);
         assert!((90_000..95_000).contains(&ahead_ms), "{ahead_ms}");
         let voters = BTreeSet::from([id(1), id(2), id(3)]);
         assert_eq!(
             clocks.verdict(1_000_000, id(1), &voters),
             ClockVerdict::InSync { ahead_ms: 0 }
         );
-        clocks.answered(asked, id(3), 1_090_000);
+        clocks.record_response(sent_at, id(3), 1_090_000);
         assert!(matches!(
             clocks.verdict(1_000_000, id(1), &voters),
             ClockVerdict::Skewed { ahead_ms } if ahead_ms < -80_000
@@ -153,11 +153,11 @@ mod tests {
 
     #[test]
     fn a_jump_of_ones_own_clock_shows_before_the_next_answer() {
-        let clocks = Clocks::new(Arc::new(|| 1_000_000));
+        let clocks = PeerClocks::new(Arc::new(|| 1_000_000));
         let voters = BTreeSet::from([id(1), id(2), id(3)]);
-        clocks.answered(clocks.ask(), id(2), 1_000_000);
-        clocks.answered(clocks.ask(), id(3), 1_000_000);
-        let verdict = |ours_ms| clocks.verdict(ours_ms, id(1), &voters);
+        clocks.record_response(clocks.start_request(), id(2), 1_000_000);
+        clocks.record_response(clocks.start_request(), id(3), 1_000_000);
+        let verdict = |local_ms| clocks.verdict(local_ms, id(1), &voters);
         assert!(matches!(verdict(1_000_000), ClockVerdict::InSync { .. }));
         assert!(matches!(
             verdict(9_000_000),

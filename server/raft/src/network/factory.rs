@@ -2,18 +2,18 @@ use std::sync::Arc;
 
 use openraft::RaftNetworkFactory;
 
-use super::{Dialer, Local, client::PeerConnection};
-use crate::types::{Member, MemberId, TypeConfig};
+use super::{LocalManager, PeerDialer, client::PeerConnection};
+use crate::types::{GroupMember, MemberId, TypeConfig};
 
 /// Gives Raft its connections: entries, heartbeats and snapshots each get their own, so none waits behind another.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkFactory {
-    dialer: Dialer,
-    local: Arc<Local>,
+    dialer: PeerDialer,
+    local: Arc<LocalManager>,
 }
 
 impl NetworkFactory {
-    pub(crate) fn new(dialer: Dialer, local: Arc<Local>) -> Self {
+    pub(crate) fn new(dialer: PeerDialer, local: Arc<LocalManager>) -> Self {
         Self { dialer, local }
     }
 }
@@ -21,10 +21,10 @@ impl NetworkFactory {
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = PeerConnection;
 
-    async fn new_client(&mut self, target: MemberId, node: &Member) -> PeerConnection {
+    async fn new_client(&mut self, target: MemberId, node: &GroupMember) -> PeerConnection {
         let channel = self
             .dialer
-            .lazy(self.local.address_source(target, node.clone()))
+            .connect_lazy(self.local.address_source(target, node.clone()))
             .map_err(|error| format!("address {:?}: {error}", node.node.raft_address));
         PeerConnection::new(target, node.clone(), self.local.clone(), channel)
     }

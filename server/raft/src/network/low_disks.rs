@@ -13,12 +13,12 @@ const MAX_PEERS: usize = 64;
 
 /// Whose disk is nearly full, as each manager says with every answer.
 #[derive(Debug, Default)]
-pub(crate) struct LowDisks {
+pub(crate) struct LowDiskTracker {
     own_low: AtomicBool,
     low: Mutex<BTreeSet<MemberId>>,
 }
 
-impl LowDisks {
+impl LowDiskTracker {
     pub(crate) fn own_low(&self) -> bool {
         self.own_low.load(Ordering::Relaxed)
     }
@@ -28,7 +28,7 @@ impl LowDisks {
     }
 
     /// An answer of another manager. An older program never says that its disk is low.
-    pub(crate) fn answered(&self, from: MemberId, is_low: bool) {
+    pub(crate) fn record_response(&self, from: MemberId, is_low: bool) {
         let mut low = self.low();
         if !is_low {
             low.remove(&from);
@@ -48,7 +48,7 @@ impl LowDisks {
 
     /// The voters without room, when those that have some are no majority any more: then an entry would soon find no
     /// quorum of disks. `me` is this manager.
-    pub(crate) fn lacking(
+    pub(crate) fn blocking_voters(
         &self,
         voters: &BTreeSet<MemberId>,
         me: MemberId,
@@ -58,9 +58,9 @@ impl LowDisks {
             true => self.own_low(),
             false => low.contains(id),
         };
-        let lacking: Vec<_> = voters.iter().filter(is_low).copied().collect();
-        let have_room = voters.len() - lacking.len();
-        (have_room <= voters.len() / 2 && !voters.is_empty()).then_some(lacking)
+        let blocking_voters: Vec<_> = voters.iter().filter(is_low).copied().collect();
+        let with_space = voters.len() - blocking_voters.len();
+        (with_space <= voters.len() / 2 && !voters.is_empty()).then_some(blocking_voters)
     }
 }
 
@@ -70,24 +70,24 @@ mod tests {
 
     #[test]
     fn a_group_lacks_room_when_no_majority_has_any() {
-        let low_disks = LowDisks::default();
+        let low_disks = LowDiskTracker::default();
         let [a, b, c] = [1, 2, 3].map(MemberId::from);
         let voters = BTreeSet::from([a, b, c]);
-        assert_eq!(low_disks.lacking(&voters, a), None);
-        low_disks.answered(b, true);
+        assert_eq!(low_disks.blocking_voters(&voters, a), None);
+        low_disks.record_response(b, true);
         assert_eq!(
-            low_disks.lacking(&voters, a),
+            low_disks.blocking_voters(&voters, a),
             None,
             "two of three have room"
         );
-        low_disks.answered(c, true);
-        assert_eq!(low_disks.lacking(&voters, a), Some(vec![b, c]));
-        low_disks.answered(b, false);
-        assert_eq!(low_disks.lacking(&voters, a), None);
+        low_disks.record_response(c, true);
+        assert_eq!(low_disks.blocking_voters(&voters, a), Some(vec![b, c]));
+        low_disks.record_response(b, false);
+        assert_eq!(low_disks.blocking_voters(&voters, a), None);
         low_disks.set_own_low(true);
-        assert_eq!(low_disks.lacking(&voters, a), Some(vec![a, c]));
+        assert_eq!(low_disks.blocking_voters(&voters, a), Some(vec![a, c]));
         assert_eq!(
-            low_disks.lacking(&BTreeSet::from([a, b]), a),
+            low_disks.blocking_voters(&BTreeSet::from([a, b]), a),
             Some(vec![a]),
             "both of two are needed"
         );

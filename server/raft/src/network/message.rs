@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    error::ChangeError,
+    error::MembershipError,
     types::{LogId, ManagerNode, MemberId, SnapshotMeta, Vote},
 };
 
@@ -15,12 +15,12 @@ use crate::{
 pub(crate) struct ProposeRequest {
     pub command: Command,
     /// How long the caller waits, in milliseconds.
-    pub within_ms: u64,
+    pub timeout_ms: u64,
 }
 
 /// Asked by a leader: whether the other manager's vote is still with it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct LeadQuestion {
+pub(crate) struct ConfirmLeaderRequest {
     pub leader: MemberId,
     pub term: u64,
 }
@@ -28,7 +28,7 @@ pub(crate) struct LeadQuestion {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReadIndexRequest {
     /// How long the caller waits, in milliseconds.
-    pub within_ms: u64,
+    pub timeout_ms: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ pub(crate) struct RelayRequest {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RelayReply {
-    Answered(Vec<u8>),
+    Response(Vec<u8>),
     NotLeader,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum MembershipChange {
     },
     Promote(MemberId),
     Remove(MemberId),
-    Replace(Replacement),
+    Replace(ReplaceMemberRequest),
     Transfer(MemberId),
     FinishJoint,
     Move {
@@ -73,22 +73,22 @@ pub(crate) enum MembershipChange {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ChangeReply {
+pub(crate) enum MembershipChangeReply {
     Done,
     NotLeader,
-    Failed(ChangeError),
+    Failed(MembershipError),
 }
 
 /// What the leader alone knows of the members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ObserveReply {
+pub(crate) struct MemberProgressReply {
     /// `None`: the asked manager does not lead.
-    pub seen: Option<Vec<SeenMember>>,
+    pub members: Option<Vec<MemberProgress>>,
     pub last_log_index: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct SeenMember {
+pub(crate) struct MemberProgress {
     pub id: MemberId,
     pub matched: Option<u64>,
     pub reachable: bool,
@@ -96,18 +96,18 @@ pub(crate) struct SeenMember {
 
 /// The run of a manager's process that answers: a restarted one has another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Run(pub Uuid);
+pub(crate) struct ProcessRunId(pub Uuid);
 
 /// Whether the leader's process has ended, as the asked manager saw it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct DeathQuestion {
+pub(crate) struct LeaderDeathRequest {
     pub leader: MemberId,
     pub term: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DeathReply {
-    pub seen: bool,
+pub(crate) struct LeaderDeathReply {
+    pub is_confirmed: bool,
     pub last_log: Option<LogId>,
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct DeathReply {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ProbeRequest {
     /// Where the caller is, when it is a member that wants to be found.
-    pub here: Option<ManagerNode>,
+    pub advertised: Option<ManagerNode>,
 }
 
 /// Who is there.
@@ -155,12 +155,12 @@ pub(crate) struct JoinRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum JoinReply {
     Joined,
-    Failed(ChangeError),
+    Failed(MembershipError),
 }
 
 /// Asks that a manager whose log was damaged takes the place of its old id.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Replacement {
+pub(crate) struct ReplaceMemberRequest {
     /// Must be what the membership knows: it shows that the data directory is the same.
     pub old: GrantMember,
     pub id: MemberId,
@@ -169,35 +169,35 @@ pub(crate) struct Replacement {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum ReplaceReply {
+pub(crate) enum ReplaceMemberReply {
     Done,
     /// Not yet, or not at all; asking again is safe.
-    Failed(ChangeError),
+    Failed(MembershipError),
 }
 
 /// Asks for the hash of the state at an entry.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HashRequest {
+pub(crate) struct StateHashRequest {
     pub index: u64,
     /// What the majority has; whoever has another hash is quarantined.
-    pub right: Option<[u8; 32]>,
+    pub expected: Option<[u8; 32]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HashReply {
+pub(crate) struct StateHashReply {
     /// `None` where it is not known, or not yet.
     pub hash: Option<[u8; 32]>,
 }
 
 /// Asks for a snapshot that contains this entry.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FetchRequest {
-    pub at_least: u64,
+pub(crate) struct FetchSnapshotRequest {
+    pub min_index: u64,
 }
 
 /// First message of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotHead {
+pub(crate) struct SnapshotHeader {
     pub vote: Vote,
     pub meta: SnapshotMeta,
 }

@@ -1,45 +1,46 @@
 //! Managers among themselves: 7001/tcp.
 
+mod address_book;
 mod address_checks;
-mod book;
-mod channel;
 mod client;
 mod clocks;
+mod dialer;
 mod factory;
 mod freshness;
-mod incoming;
-mod local;
+mod local_manager;
 mod low_disks;
 mod message;
-mod peers;
-mod refusals;
+mod peer_client;
+mod rejection_log;
 mod release;
 mod secrets;
 mod server;
-mod unanswered;
+mod snapshot_receiver;
+mod unresponsive_peers;
 
 pub use address_checks::WrongAddress;
-pub use server::{PeerService, PeerVerify};
+pub use server::{PeerCertVerifier, PeerService};
 
-pub(crate) use book::AddressBook;
-pub(crate) use channel::{Dialer, Transport};
-pub(crate) use client::{PIECE_BYTES, envelope};
-pub(crate) use clocks::{Clock, Clocks};
+pub(crate) use address_book::AddressBook;
+pub(crate) use client::{CHUNK_BYTES, envelope};
+pub(crate) use clocks::{PeerClocks, WallClock};
+pub(crate) use dialer::{PeerDialer, Transport};
 pub(crate) use factory::NetworkFactory;
-pub(crate) use incoming::receive_snapshot;
-pub(crate) use local::Local;
+pub(crate) use local_manager::LocalManager;
 pub(crate) use message::{
-    ChangeReply, DeathQuestion, DeathReply, FetchRequest, GrantReply, GrantRequest, HashReply,
-    HashRequest, JoinReply, JoinRequest, LeadQuestion, MembershipChange, ObserveReply, ProbeReply,
-    ProbeRequest, ProposeRequest, ReadIndexReply, ReadIndexRequest, RelayReply, RelayRequest,
-    ReplaceReply, Replacement, Run, SeenMember,
+    ConfirmLeaderRequest, FetchSnapshotRequest, GrantReply, GrantRequest, JoinReply, JoinRequest,
+    LeaderDeathReply, LeaderDeathRequest, MemberProgress, MemberProgressReply, MembershipChange,
+    MembershipChangeReply, ProbeReply, ProbeRequest, ProcessRunId, ProposeRequest, ReadIndexReply,
+    ReadIndexRequest, RelayReply, RelayRequest, ReplaceMemberReply, ReplaceMemberRequest,
+    StateHashReply, StateHashRequest,
 };
-pub(crate) use peers::{AskError, Peers};
-pub(crate) use secrets::Said;
+pub(crate) use peer_client::{PeerClient, PeerRequestError};
+pub(crate) use secrets::ReportedSecrets;
+pub(crate) use snapshot_receiver::receive_snapshot;
 
 /// Largest command, encoded. Larger documents are proposed in pieces.
 pub const MAX_COMMAND_BYTES: usize = 3 * 1024 * 1024;
 /// Largest message on the wire: a batch of entries may exceed its aim of 1 MiB by one entry.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 * 1024 * 1024;
 /// Version of this protocol; both ends must speak the same.
-pub(crate) const PROTOCOL: u32 = 1;
+pub(crate) const PROTOCOL_VERSION: u32 = 1;

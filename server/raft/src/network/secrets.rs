@@ -13,20 +13,20 @@ const MAX_PEERS: usize = 64;
 
 /// Which group secrets each manager says that it uses and holds, by name.
 #[derive(Debug, Default)]
-pub(crate) struct Secrets {
+pub(crate) struct PeerSecretTracker {
     own: RwLock<Bytes>,
-    heard: Mutex<BTreeMap<MemberId, Bytes>>,
+    peers: Mutex<BTreeMap<MemberId, Bytes>>,
 }
 
 /// What one manager says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct ReportedSecrets {
     pub uses: SecretId,
     /// Newest first.
     pub holds: Vec<SecretId>,
 }
 
-impl Secrets {
+impl PeerSecretTracker {
     /// What this manager's answers say.
     pub(crate) fn own(&self) -> Bytes {
         self.own
@@ -35,42 +35,42 @@ impl Secrets {
             .clone()
     }
 
-    pub(crate) fn set(&self, said: &Said) {
-        let names = std::iter::once(&said.uses).chain(&said.holds);
-        let bytes: Vec<u8> = names.flat_map(|id| id.0).collect();
+    pub(crate) fn set(&self, report: &ReportedSecrets) {
+        let ids = std::iter::once(&report.uses).chain(&report.holds);
+        let bytes: Vec<u8> = ids.flat_map(|id| id.0).collect();
         *self.own.write().unwrap_or_else(PoisonError::into_inner) = bytes.into();
     }
 
     /// An answer of another manager. An older program says nothing.
-    pub(crate) fn answered(&self, from: MemberId, said: &Bytes) {
-        let mut heard = self.heard();
-        let known = heard.get(&from);
-        if known != Some(said) && (known.is_some() || heard.len() < MAX_PEERS) {
-            heard.insert(from, said.clone());
+    pub(crate) fn record_response(&self, from: MemberId, report: &Bytes) {
+        let mut peers = self.peers();
+        let known = peers.get(&from);
+        if known != Some(report) && (known.is_some() || peers.len() < MAX_PEERS) {
+            peers.insert(from, report.clone());
         }
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<MemberId, Bytes>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<MemberId, Bytes>> {
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is known of a manager; `me` is this one.
-    pub(crate) fn of(&self, id: MemberId, me: MemberId) -> Option<Said> {
-        let said = match id == me {
+    pub(crate) fn get(&self, id: MemberId, me: MemberId) -> Option<ReportedSecrets> {
+        let report = match id == me {
             true => self.own(),
-            false => self.heard().get(&id).cloned()?,
+            false => self.peers().get(&id).cloned()?,
         };
-        read(&said)
+        decode(&report)
     }
 }
 
-fn read(said: &[u8]) -> Option<Said> {
-    let (names, rest) = said.as_chunks::<8>();
-    let mut names = names.iter().map(|name| SecretId(*name));
-    let uses = names.next().filter(|_| rest.is_empty())?;
-    Some(Said {
+fn decode(report: &[u8]) -> Option<ReportedSecrets> {
+    let (ids, rest) = report.as_chunks::<8>();
+    let mut ids = ids.iter().map(|id| SecretId(*id));
+    let uses = ids.next().filter(|_| rest.is_empty())?;
+    Some(ReportedSecrets {
         uses,
-        holds: names.collect(),
+        holds: ids.collect(),
     })
 }
 
@@ -82,17 +82,17 @@ mod tests {
     fn what_a_manager_says_is_known_until_it_says_otherwise_and_an_older_one_says_nothing() {
         let (me, other) = (MemberId::from(1), MemberId::from(2));
         let (a, b) = (SecretId([1; 8]), SecretId([2; 8]));
-        let there = Secrets::default();
-        there.set(&Said {
+        let remote = PeerSecretTracker::default();
+        remote.set(&ReportedSecrets {
             uses: a,
             holds: vec![b, a],
         });
-        let here = Secrets::default();
-        assert_eq!(here.of(other, me), None);
-        here.answered(other, &there.own());
-        let said = here.of(other, me).expect("known");
-        assert_eq!((said.uses, said.holds), (a, vec![b, a]));
-        here.answered(other, &Bytes::new());
-        assert_eq!(here.of(other, me), None);
+        let local = PeerSecretTracker::default();
+        assert_eq!(local.get(other, me), None);
+        local.record_response(other, &remote.own());
+        let report = local.get(other, me).expect("known");
+        assert_eq!((report.uses, report.holds), (a, vec![b, a]));
+        local.record_response(other, &Bytes::new());
+        assert_eq!(local.get(other, me), None);
     }
 }

@@ -14,31 +14,31 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     message::{
-        DeathQuestion, FetchRequest, GrantRequest, HashRequest, JoinRequest, LeadQuestion,
-        MembershipChange, ProbeRequest, ProposeRequest, ReadIndexRequest, RelayRequest,
-        Replacement, Run, SnapshotHead,
+        ConfirmLeaderRequest, FetchSnapshotRequest, GrantRequest, JoinRequest, LeaderDeathRequest,
+        MembershipChange, ProbeRequest, ProcessRunId, ProposeRequest, ReadIndexRequest,
+        RelayRequest, ReplaceMemberRequest, SnapshotHeader, StateHashRequest,
     },
     receive_snapshot,
 };
 use crate::{
     codec,
-    group::Inner,
+    feature_level::supported_level,
+    group::GroupInner,
     rt::{self, Instant},
-    supported::supported_level,
     types::{MemberId, Snapshot, TypeConfig},
 };
 
 /// Decides whether a client certificate (its DER) may speak as a manager. The error says why not.
-pub type PeerVerify = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
+pub type PeerCertVerifier = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
 
 /// Answers to append streams that wait to be sent.
-const REPLIES: usize = 64;
+const MAX_QUEUED_REPLIES: usize = 64;
 
 /// What a manager answers on port 7001.
 #[derive(Clone)]
 pub struct PeerService {
-    inner: Arc<Inner>,
-    verify: Option<PeerVerify>,
+    inner: Arc<GroupInner>,
+    verify: Option<PeerCertVerifier>,
 }
 
 impl fmt::Debug for PeerService {
@@ -48,7 +48,7 @@ impl fmt::Debug for PeerService {
 }
 
 impl PeerService {
-    pub(crate) fn new(inner: Arc<Inner>, verify: Option<PeerVerify>) -> Self {
+    pub(crate) fn new(inner: Arc<GroupInner>, verify: Option<PeerCertVerifier>) -> Self {
         Self { inner, verify }
     }
 
@@ -73,38 +73,49 @@ impl PeerService {
     fn verify(&self, handshake: Option<&Handshake>) -> Result<MemberId, Status> {
         self.inner.local.verify(handshake).inspect_err(|status| {
             let reason = status.message();
-            if self.inner.local.refusals.is_due(reason, Instant::now()) {
+            if self
+                .inner
+                .local
+                .rejection_log
+                .should_log(reason, Instant::now())
+            {
                 tracing::warn!(reason, "refused another manager");
             }
         })
     }
 
     /// Opens an envelope of a member.
-    fn open<T: DeserializeOwned>(
+    fn decode_member<T: DeserializeOwned>(
         &self,
         request: &Request<Envelope>,
     ) -> Result<(MemberId, T), Status> {
         self.verify_role(request)?;
         let envelope = request.get_ref();
         let from = self.verify(envelope.handshake.as_ref())?;
-        Ok((from, payload(envelope)?))
+        Ok((from, decode_payload(envelope)?))
     }
 
     /// Opens an envelope of somebody who need not be a member.
-    fn open_stranger<T: DeserializeOwned>(&self, request: &Request<Envelope>) -> Result<T, Status> {
+    fn decode_non_member<T: DeserializeOwned>(
+        &self,
+        request: &Request<Envelope>,
+    ) -> Result<T, Status> {
         self.verify_role(request)?;
         let envelope = request.get_ref();
         self.inner
             .local
-            .verify_stranger(envelope.handshake.as_ref())?;
-        payload(envelope)
+            .verify_non_member(envelope.handshake.as_ref())?;
+        decode_payload(envelope)
     }
 
     /// Notes what the leader said with the oldest request that had no result yet.
-    fn heard(&self, said: &Said) {
-        let oldest = said.lock().ok().and_then(|mut said| said.pop_front());
+    fn record_leader_contact(&self, pending: &PendingCommitIndexes) {
+        let oldest = pending
+            .lock()
+            .ok()
+            .and_then(|mut pending| pending.pop_front());
         if let Some((committed, at)) = oldest {
-            self.inner.local.heard_leader(committed, at);
+            self.inner.local.record_leader_contact(committed, at);
         }
     }
 
@@ -124,36 +135,39 @@ impl PeerService {
     }
 
     /// Decided without Raft's core: see [`crate::store::Votes`].
-    fn stands_by(&self, envelope: &Envelope) -> Result<Reply, Status> {
-        let question: LeadQuestion = payload(envelope)?;
-        let stands = self.inner.votes.stand_by(question.leader, question.term);
+    fn confirm_leader(&self, envelope: &Envelope) -> Result<Reply, Status> {
+        let message: ConfirmLeaderRequest = decode_payload(envelope)?;
+        let is_confirmed = self
+            .inner
+            .latest_vote
+            .confirms_leader(message.leader, message.term);
         Ok(Reply {
-            payload: codec::encode(&stands).map_err(internal)?.into(),
+            payload: codec::encode(&is_confirmed).map_err(internal)?.into(),
             ..Reply::default()
         })
     }
 
     async fn receive_snapshot(
         &self,
-        head: SnapshotHead,
-        pieces: Streaming<Envelope>,
+        header: SnapshotHeader,
+        chunks: Streaming<Envelope>,
     ) -> Result<Response<Reply>, Status> {
-        let last = head.meta.last_log_id.as_ref();
+        let last = header.meta.last_log_id.as_ref();
         let position = last
             .map(codec::position)
             .ok_or_else(|| Status::invalid_argument("the snapshot contains nothing"))?;
-        let pieces = pieces.map(|piece| piece.map(|it| it.payload));
+        let chunks = chunks.map(|chunk| chunk.map(|it| it.payload));
         // On disk and verified before Raft hears of it.
-        let file = receive_snapshot(&self.inner.files, position, pieces).await?;
+        let file = receive_snapshot(&self.inner.files, position, chunks).await?;
         let bytes = file.bytes;
         let snapshot = Snapshot {
-            meta: head.meta,
+            meta: header.meta,
             snapshot: file,
         };
         let installed = self
             .inner
             .raft
-            .install_full_snapshot(head.vote, snapshot)
+            .install_full_snapshot(header.vote, snapshot)
             .await;
         let installed = installed.map_err(internal)?;
         tracing::info!(index = position.index, bytes, "received a snapshot");
@@ -169,18 +183,18 @@ impl ManagerPeer for PeerService {
     type FetchSnapshotStream = ReceiverStream<Result<Reply, Status>>;
 
     async fn append(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, AppendEntriesRequest<TypeConfig>) = self.open(&request)?;
-        let heard = heard(&rpc);
-        let answer = self
+        let (_, rpc): (_, AppendEntriesRequest<TypeConfig>) = self.decode_member(&request)?;
+        let contact = leader_contact(&rpc);
+        let response = self
             .inner
             .raft
             .append_entries(rpc)
             .await
             .map_err(internal)?;
-        if answer.is_success() {
-            self.inner.local.heard_leader(heard.0, heard.1);
+        if response.is_success() {
+            self.inner.local.record_leader_contact(contact.0, contact.1);
         }
-        self.reply(&answer)
+        self.reply(&response)
     }
 
     async fn append_stream(
@@ -188,7 +202,7 @@ impl ManagerPeer for PeerService {
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         self.verify_role(&request)?;
-        let (sender, receiver) = mpsc::channel(REPLIES);
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REPLIES);
         let service = self.clone();
         let mut messages = request.into_inner();
         // Answered before the first message is there: the leader may have nothing to send yet.
@@ -201,13 +215,13 @@ impl ManagerPeer for PeerService {
             if let Err(status) = service.verify(first.handshake.as_ref()) {
                 return drop(sender.send(Err(status)).await);
             }
-            let said = Arc::new(Mutex::new(VecDeque::new()));
-            let requests = requests(first, messages, said.clone());
+            let pending = Arc::new(Mutex::new(VecDeque::new()));
+            let requests = decode_appends(first, messages, pending.clone());
             let results = service.inner.raft.stream_append(requests);
             tokio::pin!(results);
             while let Some(result) = results.next().await {
                 if let Ok(Ok(_)) = &result {
-                    service.heard(&said);
+                    service.record_leader_contact(&pending);
                 }
                 let message = result
                     .map_err(internal)
@@ -221,19 +235,19 @@ impl ManagerPeer for PeerService {
     }
 
     async fn vote(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.open(&request)?;
+        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.decode_member(&request)?;
         self.reply(&self.inner.raft.vote(rpc).await.map_err(internal)?)
     }
 
     async fn pre_vote(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.open(&request)?;
+        let (_, rpc): (_, VoteRequest<TypeConfig>) = self.decode_member(&request)?;
         self.reply(&self.inner.raft.pre_vote(rpc).await.map_err(internal)?)
     }
 
     async fn transfer_leader(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, rpc): (_, TransferLeaderRequest<TypeConfig>) = self.open(&request)?;
-        let answer = self.inner.raft.handle_transfer_leader(rpc).await;
-        self.reply(&answer.map_err(internal)?)
+        let (_, rpc): (_, TransferLeaderRequest<TypeConfig>) = self.decode_member(&request)?;
+        let response = self.inner.raft.handle_transfer_leader(rpc).await;
+        self.reply(&response.map_err(internal)?)
     }
 
     async fn install_snapshot(
@@ -247,47 +261,47 @@ impl ManagerPeer for PeerService {
             .await?
             .ok_or_else(|| Status::invalid_argument("the snapshot has no head"))?;
         self.verify(first.handshake.as_ref())?;
-        let head = payload(&first)?;
-        self.receive_snapshot(head, messages).await
+        let header = decode_payload(&first)?;
+        self.receive_snapshot(header, messages).await
     }
 
     async fn propose(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, ProposeRequest) = self.open(&request)?;
-        self.reply(&self.inner.handle_propose(question).await)
+        let (_, message): (_, ProposeRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_propose(message).await)
     }
 
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, ReadIndexRequest) = self.open(&request)?;
-        self.reply(&self.inner.handle_read_index(question).await)
+        let (_, message): (_, ReadIndexRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_read_index(message).await)
     }
 
     async fn change(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, change): (_, MembershipChange) = self.open(&request)?;
+        let (_, change): (_, MembershipChange) = self.decode_member(&request)?;
         self.reply(&self.inner.handle_change(change).await)
     }
 
     async fn observe(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        self.open::<()>(&request)?;
+        self.decode_member::<()>(&request)?;
         self.reply(&self.inner.handle_observe())
     }
 
     async fn relay(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, RelayRequest) = self.open(&request)?;
-        self.reply(&self.inner.handle_relay(question).await)
+        let (_, message): (_, RelayRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_relay(message).await)
     }
 
     async fn consult(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, RelayRequest) = self.open(&request)?;
-        self.reply(&self.inner.handle_consult(question).await)
+        let (_, message): (_, RelayRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_consult(message).await)
     }
 
     async fn attend(
         &self,
         request: Request<Envelope>,
     ) -> Result<Response<Self::AttendStream>, Status> {
-        self.open::<()>(&request)?;
+        self.decode_member::<()>(&request)?;
         let (sender, receiver) = mpsc::channel(1);
-        let _ = sender.try_send(self.encode(&Run(self.inner.local.run)));
+        let _ = sender.try_send(self.encode(&ProcessRunId(self.inner.local.run_id)));
         // Held until the caller hangs up: what ends it before is the end of this process.
         rt::spawn(async move { sender.closed().await });
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -298,102 +312,102 @@ impl ManagerPeer for PeerService {
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::ConfirmStream>, Status> {
         self.verify_role(&request)?;
-        let (service, mut known) = (self.clone(), false);
+        let (service, mut has_handshake) = (self.clone(), false);
         // Answered where the question is read: a leader's readers wait for it.
-        let answers = request.into_inner().map_while(move |message| {
+        let responses = request.into_inner().map_while(move |message| {
             let envelope = message.ok()?;
-            if known {
-                return Some(Some(service.stands_by(&envelope)));
+            if has_handshake {
+                return Some(Some(service.confirm_leader(&envelope)));
             }
-            known = true;
+            has_handshake = true;
             let handshake = service.verify(envelope.handshake.as_ref());
             Some(handshake.err().map(Err))
         });
-        let answers = answers.filter_map(|answer| answer);
-        Ok(Response::new(Box::pin(answers)))
+        let responses = responses.filter_map(|response| response);
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn confirm_death(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, DeathQuestion) = self.open(&request)?;
-        self.reply(&self.inner.handle_confirm_death(question).await)
+        let (_, message): (_, LeaderDeathRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_confirm_death(message).await)
     }
 
     async fn probe(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let question: ProbeRequest = self.open_stranger(&request)?;
+        let message: ProbeRequest = self.decode_non_member(&request)?;
         let handshake = request.get_ref().handshake.as_ref();
         let caller = handshake.and_then(|it| self.inner.local.caller_in_group(it));
-        if let (Some(node), Some((id, store_id))) = (question.here, caller) {
+        if let (Some(node), Some((id, store_id))) = (message.advertised, caller) {
             self.inner.adopt_address(id, store_id, node).await;
         }
         self.reply(&self.inner.probe_reply())
     }
 
     async fn grant(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let question: GrantRequest = self.open_stranger(&request)?;
-        self.reply(&self.inner.handle_grant(question).await)
+        let message: GrantRequest = self.decode_non_member(&request)?;
+        self.reply(&self.inner.handle_grant(message).await)
     }
 
     async fn join(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let question: JoinRequest = self.open_stranger(&request)?;
-        self.reply(&self.inner.handle_join(question).await)
+        let message: JoinRequest = self.decode_non_member(&request)?;
+        self.reply(&self.inner.handle_join(message).await)
     }
 
     async fn replace(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let question: Replacement = self.open_stranger(&request)?;
-        self.reply(&self.inner.handle_replace(question).await)
+        let message: ReplaceMemberRequest = self.decode_non_member(&request)?;
+        self.reply(&self.inner.handle_replace(message).await)
     }
 
     async fn state_hash(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
-        let (_, question): (_, HashRequest) = self.open(&request)?;
-        self.reply(&self.inner.handle_hash(question).await)
+        let (_, message): (_, StateHashRequest) = self.decode_member(&request)?;
+        self.reply(&self.inner.handle_hash(message).await)
     }
 
     async fn fetch_snapshot(
         &self,
         request: Request<Envelope>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let (_, question): (_, FetchRequest) = self.open(&request)?;
-        self.inner.handle_fetch(question).await.map(Response::new)
+        let (_, message): (_, FetchSnapshotRequest) = self.decode_member(&request)?;
+        self.inner.handle_fetch(message).await.map(Response::new)
     }
 }
 
 /// What the leader had committed with each request that waits for its result, and when the request came.
-type Said = Mutex<VecDeque<(u64, Instant)>>;
+type PendingCommitIndexes = Mutex<VecDeque<(u64, Instant)>>;
 
 /// Requests whose marks are kept; beyond, the oldest are forgotten and the state counts as older than it is.
-const MAX_SAID: usize = 4096;
+const MAX_PENDING_COMMITS: usize = 4096;
 
-fn heard(rpc: &AppendEntriesRequest<TypeConfig>) -> (u64, Instant) {
+fn leader_contact(rpc: &AppendEntriesRequest<TypeConfig>) -> (u64, Instant) {
     let committed = rpc.leader_commit.map_or(0, |it| it.index);
     (committed, Instant::now())
 }
 
 /// The entries of an append stream. Ends with the first message that cannot be read; the leader begins anew.
-fn requests(
+fn decode_appends(
     first: Envelope,
     rest: Streaming<Envelope>,
-    said: Arc<Said>,
+    pending: Arc<PendingCommitIndexes>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     tokio_stream::once(Ok(first))
         .chain(rest)
         .map_while(move |message| {
-            let request = message.and_then(|message| payload(&message));
+            let request = message.and_then(|message| decode_payload(&message));
             let request = request
                 .inspect_err(|status| {
                     tracing::debug!(reason = status.message(), "an append stream ended");
                 })
                 .ok()?;
-            if let Ok(mut said) = said.lock() {
-                said.push_back(heard(&request));
-                if said.len() > MAX_SAID {
-                    said.pop_front();
+            if let Ok(mut pending) = pending.lock() {
+                pending.push_back(leader_contact(&request));
+                if pending.len() > MAX_PENDING_COMMITS {
+                    pending.pop_front();
                 }
             }
             Some(request)
         })
 }
 
-fn payload<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
+fn decode_payload<T: DeserializeOwned>(envelope: &Envelope) -> Result<T, Status> {
     codec::decode(&envelope.payload).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 

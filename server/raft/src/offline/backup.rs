@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::OfflineError;
-use crate::store::Current;
+use crate::store::AppliedState;
 
 /// Where a backup comes from. Stored as JSON, so that any tool can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,12 +28,12 @@ pub struct BackupMeta {
 /// A state that no longer moves, and where it stands. Shares structure with the living one, so holding it costs what
 /// changes meanwhile.
 #[derive(Clone, Debug, Default)]
-pub struct Frozen {
-    current: Current,
+pub struct BackupSource {
+    current: AppliedState,
 }
 
-impl Frozen {
-    pub(crate) fn new(current: Current) -> Self {
+impl BackupSource {
+    pub(crate) fn new(current: AppliedState) -> Self {
         Self { current }
     }
 
@@ -80,7 +80,7 @@ impl Frozen {
 
 /// Records of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KindSize {
+pub struct RecordKindStats {
     pub count: u64,
     /// Keys and values before compression.
     pub bytes: u64,
@@ -94,7 +94,7 @@ pub struct BackupContents {
     pub bytes: u64,
     pub sha256: [u8; 32],
     /// By kind, in the order of their names.
-    pub kinds: BTreeMap<&'static str, KindSize>,
+    pub kinds: BTreeMap<&'static str, RecordKindStats>,
     pub state: ClusterState,
 }
 
@@ -123,19 +123,19 @@ fn parse_meta(meta: &[u8], file: &Path) -> Result<BackupMeta, OfflineError> {
 
 /// Reads a backup and verifies all of it: digest, every record, and that head and state speak of the same group.
 pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
-    let wrong = |reason: String| OfflineError::BackupContent {
+    let invalid = |reason: String| OfflineError::BackupContent {
         file: file.into(),
         reason,
     };
     let mut reader = BackupReader::open(file)?;
     let meta = parse_meta(reader.meta(), file)?;
-    let mut kinds: BTreeMap<&'static str, KindSize> = BTreeMap::new();
+    let mut kinds: BTreeMap<&'static str, RecordKindStats> = BTreeMap::new();
     let mut failure: Option<OfflineError> = None;
     let records = std::iter::from_fn(|| {
         let record = reader.next()?.map_err(OfflineError::from);
         let counted = record.and_then(|(key, value)| {
             let size = kinds
-                .entry(kind(&RecordKey::from_bytes(&key)?))
+                .entry(kind_label(&RecordKey::from_bytes(&key)?))
                 .or_default();
             size.count += 1;
             size.bytes += (key.len() + value.len()) as u64;
@@ -148,11 +148,11 @@ pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
         return Err(failure);
     }
     let state = state?;
-    let found = state.meta();
-    if found.group_id != Some(meta.group_id) || found.epoch != meta.epoch {
-        return Err(wrong(format!(
+    let state_meta = state.meta();
+    if state_meta.group_id != Some(meta.group_id) || state_meta.epoch != meta.epoch {
+        return Err(invalid(format!(
             "its head says group {}, epoch {}, its state says {:?}, epoch {}",
-            meta.group_id, meta.epoch, found.group_id, found.epoch
+            meta.group_id, meta.epoch, state_meta.group_id, state_meta.epoch
         )));
     }
     Ok(BackupContents {
@@ -165,7 +165,7 @@ pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
 }
 
 /// What operators call the records of a kind.
-fn kind(key: &RecordKey) -> &'static str {
+fn kind_label(key: &RecordKey) -> &'static str {
     match key {
         RecordKey::Meta
         | RecordKey::Lineage

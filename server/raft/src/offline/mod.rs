@@ -7,16 +7,17 @@
 
 mod backup;
 mod error;
-mod found;
+mod inspect;
+mod new_group;
 mod recover;
 mod restore;
-mod survey;
 
 pub use backup::{
-    BackupContents, BackupMeta, Frozen, KindSize, peek_backup, read_backup, verify_backup,
+    BackupContents, BackupMeta, BackupSource, RecordKindStats, peek_backup, read_backup,
+    verify_backup,
 };
 pub use error::OfflineError;
-pub use found::Founded;
+pub use inspect::{DataDirReport, StoredMember, inspect_data_dir};
+pub use new_group::NewGroup;
 pub use recover::recover;
-pub use restore::{RestoreOrder, restore};
-pub use survey::{Survey, SurveyedMember, survey};
+pub use restore::{RestoreOptions, restore};

@@ -4,9 +4,9 @@ use krakend_domain::EpochCause;
 use uuid::Uuid;
 
 use super::{
-    Founded, OfflineError,
-    found::{Heir, found},
-    survey::take,
+    NewGroup, OfflineError,
+    inspect::lock_and_read,
+    new_group::{NewGroupOptions, create_group},
 };
 
 /// Makes the manager of this directory a group of one with everything in its log, because the others are gone for
@@ -14,36 +14,39 @@ use super::{
 pub async fn recover(
     data_dir: &Path,
     group_id: Uuid,
-    by: &str,
+    user: &str,
     now_ms: u64,
-) -> Result<Founded, OfflineError> {
-    let taken = take(data_dir).await?;
-    let survey = taken.survey;
-    if survey.group_id != group_id {
+) -> Result<NewGroup, OfflineError> {
+    let locked = lock_and_read(data_dir).await?;
+    let report = locked.report;
+    if report.group_id != group_id {
         return Err(OfflineError::OtherGroup {
             dir: data_dir.into(),
-            found: survey.group_id,
+            found: report.group_id,
             given: group_id,
         });
     }
-    let dropped: Vec<&str> = survey.dropped().map(|it| it.node.name.as_str()).collect();
+    let dropped: Vec<&str> = report
+        .dropped_members()
+        .map(|it| it.node.name.as_str())
+        .collect();
     let message = format!(
         "recovered after the quorum was lost: group {group_id}, epoch {}, index {}; dropped {}",
-        survey.epoch,
-        survey.last_index,
+        report.epoch,
+        report.last_index,
         match dropped.is_empty() {
             true => "nobody".into(),
             false => dropped.join(", "),
         }
     );
-    let heir = Heir {
-        manager_id: survey.manager_id,
-        node: taken.node,
+    let options = NewGroupOptions {
+        manager_id: report.manager_id,
+        node: locked.node,
         cause: EpochCause::Recovered,
         epoch: None,
         message,
-        by: by.into(),
+        user: user.into(),
         now_ms,
     };
-    found(data_dir, taken.base, heir).await
+    create_group(data_dir, locked.base, options).await
 }

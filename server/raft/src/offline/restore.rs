@@ -5,24 +5,24 @@ use krakend_storage::{DataDirLock, LogPosition};
 use uuid::Uuid;
 
 use super::{
-    BackupContents, Founded, OfflineError,
-    found::{Base, Heir, found},
+    BackupContents, NewGroup, OfflineError,
+    new_group::{InheritedState, NewGroupOptions, create_group},
 };
 use crate::types::ManagerNode;
 
 /// What may lie in a directory that counts as empty: the secret, which the manager needs all the same, and what a
 /// file system or an attempt that ended early leaves.
-const ALLOWED: [&str; 4] = ["group-secret", "lock", "lost+found", "replacement.new"];
+const IGNORED_ENTRIES: [&str; 4] = ["group-secret", "lock", "lost+found", "replacement.new"];
 
 /// How a backup is restored.
 #[derive(Clone, Debug)]
-pub struct RestoreOrder {
+pub struct RestoreOptions {
     /// How the manager is called and reached.
     pub node: ManagerNode,
     /// The new epoch, where nodes have obeyed a higher one than the backup's; `None`: the backup's and one.
     pub epoch: Option<u64>,
     /// The operating system's user who wants it.
-    pub by: String,
+    pub user: String,
     /// UTC in milliseconds.
     pub now_ms: u64,
 }
@@ -32,8 +32,8 @@ pub async fn restore(
     contents: BackupContents,
     file: &Path,
     data_dir: &Path,
-    order: RestoreOrder,
-) -> Result<Founded, OfflineError> {
+    options: RestoreOptions,
+) -> Result<NewGroup, OfflineError> {
     verify_empty(data_dir)?;
     let _lock = DataDirLock::acquire(data_dir)?;
     verify_empty(data_dir)?;
@@ -43,7 +43,7 @@ pub async fn restore(
         "restored from {name}: group {}, epoch {}, index {}, term {}",
         meta.group_id, meta.epoch, meta.index, meta.term
     );
-    let base = Base {
+    let base = InheritedState {
         state: contents.state,
         position: LogPosition {
             term: meta.term,
@@ -51,16 +51,16 @@ pub async fn restore(
         },
         voted_term: 0,
     };
-    let heir = Heir {
+    let group_options = NewGroupOptions {
         manager_id: Uuid::new_v4(),
-        node: order.node,
+        node: options.node,
         cause: EpochCause::Restored,
-        epoch: order.epoch,
+        epoch: options.epoch,
         message,
-        by: order.by,
-        now_ms: order.now_ms,
+        user: options.user,
+        now_ms: options.now_ms,
     };
-    found(data_dir, base, heir).await
+    create_group(data_dir, base, group_options).await
 }
 
 fn verify_empty(dir: &Path) -> Result<(), OfflineError> {
@@ -71,7 +71,7 @@ fn verify_empty(dir: &Path) -> Result<(), OfflineError> {
     };
     for entry in entries {
         let item = entry?.file_name().to_string_lossy().into_owned();
-        if !ALLOWED.contains(&&*item) {
+        if !IGNORED_ENTRIES.contains(&&*item) {
             return Err(OfflineError::NotEmpty {
                 dir: dir.into(),
                 item,

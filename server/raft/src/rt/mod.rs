@@ -7,17 +7,17 @@ mod raft;
 #[cfg(not(test))]
 mod real;
 #[cfg(test)]
-mod tested;
+mod test_runtime;
 
 #[cfg(not(test))]
 pub(crate) use real::*;
 #[cfg(test)]
-pub(crate) use tested::*;
+pub(crate) use test_runtime::*;
 
 /// Which scheduler runs the caller's task; `None` outside of all.
-pub(crate) type Place = Option<tokio::runtime::Id>;
+pub(crate) type RuntimeId = Option<tokio::runtime::Id>;
 
-pub(crate) fn place() -> Place {
-    let here = tokio::runtime::Handle::try_current();
-    here.ok().map(|handle| handle.id())
+pub(crate) fn current_runtime_id() -> RuntimeId {
+    let current = tokio::runtime::Handle::try_current();
+    current.ok().map(|handle| handle.id())
 }

@@ -5,8 +5,8 @@ use std::{future::Future, io, time::Duration};
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
-use super::tested::{self, Elapsed, JoinError, JoinHandle, Sleep, Timeout};
-use crate::simulation::{Random, is_running, world};
+use super::test_runtime::{self, JoinError, JoinHandle, Sleep, Timeout, TimeoutError};
+use crate::simulation::{SeededRng, is_running, world};
 
 /// A moment with the arithmetic that both need.
 macro_rules! instant {
@@ -53,12 +53,12 @@ pub(super) use instant;
 
 instant! {
     /// A moment as Raft sees it.
-    Moment
+    RaftInstant
 }
 
-impl openraft::Instant for Moment {
+impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Self(tested::Instant::now().0)
+        Self(test_runtime::Instant::now().0)
     }
 }
 
@@ -70,10 +70,10 @@ impl AsyncRuntime for Runtime {
     type JoinError = JoinError;
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
     type Sleep = Sleep;
-    type Instant = Moment;
-    type TimeoutError = Elapsed;
+    type Instant = RaftInstant;
+    type TimeoutError = TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
-    type ThreadLocalRng = Random;
+    type ThreadLocalRng = SeededRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -84,39 +84,39 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tested::spawn(future)
+        test_runtime::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        tested::sleep(duration)
+        test_runtime::sleep(duration)
     }
 
-    fn sleep_until(deadline: Moment) -> Sleep {
-        tested::sleep_until(tested::Instant(deadline.0))
+    fn sleep_until(deadline: RaftInstant) -> Sleep {
+        test_runtime::sleep_until(test_runtime::Instant(deadline.0))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Timeout<F> {
-        tested::timeout(duration, future)
+        test_runtime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: Moment,
+        deadline: RaftInstant,
         future: F,
     ) -> Timeout<F> {
-        tested::timeout_at(tested::Instant(deadline.0), future)
+        test_runtime::timeout_at(test_runtime::Instant(deadline.0), future)
     }
 
     fn is_panic(error: &JoinError) -> bool {
         error.panicked
     }
 
-    fn thread_rng() -> Random {
+    fn thread_rng() -> SeededRng {
         match is_running() {
-            true => Random::new(world().random(Random::next)),
-            false => Random::new(uuid::Uuid::new_v4().as_u64_pair().0),
+            true => SeededRng::new(world().random(SeededRng::next)),
+            false => SeededRng::new(uuid::Uuid::new_v4().as_u64_pair().0),
         }
     }
 
@@ -134,6 +134,8 @@ impl AsyncRuntime for Runtime {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        tested::spawn_blocking(work).await.map_err(io::Error::other)
+        test_runtime::spawn_blocking(work)
+            .await
+            .map_err(io::Error::other)
     }
 }

@@ -43,7 +43,7 @@ pub(crate) async fn spawn_background<T: Send + 'static>(
 ) -> io::Result<T> {
     let (tell, told) = tokio::sync::oneshot::channel();
     spawn_thread(name, move || {
-        krakend_storage::yield_to_others();
+        krakend_storage::lower_thread_priority();
         drop(tell.send(work()));
     })?;
     told.await.map_err(io::Error::other)

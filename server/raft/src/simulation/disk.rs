@@ -10,37 +10,37 @@ use std::{
 use krakend_storage::{LogPosition, LogRecord, LogSummary, VoteRecord};
 use tokio::sync::Notify;
 
-use super::{Random, world::world};
-use crate::store::Current;
+use super::{SeededRng, world::world};
+use crate::store::AppliedState;
 
 /// One manager's disk. It outlives the runs of its process.
 #[derive(Clone, Default)]
-pub(crate) struct Disk {
-    content: Arc<Mutex<Content>>,
+pub(crate) struct SimulatedDisk {
+    content: Arc<Mutex<DiskState>>,
     dirty: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct Content {
+struct DiskState {
     /// As a reader sees it.
-    seen: Files,
+    visible: LogContents,
     /// As it is after the power was gone.
-    durable: Files,
+    durable: LogContents,
     /// What lies between the two, oldest first.
-    unsynced: Vec<Change>,
-    waiting: Vec<Done>,
+    unsynced: Vec<LogChange>,
+    callbacks: Vec<FsyncCallback>,
     /// The applied state, as the writer behind left it: a state of some earlier moment.
-    state: Option<Current>,
+    state: Option<AppliedState>,
     /// How long an fsync takes.
     sync_us: (u64, u64),
     /// How long the next one takes instead.
     stall: Option<Duration>,
 }
 
-type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+type FsyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 #[derive(Clone, Default)]
-pub(super) struct Files {
+pub(super) struct LogContents {
     vote: Option<VoteRecord>,
     entries: BTreeMap<u64, LogRecord>,
     purged: Option<LogPosition>,
@@ -49,7 +49,7 @@ pub(super) struct Files {
 }
 
 #[derive(Clone)]
-pub(super) enum Change {
+pub(super) enum LogChange {
     Append(Vec<LogRecord>),
     Vote(VoteRecord),
     Committed(LogPosition),
@@ -57,21 +57,21 @@ pub(super) enum Change {
     Purge(LogPosition),
 }
 
-impl Files {
-    fn apply(&mut self, change: &Change) {
+impl LogContents {
+    fn apply(&mut self, change: &LogChange) {
         match change {
-            Change::Append(records) => {
+            LogChange::Append(records) => {
                 for record in records {
                     self.written += record.bytes.len() as u64;
                     self.entries.insert(record.position.index, record.clone());
                 }
             }
-            Change::Vote(vote) => self.vote = Some(vote.clone()),
-            Change::Committed(committed) => self.committed = Some(*committed),
-            Change::TruncateAfter(keep) => {
+            LogChange::Vote(vote) => self.vote = Some(vote.clone()),
+            LogChange::Committed(committed) => self.committed = Some(*committed),
+            LogChange::TruncateAfter(keep) => {
                 self.entries.split_off(&keep.map_or(0, |it| it.index + 1));
             }
-            Change::Purge(upto) => {
+            LogChange::Purge(upto) => {
                 self.entries = self.entries.split_off(&(upto.index + 1));
                 self.purged = self.purged.max(Some(*upto));
             }
@@ -79,14 +79,14 @@ impl Files {
     }
 }
 
-impl Disk {
+impl SimulatedDisk {
     pub(super) fn new() -> Self {
         let disk = Self::default();
         disk.set_speed(false);
         disk
     }
 
-    fn lock(&self) -> MutexGuard<'_, Content> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -99,22 +99,22 @@ impl Disk {
     }
 
     /// The next fsync takes so long, and all others wait for it.
-    pub(super) fn stall(&self, time: Duration) {
-        self.lock().stall = Some(time);
+    pub(super) fn stall(&self, duration: Duration) {
+        self.lock().stall = Some(duration);
     }
 
     /// Nothing is left.
     pub(super) fn wipe(&self) {
-        *self.lock() = Content::default();
+        *self.lock() = DiskState::default();
         self.set_speed(false);
     }
 
     /// Writes, and has `done` called once it is fsynced.
-    pub(super) fn write(&self, change: Change, done: Option<Done>) {
+    pub(super) fn write(&self, change: LogChange, on_synced: Option<FsyncCallback>) {
         let mut content = self.lock();
-        content.seen.apply(&change);
+        content.visible.apply(&change);
         content.unsynced.push(change);
-        content.waiting.extend(done);
+        content.callbacks.extend(on_synced);
         drop(content);
         self.dirty.notify_one();
     }
@@ -123,65 +123,65 @@ impl Disk {
     pub(super) async fn sync_forever(self) {
         loop {
             self.dirty.notified().await;
-            let (covered, done, (least, most)) = {
+            let (covered, on_synced, (min_us, max_us)) = {
                 let mut content = self.lock();
-                let done = std::mem::take(&mut content.waiting);
-                (content.unsynced.len(), done, content.sync_us)
+                let on_synced = std::mem::take(&mut content.callbacks);
+                (content.unsynced.len(), on_synced, content.sync_us)
             };
             if covered == 0 {
                 continue;
             }
-            let takes: Duration = world().random(|random| random.micros(least..most));
+            let latency: Duration = world().random(|random| random.micros(min_us..max_us));
             let stall = self.lock().stall.take();
-            world().sleep(stall.unwrap_or(takes)).await;
+            world().sleep(stall.unwrap_or(latency)).await;
             {
                 let mut content = self.lock();
-                let changes: Vec<Change> = content.unsynced.drain(..covered).collect();
+                let changes: Vec<LogChange> = content.unsynced.drain(..covered).collect();
                 for change in &changes {
                     content.durable.apply(change);
                 }
             }
-            for done in done {
-                done(Ok(()));
+            for on_synced in on_synced {
+                on_synced(Ok(()));
             }
         }
     }
 
     /// What the next run of the process finds. After a killed process that is everything it wrote; after a power loss,
     /// what was fsynced and any beginning of the rest.
-    pub(super) fn crash(&self, power: bool, random: &mut Random) -> usize {
+    pub(super) fn crash(&self, is_power_loss: bool, random: &mut SeededRng) -> usize {
         let mut content = self.lock();
         let unsynced = std::mem::take(&mut content.unsynced);
-        content.waiting.clear();
-        let kept = match power {
-            true => random.below(0..unsynced.len() as u64 + 1) as usize,
+        content.callbacks.clear();
+        let surviving = match is_power_loss {
+            true => random.in_range(0..unsynced.len() as u64 + 1) as usize,
             false => unsynced.len(),
         };
-        for change in &unsynced[..kept] {
+        for change in &unsynced[..surviving] {
             content.durable.apply(change);
         }
-        content.seen = content.durable.clone();
-        if power && random.percent(30) {
+        content.visible = content.durable.clone();
+        if is_power_loss && random.percent(30) {
             content.state = None;
         }
-        unsynced.len() - kept
+        unsynced.len() - surviving
     }
 
     /// The power is gone, and with it the newest entries; the applied state is not.
-    pub(super) fn lose_entries(&self, state: Current, count: usize) {
+    pub(super) fn lose_entries(&self, state: AppliedState, count: usize) {
         let mut content = self.lock();
         content.state = Some(state);
         for _ in 0..count {
             content.durable.entries.pop_last();
         }
-        content.seen = content.durable.clone();
+        content.visible = content.durable.clone();
     }
 
-    pub(super) fn keep_state(&self, state: Current) {
+    pub(super) fn store_state(&self, state: AppliedState) {
         self.lock().state = Some(state);
     }
 
-    pub(super) fn state(&self) -> Current {
+    pub(super) fn state(&self) -> AppliedState {
         let state = self.lock().state.clone();
         let mut state = state.unwrap_or_default();
         state.unwritten = Default::default();
@@ -191,7 +191,7 @@ impl Disk {
     pub(super) fn read(&self, from: u64, to: u64, max_bytes: usize) -> Vec<LogRecord> {
         let content = self.lock();
         let mut bytes = 0;
-        let all = content.seen.entries.range(from..to.max(from));
+        let all = content.visible.entries.range(from..to.max(from));
         let read = all.take_while(|(_, record)| {
             let first = bytes == 0;
             bytes += record.bytes.len().max(1);
@@ -201,7 +201,7 @@ impl Disk {
     }
 
     pub(super) fn summary(&self) -> LogSummary {
-        let files = &self.lock().seen;
+        let files = &self.lock().visible;
         let last = files.entries.last_key_value();
         LogSummary {
             last: last.map(|(_, it)| it.position).or(files.purged),

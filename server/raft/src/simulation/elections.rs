@@ -6,169 +6,176 @@ use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 use super::{
-    machine::Machine,
+    machine::SimulatedMachine,
     nemesis,
-    run::{Outcome, serve, three},
-    workload::{Asked, Client},
+    run::{SimulationOutcome, three_machines, wait_until_serving},
+    workload::{PublishRequest, SimulatedClient},
     world::world,
 };
-use crate::group::Leadership;
+use crate::group::LeadershipStatus;
 
 /// Longer than a group needs to elect somebody.
-const ELECTED_WITHIN: Duration = Duration::from_secs(3);
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
 
-const WRITE: Asked = Asked {
+const WRITE: PublishRequest = PublishRequest {
     operation: 1,
     parent: None,
-    keyed: true,
+    is_idempotent: true,
 };
 
 /// What may happen to a group. All but the last are about its leader.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Trial {
+pub(super) enum ElectionScenario {
     /// Its process stands still for so long.
     Pause(Duration),
     /// An fsync takes so long.
     Stall(Duration),
     /// Nobody wants anything for so long.
-    Rest(Duration),
+    Idle(Duration),
     /// Another manager is cut off for ten seconds.
-    Away(Lonely),
+    IsolateFollower(FollowerIsolation),
 }
 
 /// A manager that is cut off, and comes back.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lonely {
+pub(super) struct FollowerIsolation {
     /// Whether it still hears the others.
-    pub(super) hears: bool,
+    pub(super) can_receive: bool,
     /// Whether the others still hear it.
-    pub(super) is_heard: bool,
+    pub(super) can_send: bool,
     /// Whether it asks who would vote for it before it begins a term.
-    pub(super) asks_first: bool,
+    pub(super) uses_pre_vote: bool,
 }
 
-const AWAY: Duration = Duration::from_secs(10);
+const ISOLATION_DURATION: Duration = Duration::from_secs(10);
 
 /// The leader is cut off and nobody is told. How long a write takes that is asked for then, through another manager.
-pub(super) fn run_with_silent_cut(seed: u64) -> (Outcome, Duration) {
-    let (tell, mut told) = oneshot::channel();
-    let outcome = Outcome::of(seed, |dir| async move {
-        match write_past_cut(&dir).await {
-            Ok(took) => drop(tell.send(took)),
+pub(super) fn run_with_silent_partition(seed: u64) -> (SimulationOutcome, Duration) {
+    let (sender, mut receiver) = oneshot::channel();
+    let outcome = SimulationOutcome::simulate(seed, |dir| async move {
+        match time_write_after_partition(&dir).await {
+            Ok(elapsed) => drop(sender.send(elapsed)),
             Err(reason) => world().fail(reason.into()),
         }
     });
-    (outcome, told.try_recv().unwrap_or(Duration::MAX))
+    (outcome, receiver.try_recv().unwrap_or(Duration::MAX))
 }
 
-async fn write_past_cut(dir: &Path) -> Result<Duration, &'static str> {
+async fn time_write_after_partition(dir: &Path) -> Result<Duration, &'static str> {
     let world = world();
-    let (machines, leader) = calm(three(dir)).await?;
-    let places: Vec<_> = machines.iter().map(Machine::place).collect();
-    let cut = nemesis::isolated(&places, leader.place());
+    let (machines, leader) = start_stable_group(three_machines(dir)).await?;
+    let machine_ids: Vec<_> = machines.iter().map(SimulatedMachine::machine_id).collect();
+    let cut = nemesis::isolated(&machine_ids, leader.machine_id());
     let others = machines
         .into_iter()
-        .filter(|it| it.place() != leader.place());
+        .filter(|it| it.machine_id() != leader.machine_id());
     let client = client(others.collect());
-    let any = world.random(|random| random.one_of(&client.machines).clone());
+    let machine = world.random(|random| random.choose(&client.machines).clone());
     world.net().set_cut(cut);
-    let begun = world.elapsed();
-    match client.write(WRITE, any).await {
-        true => Ok(world.elapsed() - begun),
+    let started = world.elapsed();
+    match client.write(WRITE, machine).await {
+        true => Ok(world.elapsed() - started),
         false => Err("the write is not acknowledged"),
     }
 }
 
 /// Fails when there was another election after the trial.
-pub(super) fn run_with_trial(seed: u64, trial: Trial) -> Outcome {
-    Outcome::of(seed, move |dir| async move {
-        if let Err(reason) = try_group(&dir, trial).await {
+pub(super) fn run_election_scenario(seed: u64, scenario: ElectionScenario) -> SimulationOutcome {
+    SimulationOutcome::simulate(seed, move |dir| async move {
+        if let Err(reason) = check_leader_survives(&dir, scenario).await {
             world().fail(reason);
         }
     })
 }
 
-async fn try_group(dir: &Path, trial: Trial) -> Result<(), String> {
+async fn check_leader_survives(dir: &Path, scenario: ElectionScenario) -> Result<(), String> {
     let world = world();
-    let (machines, leader) = calm(three(dir)).await?;
-    let before = seen(&machines);
-    match trial {
-        Trial::Pause(time) => {
-            let host = leader.host().ok_or("the leader has ended")?;
+    let (machines, leader) = start_stable_group(three_machines(dir)).await?;
+    let before = leadership_views(&machines);
+    match scenario {
+        ElectionScenario::Pause(duration) => {
+            let host = leader.process_id().ok_or("the leader has ended")?;
             world.pause(host, true);
-            world.sleep(time).await;
+            world.sleep(duration).await;
             world.pause(host, false);
         }
-        Trial::Stall(time) => {
-            leader.stall_disk(time);
+        ElectionScenario::Stall(duration) => {
+            leader.stall_disk(duration);
             if !client(machines.clone()).write(WRITE, leader).await {
                 return Err("the write is not acknowledged".into());
             }
-            world.sleep(time).await;
+            world.sleep(duration).await;
         }
-        Trial::Rest(time) => world.sleep(time).await,
-        Trial::Away(lonely) => cut_off(&machines, lonely).await?,
+        ElectionScenario::Idle(duration) => world.sleep(duration).await,
+        ElectionScenario::IsolateFollower(isolation) => {
+            isolate_follower(&machines, isolation).await?
+        }
     }
-    world.sleep(ELECTED_WITHIN).await;
-    let after = seen(&machines);
+    world.sleep(ELECTION_WAIT).await;
+    let after = leadership_views(&machines);
     match before == after {
         true => Ok(()),
         false => Err(format!(
-            "elections: after {trial:?} it is {after:?}, and was {before:?}"
+            "elections: after {scenario:?} it is {after:?}, and was {before:?}"
         )),
     }
 }
 
 /// Cuts a manager that does not lead off from the others, and connects it again.
-async fn cut_off(machines: &[Machine], lonely: Lonely) -> Result<(), &'static str> {
+async fn isolate_follower(
+    machines: &[SimulatedMachine],
+    isolation: FollowerIsolation,
+) -> Result<(), &'static str> {
     let world = world();
-    let followers: Vec<_> = machines.iter().filter(|it| !it.leads()).collect();
-    let one = world.random(|random| *random.one_of(&followers));
-    if !lonely.asks_first {
-        let (_, group) = one.group().ok_or("a follower has ended")?;
+    let followers: Vec<_> = machines.iter().filter(|it| !it.is_leader()).collect();
+    let follower = world.random(|random| *random.choose(&followers));
+    if !isolation.uses_pre_vote {
+        let (_, group) = follower.group().ok_or("a follower has ended")?;
         group.skip_pre_vote();
     }
-    let places: Vec<_> = machines.iter().map(Machine::place).collect();
-    let mut cut = nemesis::isolated(&places, one.place());
-    cut.retain(|(from, _)| match *from == one.place() {
-        true => !lonely.is_heard,
-        false => !lonely.hears,
+    let machine_ids: Vec<_> = machines.iter().map(SimulatedMachine::machine_id).collect();
+    let mut cut = nemesis::isolated(&machine_ids, follower.machine_id());
+    cut.retain(|(from, _)| match *from == follower.machine_id() {
+        true => !isolation.can_send,
+        false => !isolation.can_receive,
     });
     world.net().set_cut(cut);
-    world.sleep(AWAY).await;
+    world.sleep(ISOLATION_DURATION).await;
     world.net().set_cut(BTreeSet::new());
     Ok(())
 }
 
 /// A group that has begun, and its leader.
-pub(super) async fn calm(machines: Vec<Machine>) -> Result<(Vec<Machine>, Machine), &'static str> {
+pub(super) async fn start_stable_group(
+    machines: Vec<SimulatedMachine>,
+) -> Result<(Vec<SimulatedMachine>, SimulatedMachine), &'static str> {
     let world = world();
-    machines.iter().for_each(Machine::start);
-    if !serve(&world, &machines).await {
+    machines.iter().for_each(SimulatedMachine::start);
+    if !wait_until_serving(&world, &machines).await {
         return Err("the group does not begin");
     }
     // Each seed finds another moment between two heartbeats.
     let pause = world.random(|random| random.millis(1_000..1_200));
     world.sleep(pause).await;
-    let leader = machines.iter().find(|it| it.leads()).cloned();
+    let leader = machines.iter().find(|it| it.is_leader()).cloned();
     let leader = leader.ok_or("a calm group has no leader")?;
     Ok((machines, leader))
 }
 
-fn client(machines: Vec<Machine>) -> Client {
-    Client {
+fn client(machines: Vec<SimulatedMachine>) -> SimulatedClient {
+    SimulatedClient {
         machines: Arc::new(machines),
         stop: Arc::default(),
-        first: 0,
+        first_operation: 0,
     }
 }
 
 /// Who leads which term, as each manager knows it.
-pub(super) fn seen(machines: &[Machine]) -> Vec<Option<Leadership>> {
-    let seen = |machine: &Machine| {
+pub(super) fn leadership_views(machines: &[SimulatedMachine]) -> Vec<Option<LeadershipStatus>> {
+    let leadership_views = |machine: &SimulatedMachine| {
         let (_, group) = machine.group()?;
         let now = *group.leadership().borrow();
         Some(now)
     };
-    machines.iter().map(seen).collect()
+    machines.iter().map(leadership_views).collect()
 }

@@ -4,83 +4,86 @@
 use std::{cell::Cell, path::Path, sync::Arc, time::Duration};
 
 use super::{
-    machine::Machine,
-    run::{Outcome, serve, settle, three},
-    workload::{Asked, Client, read},
-    world::{Host, is_running, world},
+    machine::SimulatedMachine,
+    run::{SimulationOutcome, three_machines, verify_convergence, wait_until_serving},
+    workload::{PublishRequest, SimulatedClient, read},
+    world::{ProcessId, is_running, world},
 };
 
 /// Longer than an entry takes to be on all disks, and its commit to be known.
-const APPLIED_WITHIN: Duration = Duration::from_millis(300);
-const SLOW_FOR: Duration = Duration::from_millis(900);
+const APPLY_WAIT: Duration = Duration::from_millis(300);
+const STALL_DURATION: Duration = Duration::from_millis(900);
 
 thread_local! {
-    static SLOW: Cell<Option<Host>> = const { Cell::new(None) };
+    static STALLED_PROCESS: Cell<Option<ProcessId>> = const { Cell::new(None) };
 }
 
 /// Where the manager that is running is the slow one, its state machine waits here before each entry.
 pub(crate) async fn before_applying() {
-    while is_running() && SLOW.get() == Some(world().here()) {
+    while is_running() && STALLED_PROCESS.get() == Some(world().current_process()) {
         world().sleep(Duration::from_millis(1)).await;
     }
 }
 
-pub(super) fn run_with_late_apply(seed: u64) -> Outcome {
-    let outcome = Outcome::of(seed, |dir| async move {
-        if let Err(reason) = live(&dir).await {
+pub(super) fn run_with_late_apply(seed: u64) -> SimulationOutcome {
+    let outcome = SimulationOutcome::simulate(seed, |dir| async move {
+        if let Err(reason) = scenario(&dir).await {
             world().fail(reason.into());
         }
     });
-    SLOW.set(None);
+    STALLED_PROCESS.set(None);
     outcome
 }
 
-async fn live(dir: &Path) -> Result<(), &'static str> {
+async fn scenario(dir: &Path) -> Result<(), &'static str> {
     let world = world();
-    let machines = three(dir);
-    machines.iter().for_each(Machine::start);
-    if !serve(&world, &machines).await {
+    let machines = three_machines(dir);
+    machines.iter().for_each(SimulatedMachine::start);
+    if !wait_until_serving(&world, &machines).await {
         return Ok(());
     }
-    let leader = machines.iter().find(|it| it.leads());
+    let leader = machines.iter().find(|it| it.is_leader());
     let leader = leader.ok_or("a calm group has no leader")?;
-    let other = machines.iter().find(|it| it.place() != leader.place());
-    let other = other.ok_or("there is no other manager")?;
-    let client = Client {
+    let follower = machines
+        .iter()
+        .find(|it| it.machine_id() != leader.machine_id());
+    let follower = follower.ok_or("there is no other manager")?;
+    let client = SimulatedClient {
         machines: Arc::new(machines.clone()),
         stop: Arc::default(),
-        first: 0,
+        first_operation: 0,
     };
-    let asked = Asked {
+    let request = PublishRequest {
         operation: 1,
         parent: None,
-        keyed: false,
+        is_idempotent: false,
     };
-    SLOW.set(leader.host());
+    STALLED_PROCESS.set(leader.process_id());
     let reads = async {
-        world.sleep(APPLIED_WITHIN).await;
-        if applied(other) <= applied(leader) {
+        world.sleep(APPLY_WAIT).await;
+        if applied_index(follower) <= applied_index(leader) {
             return Err("the leader has applied as much as the others");
         }
-        read(&world, other)
+        read(&world, follower)
             .await
             .ok_or("another manager does not answer")?;
         read(&world, leader)
             .await
             .ok_or("the leader does not answer")
     };
-    let end = async {
-        world.sleep(SLOW_FOR).await;
-        SLOW.set(None);
+    let end_stall = async {
+        world.sleep(STALL_DURATION).await;
+        STALLED_PROCESS.set(None);
     };
-    let (_, shown, ()) = futures::join!(client.write(asked, leader.clone()), reads, end);
-    shown?;
-    if serve(&world, &machines).await {
-        settle(&world, &machines).await;
+    let (_, read_result, ()) =
+        futures::join!(client.write(request, leader.clone()), reads, end_stall);
+    read_result?;
+    if wait_until_serving(&world, &machines).await {
+        verify_convergence(&world, &machines).await;
     }
     Ok(())
 }
 
-fn applied(machine: &Machine) -> Option<u64> {
+fn applied_index(machine: &SimulatedMachine) -> Option<u64> {
     Some(machine.group()?.1.stale().applied_index)
 }

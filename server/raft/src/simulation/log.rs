@@ -5,16 +5,16 @@ use krakend_storage::{
 };
 use tokio::sync::oneshot;
 
-use super::disk::{Change, Disk};
+use super::disk::{LogChange, SimulatedDisk};
 
 /// The log as the rest of this crate knows it: the real one, or one on a simulated disk, which needs no thread.
 #[derive(Clone, Debug)]
 pub(crate) enum LogStore {
     Real(krakend_storage::LogStore),
-    Simulated(Disk),
+    Simulated(SimulatedDisk),
 }
 
-impl std::fmt::Debug for Disk {
+impl std::fmt::Debug for SimulatedDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Disk").finish_non_exhaustive()
     }
@@ -33,7 +33,7 @@ impl LogStore {
         match self {
             Self::Real(log) => log.append(records, done).await,
             Self::Simulated(disk) => {
-                disk.write(Change::Append(records), Some(Box::new(done)));
+                disk.write(LogChange::Append(records), Some(Box::new(done)));
                 Ok(())
             }
         }
@@ -42,7 +42,7 @@ impl LogStore {
     pub(crate) async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.save_vote(vote).await,
-            Self::Simulated(disk) => synced(disk, Change::Vote(vote)).await,
+            Self::Simulated(disk) => synced(disk, LogChange::Vote(vote)).await,
         }
     }
 
@@ -50,7 +50,7 @@ impl LogStore {
         match self {
             Self::Real(log) => log.save_committed(committed).await,
             Self::Simulated(disk) => {
-                disk.write(Change::Committed(committed), None);
+                disk.write(LogChange::Committed(committed), None);
                 Ok(())
             }
         }
@@ -62,14 +62,14 @@ impl LogStore {
     ) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.truncate_after(keep).await,
-            Self::Simulated(disk) => synced(disk, Change::TruncateAfter(keep)).await,
+            Self::Simulated(disk) => synced(disk, LogChange::TruncateAfter(keep)).await,
         }
     }
 
     pub(crate) async fn purge(&self, upto: LogPosition) -> Result<(), LogStoreError> {
         match self {
             Self::Real(log) => log.purge(upto).await,
-            Self::Simulated(disk) => synced(disk, Change::Purge(upto)).await,
+            Self::Simulated(disk) => synced(disk, LogChange::Purge(upto)).await,
         }
     }
 
@@ -92,7 +92,7 @@ impl LogStore {
         }
     }
 
-    pub(crate) fn syncs(&self) -> HistogramSnapshot {
+    pub(crate) fn sync_durations(&self) -> HistogramSnapshot {
         match self {
             Self::Real(log) => log.sync_durations(),
             Self::Simulated(_) => HistogramSnapshot::default(),
@@ -113,7 +113,7 @@ impl LogStore {
     }
 }
 
-async fn synced(disk: &Disk, change: Change) -> Result<(), LogStoreError> {
+async fn synced(disk: &SimulatedDisk, change: LogChange) -> Result<(), LogStoreError> {
     let (done, synced) = oneshot::channel();
     let done = move |result| drop(done.send(result));
     disk.write(change, Some(Box::new(done)));

@@ -16,63 +16,63 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::{
-    disk::Disk,
-    keeper::Keeper,
+    disk::SimulatedDisk,
     log::LogStore,
-    network::Place,
-    world::{Host, World, world},
+    membership_reconciler::MembershipReconciler,
+    network::MachineId,
+    world::{ProcessId, SimulatedWorld, world},
 };
 use crate::{
     codec,
-    group::{DiskSettings, GroupConfig, GroupHandle, Opened, SnapshotSettings},
+    group::{DiskSettings, GroupConfig, GroupHandle, OpenedStorage, SnapshotSettings},
     rt,
-    store::{Shared, WriteBehind},
-    timers::Timers,
+    store::{SharedAppliedState, WriteBehind},
+    timers::RaftTimers,
     types::ManagerNode,
 };
 
 /// Noon of some day; the clocks of all machines begin there.
-const NOON_MS: u64 = 1_800_000_000_000;
+const START_TIME_MS: u64 = 1_800_000_000_000;
 
 /// Clones are the same machine.
 #[derive(Clone)]
-pub(super) struct Machine(Arc<Parts>);
+pub(super) struct SimulatedMachine(Arc<MachineState>);
 
-struct Parts {
-    place: Place,
+struct MachineState {
+    machine_id: MachineId,
     /// Who runs here: somebody else after each wipe.
     id: Mutex<Uuid>,
     dir: PathBuf,
-    disk: Disk,
+    disk: SimulatedDisk,
     peers: Vec<String>,
     expect: usize,
-    timers: Mutex<Timers>,
+    timers: Mutex<RaftTimers>,
     /// How far its clock is off.
     ahead_ms: Arc<AtomicI64>,
-    process: Mutex<Process>,
+    process: Mutex<ManagerProcess>,
 }
 
 #[derive(Default)]
-struct Process {
-    host: Option<Host>,
+struct ManagerProcess {
+    process_id: Option<ProcessId>,
     group: Option<GroupHandle>,
 }
 
-pub(super) fn address(place: Place) -> String {
-    format!("machine-{place}:7001")
+pub(super) fn address(machine_id: MachineId) -> String {
+    format!("machine-{machine_id}:7001")
 }
 
-fn node(place: Place) -> ManagerNode {
+fn node(machine_id: MachineId) -> ManagerNode {
     ManagerNode {
-        name: format!("machine-{place}"),
-        raft_address: address(place),
+        name: format!("machine-{machine_id}"),
+        raft_address: address(machine_id),
         node_address: String::new(),
         http_address: String::new(),
     }
 }
 
 /// Makes the data directory of a manager that is new, and says who it is.
-fn install(dir: &Path) -> Uuid {
+fn create_data_dir(dir: &Path) -> Uuid {
     let mut identity = ManagerIdentity::generate();
     identity.manager_id = rt::new_id();
     identity.store_id = rt::new_id();
@@ -81,33 +81,38 @@ fn install(dir: &Path) -> Uuid {
     identity.manager_id
 }
 
-impl Machine {
+impl SimulatedMachine {
     /// An empty one. It forms its group with `peers`, or, where it expects no others, joins theirs.
-    pub(super) fn new(place: Place, dir: PathBuf, peers: Vec<String>, expect: usize) -> Self {
-        let id = install(&dir);
-        world().net().listen(&address(place), place, None);
-        Self(Arc::new(Parts {
-            place,
+    pub(super) fn new(
+        machine_id: MachineId,
+        dir: PathBuf,
+        peers: Vec<String>,
+        expect: usize,
+    ) -> Self {
+        let id = create_data_dir(&dir);
+        world().net().listen(&address(machine_id), machine_id, None);
+        Self(Arc::new(MachineState {
+            machine_id,
             id: Mutex::new(id),
             dir,
-            disk: Disk::new(),
+            disk: SimulatedDisk::new(),
             peers,
             expect,
-            timers: Mutex::new(Timers::lan()),
+            timers: Mutex::new(RaftTimers::lan()),
             ahead_ms: Arc::default(),
             process: Mutex::default(),
         }))
     }
 
-    pub(super) fn place(&self) -> Place {
-        self.0.place
+    pub(super) fn machine_id(&self) -> MachineId {
+        self.0.machine_id
     }
 
     pub(super) fn id(&self) -> Uuid {
         *self.0.id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn process(&self) -> std::sync::MutexGuard<'_, Process> {
+    fn process(&self) -> std::sync::MutexGuard<'_, ManagerProcess> {
         self.0
             .process
             .lock()
@@ -115,43 +120,43 @@ impl Machine {
     }
 
     /// The manager that runs here, once it has opened its data.
-    pub(super) fn group(&self) -> Option<(Host, GroupHandle)> {
+    pub(super) fn group(&self) -> Option<(ProcessId, GroupHandle)> {
         let process = self.process();
-        process.host.zip(process.group.clone())
+        process.process_id.zip(process.group.clone())
     }
 
-    pub(super) fn host(&self) -> Option<Host> {
-        self.process().host
+    pub(super) fn process_id(&self) -> Option<ProcessId> {
+        self.process().process_id
     }
 
     /// Has the manager that runs here do something. `None`: it has opened nothing yet, dies meanwhile or takes longer.
-    pub(super) async fn ask<T, F>(
+    pub(super) async fn call<T, F>(
         &self,
-        within: Duration,
+        timeout: Duration,
         work: impl FnOnce(GroupHandle) -> F,
     ) -> Option<T>
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (host, group) = self.group()?;
+        let (process_id, group) = self.group()?;
         let work = work(group);
-        let (tell, told) = oneshot::channel();
-        world().spawn(host, async move { drop(tell.send(work.await)) });
-        rt::timeout(within, told).await.ok()?.ok()
+        let (sender, receiver) = oneshot::channel();
+        world().spawn(process_id, async move { drop(sender.send(work.await)) });
+        rt::timeout(timeout, receiver).await.ok()?.ok()
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.group()
             .is_some_and(|(_, group)| group.leadership().borrow().is_me)
     }
 
     /// From its next start on.
-    pub(super) fn set_timers(&self, timers: Timers) {
+    pub(super) fn set_timers(&self, timers: RaftTimers) {
         *self.timers() = timers;
     }
 
-    fn timers(&self) -> std::sync::MutexGuard<'_, Timers> {
+    fn timers(&self) -> std::sync::MutexGuard<'_, RaftTimers> {
         self.0.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -163,38 +168,43 @@ impl Machine {
         self.0.disk.set_speed(slow);
     }
 
-    pub(super) fn stall_disk(&self, time: Duration) {
-        self.0.disk.stall(time);
+    pub(super) fn stall_disk(&self, duration: Duration) {
+        self.0.disk.stall(duration);
     }
 
     /// Starts the manager, unless it runs.
     pub(super) fn start(&self) {
         let world = world();
-        if self.host().is_some() {
+        if self.process_id().is_some() {
             return;
         }
-        let host = world.new_host();
-        self.process().host = Some(host);
-        world.net().belongs(host, self.place());
-        world.net().set_dark(self.place(), false);
-        world.note("start", &[self.place(), host.0]);
+        let process_id = world.new_process();
+        self.process().process_id = Some(process_id);
+        world.net().register_process(process_id, self.machine_id());
+        world.net().set_powered_off(self.machine_id(), false);
+        world.record("start", &[self.machine_id(), process_id.0]);
         let machine = self.clone();
-        world.spawn(host, async move { machine.run(host).await });
+        world.spawn(process_id, async move { machine.run(process_id).await });
     }
 
     /// Ends the manager's process at once; with the power gone, what was not fsynced may be gone as well.
-    pub(super) fn crash(&self, power: bool) {
+    pub(super) fn crash(&self, is_power_loss: bool) {
         let world = world();
-        let Process { host, group } = std::mem::take(&mut *self.process());
-        let Some(host) = host else { return };
+        let ManagerProcess { process_id, group } = std::mem::take(&mut *self.process());
+        let Some(process_id) = process_id else { return };
         world
             .net()
-            .listen(&address(self.place()), self.place(), None);
-        world.net().set_dark(self.place(), power);
-        world.end(host);
+            .listen(&address(self.machine_id()), self.machine_id(), None);
+        world
+            .net()
+            .set_powered_off(self.machine_id(), is_power_loss);
+        world.kill(process_id);
         drop(group);
-        let lost = world.random(|random| self.0.disk.crash(power, random));
-        world.note("crash", &[self.place(), u64::from(power), lost as u64]);
+        let lost = world.random(|random| self.0.disk.crash(is_power_loss, random));
+        world.record(
+            "crash",
+            &[self.machine_id(), u64::from(is_power_loss), lost as u64],
+        );
     }
 
     /// The manager ends and all that it had is gone. Whoever is started here next is new.
@@ -202,7 +212,7 @@ impl Machine {
         self.crash(true);
         self.0.disk.wipe();
         std::fs::remove_dir_all(&self.0.dir).expect("a directory");
-        let id = install(&self.0.dir);
+        let id = create_data_dir(&self.0.dir);
         *self.0.id.lock().unwrap_or_else(PoisonError::into_inner) = id;
     }
 
@@ -211,81 +221,89 @@ impl Machine {
         let Some((_, group)) = self.group() else {
             return;
         };
-        let state = group.current();
+        let state = group.applied_state();
         drop(group);
         self.crash(false);
         self.0.disk.lose_entries(state, count);
     }
 
-    async fn run(&self, host: Host) {
+    async fn run(&self, process_id: ProcessId) {
         let world = world();
-        world.spawn(host, self.0.disk.clone().sync_forever());
-        let opened = match self.open().await {
-            Ok(opened) => opened,
-            Err(error) => return world.fail(format!("machine {}: {error}", self.place())),
+        world.spawn(process_id, self.0.disk.clone().sync_forever());
+        let storage = match self.open().await {
+            Ok(storage) => storage,
+            Err(error) => return world.fail(format!("machine {}: {error}", self.machine_id())),
         };
-        let shared = opened.shared.clone();
+        let shared = storage.shared.clone();
         let ahead_ms = self.0.ahead_ms.clone();
         let clock_world = world.clone();
         let clock = move || {
-            let now_ms = NOON_MS + clock_world.elapsed().as_millis() as u64;
+            let now_ms = START_TIME_MS + clock_world.elapsed().as_millis() as u64;
             now_ms.saturating_add_signed(ahead_ms.load(Ordering::Relaxed))
         };
-        let group = GroupHandle::simulated(self.config(), opened, Arc::new(clock)).await;
+        let group = GroupHandle::simulated(self.config(), storage, Arc::new(clock)).await;
         let group = match group {
             Ok(group) => group,
-            Err(error) => return world.fail(format!("machine {}: {error}", self.place())),
+            Err(error) => return world.fail(format!("machine {}: {error}", self.machine_id())),
         };
-        let served = group.service(None);
-        world
-            .net()
-            .listen(&address(self.place()), self.place(), Some((host, served)));
-        self.process().group = Some(group.clone());
-        world.spawn(host, watch_leader(world.clone(), group.clone()));
-        world.spawn(host, keep_state(world.clone(), self.0.disk.clone(), shared));
-        world.spawn(
-            host,
-            watch_fault(world.clone(), self.place(), group.clone()),
+        let service = group.service(None);
+        world.net().listen(
+            &address(self.machine_id()),
+            self.machine_id(),
+            Some((process_id, service)),
         );
-        world.spawn(host, lead(group.clone()));
+        self.process().group = Some(group.clone());
+        world.spawn(process_id, watch_leader(world.clone(), group.clone()));
+        world.spawn(
+            process_id,
+            persist_state(world.clone(), self.0.disk.clone(), shared),
+        );
+        world.spawn(
+            process_id,
+            watch_fault(world.clone(), self.machine_id(), group.clone()),
+        );
+        world.spawn(process_id, run_leader_tasks(group.clone()));
         if let Err(error) = group.form(&self.0.peers, self.0.expect).await {
-            world.fail(format!("machine {} forms no group: {error}", self.place()));
+            world.fail(format!(
+                "machine {} forms no group: {error}",
+                self.machine_id()
+            ));
         }
     }
 
-    async fn open(&self) -> Result<Opened, crate::error::OpenError> {
+    async fn open(&self) -> Result<OpenedStorage, crate::error::OpenError> {
         let identity = ManagerIdentity::load_or_create(&self.0.dir)?;
         let files = SnapshotFiles::open(&self.0.dir.join("snapshots"))?;
         let snapshot = files.newest_verified(drop)?.map(|it| it.position);
         let current = self.0.disk.state();
         let applied = current.last_applied.as_ref().map(codec::position);
-        Ok(Opened {
+        Ok(OpenedStorage {
             lock: None,
             identity,
             log: LogStore::Simulated(self.0.disk.clone()),
             files,
-            shared: Shared::new(current),
-            behind: WriteBehind::none(),
-            others: self.others(),
-            have: applied.max(snapshot),
+            shared: SharedAppliedState::new(current),
+            write_behind: WriteBehind::disabled(),
+            peer_addresses: self.peer_addresses(),
+            last_covered: applied.max(snapshot),
         })
     }
 
-    fn others(&self) -> Vec<String> {
-        let own = address(self.place());
-        let others = self.0.peers.iter().filter(|it| **it != own);
-        others.cloned().collect()
+    fn peer_addresses(&self) -> Vec<String> {
+        let own = address(self.machine_id());
+        let peer_addresses = self.0.peers.iter().filter(|it| **it != own);
+        peer_addresses.cloned().collect()
     }
 
     fn config(&self) -> GroupConfig {
-        let mut config = GroupConfig::new(self.0.dir.clone(), node(self.place()));
+        let mut config = GroupConfig::new(self.0.dir.clone(), node(self.machine_id()));
         config.peers = self.0.peers.clone();
         config.timers = *self.timers();
         config.snapshots = SnapshotSettings {
-            every_bytes: 4 * 1024,
-            every: Duration::from_secs(3),
+            threshold_bytes: 4 * 1024,
+            interval: Duration::from_secs(3),
             keep_entries: 8,
-            look_every: Duration::from_millis(500),
+            poll_interval: Duration::from_millis(500),
         };
         config.disk = DiskSettings {
             reserve_bytes: Some(0),
@@ -297,22 +315,22 @@ impl Machine {
             }),
             ..DiskSettings::default()
         };
-        config.check_every = Duration::from_secs(4);
+        config.divergence_check_interval = Duration::from_secs(4);
         config
     }
 }
 
 /// Tells each term in which this manager leads.
-async fn watch_leader(world: World, group: GroupHandle) {
+async fn watch_leader(world: SimulatedWorld, group: GroupHandle) {
     let mut metrics = group.metrics();
     loop {
-        let now = {
+        let current = {
             let metrics = metrics.borrow_watched();
-            let leads = metrics.state == openraft::ServerState::Leader;
-            leads.then_some((metrics.vote.leader_id.term, metrics.id.0))
+            let is_leader = metrics.state == openraft::ServerState::Leader;
+            is_leader.then_some((metrics.vote.leader_id.term, metrics.id.0))
         };
-        if let Some((term, id)) = now {
-            world.checks().leads(term, id);
+        if let Some((term, id)) = current {
+            world.invariants().record_leader(term, id);
         }
         if metrics.changed().await.is_err() {
             return;
@@ -321,29 +339,33 @@ async fn watch_leader(world: World, group: GroupHandle) {
 }
 
 /// What sled is for: the applied state on disk, some moments old.
-async fn keep_state(world: World, disk: Disk, shared: Arc<Shared>) {
+async fn persist_state(
+    world: SimulatedWorld,
+    disk: SimulatedDisk,
+    shared: Arc<SharedAppliedState>,
+) {
     loop {
         let pause = world.random(|random| random.millis(50..900));
         world.sleep(pause).await;
-        disk.keep_state(shared.read().clone());
+        disk.store_state(shared.read().clone());
     }
 }
 
-async fn watch_fault(world: World, place: Place, group: GroupHandle) {
+async fn watch_fault(world: SimulatedWorld, machine_id: MachineId, group: GroupHandle) {
     let reason = group.fatal().await;
-    world.fail(format!("machine {place}: Raft has died: {reason}"));
+    world.fail(format!("machine {machine_id}: Raft has died: {reason}"));
 }
 
 /// What the manager's control loops do while it leads.
-async fn lead(group: GroupHandle) {
+async fn run_leader_tasks(group: GroupHandle) {
     let mut leadership = group.leadership();
     loop {
-        let now = *leadership.borrow_and_update();
-        if now.is_me {
-            begin_term(&group, now.term).await;
-            let mut keeper = Keeper::new();
+        let current = *leadership.borrow_and_update();
+        if current.is_me {
+            begin_term(&group, current.term).await;
+            let mut reconciler = MembershipReconciler::new();
             while group.leadership().borrow().is_me {
-                keeper.step(&group).await;
+                reconciler.step(&group).await;
                 rt::sleep(Duration::from_millis(250)).await;
             }
         } else if leadership.changed().await.is_err() {
@@ -353,7 +375,7 @@ async fn lead(group: GroupHandle) {
 }
 
 async fn begin_term(group: &GroupHandle, term: u64) {
-    let soon = || rt::Instant::now() + Duration::from_secs(5);
+    let deadline = || rt::Instant::now() + Duration::from_secs(5);
     if group.stale().state.meta().group_id.is_none() {
         let group_id = group.group_id().unwrap_or_default();
         let first = Command::Bootstrap {
@@ -368,11 +390,11 @@ async fn begin_term(group: &GroupHandle, term: u64) {
             },
         };
         // Whoever leads next tries again.
-        let _ = group.propose(first, soon()).await;
+        let _ = group.propose(first, deadline()).await;
     }
     let elected = Command::LeaderElected {
         manager_id: group.identity().manager_id,
         term,
     };
-    let _ = group.propose(elected, soon()).await;
+    let _ = group.propose(elected, deadline()).await;
 }

@@ -8,20 +8,20 @@
 //! Neither tokio's paused clock nor turmoil would do: tokio takes randomness that no seed reaches (the order in which `watch`
 //! wakes, the branches of `select!`), and turmoil adds HTTP/2 and a TCP of its own, at a multiple of the time.
 
-mod checks;
 mod disk;
 mod elections;
 mod forming;
-mod keeper;
-mod late_answer;
+mod invariants;
 mod late_apply;
+mod late_response;
 mod log;
 mod machine;
+mod membership_reconciler;
+mod multi_site;
 mod nemesis;
 mod network;
 mod random;
 mod run;
-mod sites;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -32,13 +32,13 @@ use std::future::Future;
 
 use tokio::sync::oneshot;
 
-pub(crate) use checks::{applied, applying};
+pub(crate) use invariants::{check_applied, summarize_entry};
 pub(crate) use late_apply::before_applying;
 pub(crate) use log::LogStore;
 pub(crate) use network::{Transport, dial};
-pub(crate) use random::Random;
-pub(crate) use trace::Trace;
-pub(crate) use world::{Sleep, is_running, world};
+pub(crate) use random::SeededRng;
+pub(crate) use trace::EventTrace;
+pub(crate) use world::{SimulatedSleep, is_running, world};
 
 /// Begins a task of the manager that is running.
 pub(crate) fn spawn<F>(future: F) -> oneshot::Receiver<F::Output>
@@ -46,10 +46,10 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let world = world();
-    world.spawn(world.here(), async move {
-        drop(tell.send(future.await));
+    world.spawn(world.current_process(), async move {
+        drop(sender.send(future.await));
     });
-    told
+    receiver
 }

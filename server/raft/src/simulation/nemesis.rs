@@ -5,67 +5,80 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use krakend_domain::{Command, FEATURE_LEVEL};
 
 use super::{
-    machine::Machine,
-    network::Place,
-    world::{World, world},
+    machine::SimulatedMachine,
+    network::MachineId,
+    world::{SimulatedWorld, world},
 };
-use crate::{group::CHANGE_WITHIN, rt::Instant, types::MemberId};
+use crate::{group::MEMBERSHIP_CHANGE_TIMEOUT, rt::Instant, types::MemberId};
 
 /// How long whoever exchanges a manager waits for the group's answer; the group may take longer.
-const ORDERED_WITHIN: Duration = Duration::from_secs(2);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Breaks something now and then until the time is over, and mends what it broke last.
-pub(super) async fn on_network(machines: Arc<Vec<Machine>>, until: Duration) {
+pub(super) async fn inject_network_faults(
+    machines: Arc<Vec<SimulatedMachine>>,
+    deadline: Duration,
+) {
     let world = world();
-    while world.elapsed() < until {
-        pause(&world, 30..900).await;
-        let places: Vec<Place> = machines.iter().map(Machine::place).collect();
-        let leader = machines.iter().find(|it| it.leads()).map(Machine::place);
-        let kind = world.random(|random| random.below(0..8));
+    while world.elapsed() < deadline {
+        random_sleep(&world, 30..900).await;
+        let machine_ids: Vec<MachineId> =
+            machines.iter().map(SimulatedMachine::machine_id).collect();
+        let leader = machines
+            .iter()
+            .find(|it| it.is_leader())
+            .map(SimulatedMachine::machine_id);
+        let kind = world.random(|random| random.in_range(0..8));
         let cut = match kind {
-            0 => isolated(&places, leader.unwrap_or(places[0])),
-            1 => isolated(&places, world.random(|random| *random.one_of(&places))),
-            2 => halves(&world, &places),
-            3 => one_way(&world, &places),
-            4 => bridge(&world, &places),
+            0 => isolated(&machine_ids, leader.unwrap_or(machine_ids[0])),
+            1 => isolated(
+                &machine_ids,
+                world.random(|random| *random.choose(&machine_ids)),
+            ),
+            2 => halves(&world, &machine_ids),
+            3 => one_way(&world, &machine_ids),
+            4 => bridge(&world, &machine_ids),
             5 | 6 => {
-                let slow = some_ways(&world, &places);
+                let slow = random_links(&world, &machine_ids);
                 world.net().set_slow(slow);
                 BTreeSet::new()
             }
             _ => {
-                for (one, other) in some_ways(&world, &places) {
+                for (one, other) in random_links(&world, &machine_ids) {
                     world.net().reset(one, other);
                 }
                 BTreeSet::new()
             }
         };
-        world.note("network", &[kind, cut.len() as u64]);
+        world.record("network", &[kind, cut.len() as u64]);
         world.net().set_cut(cut);
-        pause(&world, 60..2_200).await;
+        random_sleep(&world, 60..2_200).await;
         heal(&world);
     }
 }
 
-fn heal(world: &World) {
+fn heal(world: &SimulatedWorld) {
     world.net().set_cut(BTreeSet::new());
     world.net().set_slow(BTreeSet::new());
 }
 
-async fn pause(world: &World, millis: std::ops::Range<u64>) {
-    let pause = world.random(|random| random.millis(millis));
-    world.sleep(pause).await;
+async fn random_sleep(world: &SimulatedWorld, millis: std::ops::Range<u64>) {
+    let delay = world.random(|random| random.millis(millis));
+    world.sleep(delay).await;
 }
 
-pub(super) fn isolated(places: &[Place], one: Place) -> BTreeSet<(Place, Place)> {
-    let others = places.iter().filter(|it| **it != one);
+pub(super) fn isolated(
+    machine_ids: &[MachineId],
+    one: MachineId,
+) -> BTreeSet<(MachineId, MachineId)> {
+    let others = machine_ids.iter().filter(|it| **it != one);
     others.flat_map(|it| [(one, *it), (*it, one)]).collect()
 }
 
-fn halves(world: &World, places: &[Place]) -> BTreeSet<(Place, Place)> {
-    let mut mixed = places.to_vec();
-    world.random(|random| random.shuffle(&mut mixed));
-    let (left, right) = mixed.split_at(mixed.len() / 2);
+fn halves(world: &SimulatedWorld, machine_ids: &[MachineId]) -> BTreeSet<(MachineId, MachineId)> {
+    let mut shuffled = machine_ids.to_vec();
+    world.random(|random| random.shuffle(&mut shuffled));
+    let (left, right) = shuffled.split_at(shuffled.len() / 2);
     let pairs = left
         .iter()
         .flat_map(|one| right.iter().map(move |other| (*one, *other)));
@@ -74,194 +87,213 @@ fn halves(world: &World, places: &[Place]) -> BTreeSet<(Place, Place)> {
         .collect()
 }
 
-fn one_way(world: &World, places: &[Place]) -> BTreeSet<(Place, Place)> {
-    let to = world.random(|random| *random.one_of(places));
-    let from = places.iter().filter(|it| **it != to);
+fn one_way(world: &SimulatedWorld, machine_ids: &[MachineId]) -> BTreeSet<(MachineId, MachineId)> {
+    let to = world.random(|random| *random.choose(machine_ids));
+    let from = machine_ids.iter().filter(|it| **it != to);
     from.map(|from| (*from, to)).collect()
 }
 
 /// Two halves that only one machine reaches both of.
-fn bridge(world: &World, places: &[Place]) -> BTreeSet<(Place, Place)> {
-    let between = world.random(|random| *random.one_of(places));
-    let rest: Vec<Place> = places.iter().copied().filter(|it| *it != between).collect();
+fn bridge(world: &SimulatedWorld, machine_ids: &[MachineId]) -> BTreeSet<(MachineId, MachineId)> {
+    let bridge_id = world.random(|random| *random.choose(machine_ids));
+    let rest: Vec<MachineId> = machine_ids
+        .iter()
+        .copied()
+        .filter(|it| *it != bridge_id)
+        .collect();
     halves(world, &rest)
 }
 
-fn some_ways(world: &World, places: &[Place]) -> BTreeSet<(Place, Place)> {
-    let mut ways = BTreeSet::new();
-    for from in places {
-        for to in places {
+fn random_links(
+    world: &SimulatedWorld,
+    machine_ids: &[MachineId],
+) -> BTreeSet<(MachineId, MachineId)> {
+    let mut links = BTreeSet::new();
+    for from in machine_ids {
+        for to in machine_ids {
             if from != to && world.random(|random| random.percent(40)) {
-                ways.insert((*from, *to));
+                links.insert((*from, *to));
             }
         }
     }
-    ways
+    links
 }
 
 /// Breaks machines now and then until the time is over.
-pub(super) async fn on_machines(machines: Arc<Vec<Machine>>, until: Duration) {
+pub(super) async fn inject_machine_faults(
+    machines: Arc<Vec<SimulatedMachine>>,
+    deadline: Duration,
+) {
     let world = world();
-    while world.elapsed() < until {
-        pause(&world, 20..900).await;
-        let leader = machines.iter().find(|it| it.leads());
-        let any = world.random(|random| random.one_of(&machines).clone());
-        let kind = world.random(|random| random.below(0..12));
-        world.note("machine", &[kind, any.place()]);
+    while world.elapsed() < deadline {
+        random_sleep(&world, 20..900).await;
+        let leader = machines.iter().find(|it| it.is_leader());
+        let target = world.random(|random| random.choose(&machines).clone());
+        let kind = world.random(|random| random.in_range(0..12));
+        world.record("machine", &[kind, target.machine_id()]);
         match kind {
-            0..=2 => restart(&world, &[any]).await,
-            3 | 4 => restart(&world, &[leader.unwrap_or(&any).clone()]).await,
+            0..=2 => restart(&world, &[target]).await,
+            3 | 4 => restart(&world, &[leader.unwrap_or(&target).clone()]).await,
             5 | 6 => {
-                let mut many = machines.to_vec();
-                world.random(|random| random.shuffle(&mut many));
-                let count = world.random(|random| random.below(2..machines.len() as u64 + 1));
-                restart(&world, &many[..count as usize]).await;
+                let mut targets = machines.to_vec();
+                world.random(|random| random.shuffle(&mut targets));
+                let count = world.random(|random| random.in_range(2..machines.len() as u64 + 1));
+                restart(&world, &targets[..count as usize]).await;
             }
-            7 => stand_still(&world, leader.unwrap_or(&any)).await,
-            8 => stand_still(&world, &any).await,
+            7 => pause_process(&world, leader.unwrap_or(&target)).await,
+            8 => pause_process(&world, &target).await,
             9 => slow_disks(&world, &machines).await,
-            10 => wrong_clock(&world, leader.unwrap_or(&any)).await,
-            _ => hand_over(&world, leader.unwrap_or(&any), &any),
+            10 => skew_clock(&world, leader.unwrap_or(&target)).await,
+            _ => transfer_leadership(&world, leader.unwrap_or(&target), &target),
         }
     }
 }
 
 /// Down for a moment or for longer, by a kill or by a power loss, sometimes with slow disks before.
-async fn restart(world: &World, machines: &[Machine]) {
+async fn restart(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     if world.random(|random| random.percent(40)) {
         machines.iter().for_each(|it| it.set_slow_disk(true));
-        pause(world, 50..500).await;
+        random_sleep(world, 50..500).await;
     }
-    let power = world.random(|random| random.percent(60));
-    machines.iter().for_each(|it| it.crash(power));
+    let is_power_loss = world.random(|random| random.percent(60));
+    machines.iter().for_each(|it| it.crash(is_power_loss));
     machines.iter().for_each(|it| it.set_slow_disk(false));
     if world.random(|random| random.percent(50)) {
-        pause(world, 1..60).await;
+        random_sleep(world, 1..60).await;
     } else {
-        pause(world, 200..2_500).await;
+        random_sleep(world, 200..2_500).await;
     }
     for machine in machines {
         machine.start();
-        pause(world, 0..30).await;
+        random_sleep(world, 0..30).await;
     }
 }
 
-async fn stand_still(world: &World, machine: &Machine) {
-    let Some(host) = machine.host() else { return };
-    world.pause(host, true);
-    pause(world, 200..2_500).await;
-    world.pause(host, false);
+async fn pause_process(world: &SimulatedWorld, machine: &SimulatedMachine) {
+    let Some(process_id) = machine.process_id() else {
+        return;
+    };
+    world.pause(process_id, true);
+    random_sleep(world, 200..2_500).await;
+    world.pause(process_id, false);
 }
 
-async fn slow_disks(world: &World, machines: &[Machine]) {
+async fn slow_disks(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     for machine in machines {
         let slow = world.random(|random| random.percent(60));
         machine.set_slow_disk(slow);
     }
-    pause(world, 200..1_500).await;
+    random_sleep(world, 200..1_500).await;
     machines.iter().for_each(|it| it.set_slow_disk(false));
 }
 
-async fn wrong_clock(world: &World, machine: &Machine) {
-    let off_ms = world.random(|random| random.below(0..7_200_000) as i64);
+async fn skew_clock(world: &SimulatedWorld, machine: &SimulatedMachine) {
+    let offset_ms = world.random(|random| random.in_range(0..7_200_000) as i64);
     let sign = world.random(|random| if random.percent(50) { 1 } else { -1 });
-    machine.set_clock(sign * off_ms);
-    pause(world, 300..2_000).await;
+    machine.set_clock(sign * offset_ms);
+    random_sleep(world, 300..2_000).await;
     machine.set_clock(0);
 }
 
-fn hand_over(world: &World, leader: &Machine, to: &Machine) {
-    let Some((host, group)) = leader.group() else {
+fn transfer_leadership(world: &SimulatedWorld, leader: &SimulatedMachine, to: &SimulatedMachine) {
+    let Some((process_id, group)) = leader.group() else {
         return;
     };
     let to = to.id();
-    world.spawn(host, async move {
-        let deadline = Instant::now() + CHANGE_WITHIN;
+    world.spawn(process_id, async move {
+        let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
         drop(group.transfer_leadership(to, deadline).await);
     });
 }
 
 /// Exchanges managers now and then until the time is over. One at a time, and only in a group that is whole: with two
 /// disks gone, lost data would be no bug.
-pub(super) async fn on_members(machines: Arc<Vec<Machine>>, until: Duration) {
+pub(super) async fn replace_members(machines: Arc<Vec<SimulatedMachine>>, deadline: Duration) {
     let world = world();
-    while world.elapsed() < until {
-        pause(&world, 20..300).await;
-        if is_whole(&world, &machines) {
-            let any = world.random(|random| random.one_of(&machines).clone());
-            exchange(&world, &machines, &any).await;
+    while world.elapsed() < deadline {
+        random_sleep(&world, 20..300).await;
+        if all_are_voters(&world, &machines) {
+            let target = world.random(|random| random.choose(&machines).clone());
+            replace_manager(&world, &machines, &target).await;
         }
     }
 }
 
 /// Whether the managers of these machines vote, and no others.
-pub(super) fn is_whole(world: &World, machines: &[Machine]) -> bool {
+pub(super) fn all_are_voters(world: &SimulatedWorld, machines: &[SimulatedMachine]) -> bool {
     let ids = machines.iter().map(|it| MemberId(it.id())).collect();
-    world.checks().are_voters(ids)
+    world.invariants().are_voters(ids)
 }
 
 /// Another manager runs on that machine from now on: the one before was taken out by order, or its disk was lost and
 /// nobody said a word.
-pub(super) async fn exchange(world: &World, machines: &[Machine], machine: &Machine) {
-    let ordered = world.random(|random| random.percent(50));
-    world.note("exchange", &[machine.place(), u64::from(ordered)]);
-    if ordered {
-        let asked = world.random(|random| random.one_of(machines).clone());
-        raise_level(&asked).await;
+pub(super) async fn replace_manager(
+    world: &SimulatedWorld,
+    machines: &[SimulatedMachine],
+    machine: &SimulatedMachine,
+) {
+    let removes_first = world.random(|random| random.percent(50));
+    world.record(
+        "exchange",
+        &[machine.machine_id(), u64::from(removes_first)],
+    );
+    if removes_first {
+        let via = world.random(|random| random.choose(machines).clone());
+        raise_level(&via).await;
         let id = machine.id();
-        let removed = asked.ask(ORDERED_WITHIN, |group| async move {
-            let deadline = Instant::now() + CHANGE_WITHIN;
+        let removed = via.call(ADMIN_TIMEOUT, |group| async move {
+            let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
             group.remove(id, deadline).await
         });
         // Where it fails, the keeper does it as soon as the next manager votes.
         let _ = removed.await;
         // It runs on, and may not know.
-        pause(world, 0..400).await;
+        random_sleep(world, 0..400).await;
     }
     machine.wipe();
-    pause(world, 0..600).await;
+    random_sleep(world, 0..600).await;
     machine.start();
 }
 
 /// Has the group use all that its managers know: most groups from their first moments on, some from any later one, a few never.
-pub(super) async fn on_level(machines: Arc<Vec<Machine>>) {
+pub(super) async fn raise_level_eventually(machines: Arc<Vec<SimulatedMachine>>) {
     let world = world();
-    let after = world.random(|random| match random.below(0..8) {
+    let delay = world.random(|random| match random.in_range(0..8) {
         0 => None,
         1 | 2 => Some(random.millis(0..5_000)),
         _ => Some(Duration::ZERO),
     });
-    let Some(after) = after else { return };
-    world.sleep(after).await;
+    let Some(delay) = delay else { return };
+    world.sleep(delay).await;
     loop {
-        let any = world.random(|random| random.one_of(&machines).clone());
-        if raise_level(&any).await {
+        let target = world.random(|random| random.choose(&machines).clone());
+        if raise_level(&target).await {
             return;
         }
-        pause(&world, 20..100).await;
+        random_sleep(&world, 20..100).await;
     }
 }
 
 /// A group that has not been raised forgets whom it has removed. Refused while a voter has not answered the leader.
-async fn raise_level(machine: &Machine) -> bool {
+async fn raise_level(machine: &SimulatedMachine) -> bool {
     let raise = Command::RaiseFeatureLevel {
         level: FEATURE_LEVEL,
         by: "operator".into(),
     };
-    let raised = machine.ask(ORDERED_WITHIN, |group| async move {
-        group.propose(raise, Instant::now() + ORDERED_WITHIN).await
+    let raised = machine.call(ADMIN_TIMEOUT, |group| async move {
+        group.propose(raise, Instant::now() + ADMIN_TIMEOUT).await
     });
     matches!(raised.await, Some(Ok(_)))
 }
 
 /// Ends all faults.
-pub(super) fn repair(world: &World, machines: &[Machine]) {
+pub(super) fn repair(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     heal(world);
     for machine in machines {
         machine.set_clock(0);
         machine.set_slow_disk(false);
-        if let Some(host) = machine.host() {
-            world.pause(host, false);
+        if let Some(process_id) = machine.process_id() {
+            world.pause(process_id, false);
         }
         machine.start();
     }

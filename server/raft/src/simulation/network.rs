@@ -21,40 +21,40 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, body::Body, transport::Channel};
 use tower::{BoxError, Service};
 
-use super::world::{Host, World, world};
+use super::world::{ProcessId, SimulatedWorld, world};
 use crate::network::PeerService;
 
 /// Keep-alive gives a connection up that was cut for so long.
-const BREAKS_AFTER: Duration = Duration::from_secs(4);
-const DIALS_FOR: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A machine's place; it stays the same when its manager is restarted.
-pub(super) type Place = u64;
-type Served = ManagerPeerServer<PeerService>;
+pub(super) type MachineId = u64;
+type PeerServer = ManagerPeerServer<PeerService>;
 
-pub(super) struct Net {
-    state: Mutex<State>,
+pub(super) struct SimulatedNetwork {
+    state: Mutex<NetworkState>,
     changed: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct State {
+struct NetworkState {
     /// Who listens where.
-    listening: BTreeMap<String, (Place, Option<(Host, Served)>)>,
-    places: BTreeMap<Host, Place>,
+    listeners: BTreeMap<String, (MachineId, Option<(ProcessId, PeerServer)>)>,
+    machines: BTreeMap<ProcessId, MachineId>,
     /// Ways that nothing passes.
-    cut: BTreeSet<(Place, Place)>,
+    cut: BTreeSet<(MachineId, MachineId)>,
     /// Machines without power: they do not even refuse.
-    dark: BTreeSet<Place>,
+    powered_off: BTreeSet<MachineId>,
     /// Ways that are slow.
-    slow: BTreeSet<(Place, Place)>,
+    slow: BTreeSet<(MachineId, MachineId)>,
     /// What every message takes on top, because the machines are that far apart.
-    distance: Duration,
+    base_latency: Duration,
     /// How often the connections of a way were reset.
-    resets: BTreeMap<(Place, Place), u64>,
+    resets: BTreeMap<(MachineId, MachineId), u64>,
 }
 
-impl Default for Net {
+impl Default for SimulatedNetwork {
     fn default() -> Self {
         Self {
             state: Mutex::default(),
@@ -63,48 +63,53 @@ impl Default for Net {
     }
 }
 
-impl Net {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SimulatedNetwork {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut NetworkState)) {
         change(&mut self.lock());
         self.changed.send_modify(|count| *count += 1);
     }
 
-    pub(super) fn belongs(&self, host: Host, place: Place) {
-        self.lock().places.insert(host, place);
+    pub(super) fn register_process(&self, process: ProcessId, machine: MachineId) {
+        self.lock().machines.insert(process, machine);
     }
 
-    pub(super) fn listen(&self, address: &str, place: Place, served: Option<(Host, Served)>) {
+    pub(super) fn listen(
+        &self,
+        address: &str,
+        machine: MachineId,
+        server: Option<(ProcessId, PeerServer)>,
+    ) {
         let old = self
             .lock()
-            .listening
-            .insert(address.into(), (place, served));
+            .listeners
+            .insert(address.into(), (machine, server));
         drop(old);
     }
 
-    pub(super) fn set_cut(&self, cut: BTreeSet<(Place, Place)>) {
+    pub(super) fn set_cut(&self, cut: BTreeSet<(MachineId, MachineId)>) {
         self.change(|state| state.cut = cut);
     }
 
-    pub(super) fn set_slow(&self, slow: BTreeSet<(Place, Place)>) {
+    pub(super) fn set_slow(&self, slow: BTreeSet<(MachineId, MachineId)>) {
         self.change(|state| state.slow = slow);
     }
 
-    pub(super) fn set_distance(&self, distance: Duration) {
-        self.change(|state| state.distance = distance);
+    pub(super) fn set_base_latency(&self, base_latency: Duration) {
+        self.change(|state| state.base_latency = base_latency);
     }
 
-    pub(super) fn set_dark(&self, place: Place, dark: bool) {
-        self.change(|state| match dark {
-            true => drop(state.dark.insert(place)),
-            false => drop(state.dark.remove(&place)),
+    pub(super) fn set_powered_off(&self, machine: MachineId, powered_off: bool) {
+        self.change(|state| match powered_off {
+            true => drop(state.powered_off.insert(machine)),
+            false => drop(state.powered_off.remove(&machine)),
         });
     }
 
-    pub(super) fn reset(&self, one: Place, other: Place) {
+    pub(super) fn reset(&self, one: MachineId, other: MachineId) {
         self.change(|state| {
             *state.resets.entry((one, other)).or_default() += 1;
             *state.resets.entry((other, one)).or_default() += 1;
@@ -114,80 +119,83 @@ impl Net {
 
 /// The way between two machines.
 #[derive(Clone, Copy, Debug)]
-struct Way {
-    from: Place,
-    to: Place,
+struct NetworkLink {
+    from: MachineId,
+    to: MachineId,
 }
 
-impl Way {
-    fn back(self) -> Self {
+impl NetworkLink {
+    fn reverse(self) -> Self {
         Self {
             from: self.to,
             to: self.from,
         }
     }
 
-    fn is_cut(self, state: &State) -> bool {
+    fn is_cut(self, state: &NetworkState) -> bool {
         state.cut.contains(&(self.from, self.to))
-            || state.dark.contains(&self.from)
-            || state.dark.contains(&self.to)
+            || state.powered_off.contains(&self.from)
+            || state.powered_off.contains(&self.to)
     }
 
-    fn takes(self, world: &World) -> Duration {
-        let (slow, distance) = {
+    fn latency(self, world: &SimulatedWorld) -> Duration {
+        let (slow, base_latency) = {
             let state = world.net().lock();
-            (state.slow.contains(&(self.from, self.to)), state.distance)
+            (
+                state.slow.contains(&(self.from, self.to)),
+                state.base_latency,
+            )
         };
-        let takes = world.random(|random| match (slow, random.below(0..100)) {
+        let latency = world.random(|random| match (slow, random.in_range(0..100)) {
             (true, _) => random.millis(10..400),
             (false, 0) => random.millis(2..60),
             (false, _) => random.micros(60..1_200),
         });
-        distance + takes
+        base_latency + latency
     }
 
     /// Waits until a message that arrives at `at` is through. True where it met a cut.
-    async fn pass(self, world: &World, at: Duration) -> bool {
+    async fn deliver(self, world: &SimulatedWorld, at: Duration) -> bool {
         world.sleep_until(at).await;
         let mut changed = world.net().changed.subscribe();
-        let mut held = false;
+        let mut was_delayed = false;
         while self.is_cut(&world.net().lock()) {
-            held = true;
+            was_delayed = true;
             if changed.changed().await.is_err() {
                 break;
             }
         }
-        held
+        was_delayed
     }
 
     /// Ends when a connection on this way does not stand any more.
-    async fn breaks(self, world: &World) {
+    async fn broken(self, world: &SimulatedWorld) {
         let key = (self.from, self.to);
         let mut changed = world.net().changed.subscribe();
-        let resets = |state: &State| state.resets.get(&key).copied().unwrap_or(0);
-        let begun = resets(&world.net().lock());
+        let resets = |state: &NetworkState| state.resets.get(&key).copied().unwrap_or(0);
+        let initial_resets = resets(&world.net().lock());
         let mut cut_since = None;
         loop {
             {
                 let state = world.net().lock();
-                if resets(&state) != begun {
+                if resets(&state) != initial_resets {
                     return;
                 }
-                match self.is_cut(&state) || self.back().is_cut(&state) {
+                match self.is_cut(&state) || self.reverse().is_cut(&state) {
                     true => drop(cut_since.get_or_insert(world.elapsed())),
                     false => cut_since = None,
                 }
             }
-            let over = async {
+            let timeout = async {
                 match cut_since {
-                    Some(since) => world.sleep_until(since + BREAKS_AFTER).await,
+                    Some(since) => world.sleep_until(since + KEEP_ALIVE_TIMEOUT).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
                 _ = changed.changed() => {}
-                () = over => return,
+                () = timeout => return,
             }
         }
     }
@@ -197,13 +205,13 @@ impl Way {
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
     Real(Channel),
-    Simulated(Address),
+    Simulated(AddressSource),
 }
 
 #[derive(Clone)]
-pub(crate) struct Address(Arc<dyn Fn() -> String + Send + Sync>);
+pub(crate) struct AddressSource(Arc<dyn Fn() -> String + Send + Sync>);
 
-impl std::fmt::Debug for Address {
+impl std::fmt::Debug for AddressSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&(self.0)())
     }
@@ -211,7 +219,7 @@ impl std::fmt::Debug for Address {
 
 impl Transport {
     pub(crate) fn simulated(address: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        Self::Simulated(Address(Arc::new(address)))
+        Self::Simulated(AddressSource(Arc::new(address)))
     }
 
     pub(crate) async fn connected(address: String) -> Result<Self, BoxError> {
@@ -235,38 +243,46 @@ impl Service<http::Request<Body>> for Transport {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         match self {
             Self::Real(channel) => {
-                let answer = channel.call(request);
-                Box::pin(async move { answer.await.map_err(Into::into) })
+                let response = channel.call(request);
+                Box::pin(async move { response.await.map_err(Into::into) })
             }
-            Self::Simulated(address) => Box::pin(exchange((address.0)(), request)),
+            Self::Simulated(address) => Box::pin(send_request((address.0)(), request)),
         }
     }
 }
 
 /// Who listens there, and the way. As slow in refusing as the network is.
-async fn find(world: &World, address: &str, anew: bool) -> io::Result<(Way, Host, Served)> {
-    let (way, served) = {
+async fn find_listener(
+    world: &SimulatedWorld,
+    address: &str,
+    is_new_connection: bool,
+) -> io::Result<(NetworkLink, ProcessId, PeerServer)> {
+    let (link, server) = {
         let state = world.net().lock();
-        let from = state.places.get(&world.here()).copied().unwrap_or(0);
-        let (to, served) = match state.listening.get(address) {
-            Some((to, served)) => (*to, served.clone()),
+        let from = state
+            .machines
+            .get(&world.current_process())
+            .copied()
+            .unwrap_or(0);
+        let (to, server) = match state.listeners.get(address) {
+            Some((to, server)) => (*to, server.clone()),
             None => return Err(io::ErrorKind::NotFound.into()),
         };
-        (Way { from, to }, served)
+        (NetworkLink { from, to }, server)
     };
     let is_cut = {
         let state = world.net().lock();
-        way.is_cut(&state) || way.back().is_cut(&state)
+        link.is_cut(&state) || link.reverse().is_cut(&state)
     };
-    if is_cut && anew {
-        world.sleep(DIALS_FOR).await;
+    if is_cut && is_new_connection {
+        world.sleep(CONNECT_TIMEOUT).await;
         return Err(io::ErrorKind::TimedOut.into());
     }
-    match served {
-        Some((host, served)) => Ok((way, host, served)),
+    match server {
+        Some((process, server)) => Ok((link, process, server)),
         None => {
             world
-                .sleep(way.takes(world) + way.back().takes(world))
+                .sleep(link.latency(world) + link.reverse().latency(world))
                 .await;
             Err(io::ErrorKind::ConnectionRefused.into())
         }
@@ -276,9 +292,9 @@ async fn find(world: &World, address: &str, anew: bool) -> io::Result<(Way, Host
 /// Whether somebody listens there.
 pub(crate) async fn dial(address: &str) -> io::Result<()> {
     let world = world();
-    let (way, ..) = find(&world, address, true).await?;
+    let (link, ..) = find_listener(&world, address, true).await?;
     world
-        .sleep(way.takes(&world) + way.back().takes(&world))
+        .sleep(link.latency(&world) + link.reverse().latency(&world))
         .await;
     Ok(())
 }
@@ -287,90 +303,93 @@ fn broken() -> Status {
     Status::unavailable("the connection broke")
 }
 
-type Head = (http::response::Parts, Duration, Receiver);
+type ResponseHead = (http::response::Parts, Duration, PipeReceiver);
 
-async fn exchange(
+async fn send_request(
     address: String,
     request: http::Request<Body>,
 ) -> Result<http::Response<Body>, BoxError> {
     let world = world();
-    let here = world.here();
+    let caller = world.current_process();
     // A connection that stands already does not notice a cut at once.
-    let anew = world.random(|random| random.percent(50));
-    let found = find(&world, &address, anew).await;
-    let (way, host, served) = found.map_err(|error| tonic::ConnectError(error.into()))?;
-    let hung_up = CancellationToken::new();
-    let guard = hung_up.clone().drop_guard();
+    let is_new_connection = world.random(|random| random.percent(50));
+    let found = find_listener(&world, &address, is_new_connection).await;
+    let (link, process, server) = found.map_err(|error| tonic::ConnectError(error.into()))?;
+    let cancelled = CancellationToken::new();
+    let guard = cancelled.clone().drop_guard();
     let (parts, body) = request.into_parts();
-    let (sender, receiver) = pipe(way);
+    let (sender, receiver) = pipe(link);
     let sending = pump(sender, body);
-    let stopped = hung_up.clone();
-    world.spawn(here, async move {
+    let stopped = cancelled.clone();
+    world.spawn(caller, async move {
         tokio::select! {
             biased;
             () = stopped.cancelled() => {}
             () = sending => {}
         }
     });
-    let (answer, answered) = oneshot::channel();
+    let (responder, response) = oneshot::channel();
     let request = http::Request::from_parts(parts, receiver.body(None));
-    let arrives = world.elapsed() + way.takes(&world);
-    world.spawn(host, serve(way, served, request, arrives, hung_up, answer));
+    let arrival = world.elapsed() + link.latency(&world);
+    world.spawn(
+        process,
+        serve(link, server, request, arrival, cancelled, responder),
+    );
     let waited = async {
-        match answered.await {
-            Ok((parts, arrives, receiver)) => {
-                way.back().pass(&world, arrives).await;
+        match response.await {
+            Ok((parts, arrival, receiver)) => {
+                link.reverse().deliver(&world, arrival).await;
                 Ok((parts, receiver))
             }
             // The process at the other end is gone; its kernel says so.
             Err(_) => {
-                let arrives = world.elapsed() + way.back().takes(&world);
-                way.back().pass(&world, arrives).await;
+                let arrival = world.elapsed() + link.reverse().latency(&world);
+                link.reverse().deliver(&world, arrival).await;
                 Err(broken())
             }
         }
     };
     tokio::select! {
         biased;
-        done = waited => {
-            let (parts, receiver) = done?;
+        result = waited => {
+            let (parts, receiver) = result?;
             Ok(http::Response::from_parts(parts, receiver.body(Some(guard))))
         }
-        () = way.breaks(&world) => Err(broken().into()),
+        () = link.broken(&world) => Err(broken().into()),
     }
 }
 
 /// On the other machine.
 async fn serve(
-    way: Way,
-    mut served: Served,
+    link: NetworkLink,
+    mut server: PeerServer,
     request: http::Request<Body>,
-    arrives: Duration,
-    hung_up: CancellationToken,
-    answer: oneshot::Sender<Head>,
+    arrival: Duration,
+    cancelled: CancellationToken,
+    responder: oneshot::Sender<ResponseHead>,
 ) {
     let world = world();
     let work = async {
-        way.pass(&world, arrives).await;
-        world.note(
+        link.deliver(&world, arrival).await;
+        world.record(
             "call",
-            &[way.from, way.to, request.uri().path().len() as u64],
+            &[link.from, link.to, request.uri().path().len() as u64],
         );
-        let Ok(response) = served.call(request).await;
+        let Ok(response) = server.call(request).await;
         let (parts, body) = response.into_parts();
-        let (sender, receiver) = pipe(way.back());
-        let arrives = world.elapsed() + way.back().takes(&world);
-        if answer.send((parts, arrives, receiver)).is_ok() {
+        let (sender, receiver) = pipe(link.reverse());
+        let arrival = world.elapsed() + link.reverse().latency(&world);
+        if responder.send((parts, arrival, receiver)).is_ok() {
             pump(sender, body).await;
         }
     };
     let ends = async {
         tokio::select! {
             biased;
-            () = hung_up.cancelled() => {
-                way.pass(&world, world.elapsed() + way.takes(&world)).await;
+            () = cancelled.cancelled() => {
+                link.deliver(&world, world.elapsed() + link.latency(&world)).await;
             }
-            () = way.breaks(&world) => {}
+            () = link.broken(&world) => {}
         }
     };
     tokio::select! {
@@ -380,58 +399,58 @@ async fn serve(
     }
 }
 
-enum Piece {
+enum StreamItem {
     Frame(Frame<Bytes>),
     End,
 }
 
-struct Sender {
-    way: Way,
+struct PipeSender {
+    link: NetworkLink,
     last: Duration,
-    pieces: mpsc::UnboundedSender<(Duration, Piece)>,
+    items: mpsc::UnboundedSender<(Duration, StreamItem)>,
 }
 
-struct Receiver {
-    way: Way,
+struct PipeReceiver {
+    link: NetworkLink,
     /// Nothing more arrives before. What lay behind a cut is sent again from the first segment on, and TCP waits for the
     /// acknowledgement of that one before it sends the rest.
     not_before: Duration,
-    pieces: mpsc::UnboundedReceiver<(Duration, Piece)>,
+    items: mpsc::UnboundedReceiver<(Duration, StreamItem)>,
 }
 
-fn pipe(way: Way) -> (Sender, Receiver) {
+fn pipe(link: NetworkLink) -> (PipeSender, PipeReceiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let sender = Sender {
-        way,
+    let sender = PipeSender {
+        link,
         last: Duration::ZERO,
-        pieces: sender,
+        items: sender,
     };
-    let receiver = Receiver {
-        way,
+    let receiver = PipeReceiver {
+        link,
         not_before: Duration::ZERO,
-        pieces: receiver,
+        items: receiver,
     };
     (sender, receiver)
 }
 
 /// Sends what there is until its end. Ended before, it leaves a broken connection.
-async fn pump(mut sender: Sender, mut body: Body) {
+async fn pump(mut sender: PipeSender, mut body: Body) {
     let world = world();
     loop {
-        let (piece, ends) = match body.frame().await {
-            Some(Ok(frame)) => (Piece::Frame(frame), false),
+        let (item, ends) = match body.frame().await {
+            Some(Ok(frame)) => (StreamItem::Frame(frame), false),
             Some(Err(_)) => return,
-            None => (Piece::End, true),
+            None => (StreamItem::End, true),
         };
-        let at = world.elapsed() + sender.way.takes(&world);
+        let at = world.elapsed() + sender.link.latency(&world);
         sender.last = sender.last.max(at);
-        if sender.pieces.send((sender.last, piece)).is_err() || ends {
+        if sender.items.send((sender.last, item)).is_err() || ends {
             return;
         }
     }
 }
 
-impl Receiver {
+impl PipeReceiver {
     fn body(self, guard: Option<DropGuard>) -> Body {
         Body::new(StreamBody::new(Box::pin(self.frames(guard))))
     }
@@ -443,32 +462,32 @@ impl Receiver {
         stream::unfold(Some((self, guard)), |state| async move {
             let (mut receiver, guard) = state?;
             let world = world();
-            let way = receiver.way;
-            let (pieces, not_before) = (&mut receiver.pieces, &mut receiver.not_before);
+            let link = receiver.link;
+            let (items, not_before) = (&mut receiver.items, &mut receiver.not_before);
             let next = async {
-                let piece = pieces.recv().await;
-                let (arrives, piece) = match piece {
-                    Some((arrives, piece)) => (arrives, Some(piece)),
-                    None => (world.elapsed() + way.takes(&world), None),
+                let item = items.recv().await;
+                let (arrival, item) = match item {
+                    Some((arrival, item)) => (arrival, Some(item)),
+                    None => (world.elapsed() + link.latency(&world), None),
                 };
-                if way.pass(&world, arrives.max(*not_before)).await {
-                    let round_trip = way.back().takes(&world) + way.takes(&world);
+                if link.deliver(&world, arrival.max(*not_before)).await {
+                    let round_trip = link.reverse().latency(&world) + link.latency(&world);
                     *not_before = world.elapsed() + round_trip;
                 }
-                piece
+                item
             };
-            let piece = tokio::select! {
+            let item = tokio::select! {
                 biased;
-                piece = next => piece,
-                () = way.breaks(&world) => None,
+                item = next => item,
+                () = link.broken(&world) => None,
             };
-            match piece {
-                Some(Piece::Frame(frame)) => {
+            match item {
+                Some(StreamItem::Frame(frame)) => {
                     let bytes = frame.data_ref().map_or(0, |it| it.len() as u64);
-                    world.note("frame", &[way.from, way.to, bytes]);
+                    world.record("frame", &[link.from, link.to, bytes]);
                     Some((Ok(frame), Some((receiver, guard))))
                 }
-                Some(Piece::End) => None,
+                Some(StreamItem::End) => None,
                 None => Some((Err(broken()), None)),
             }
         })

@@ -4,9 +4,9 @@ use rand_core::TryRng;
 
 /// SplitMix64: small, and the same on every machine.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct SeededRng(u64);
 
-impl Random {
+impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -20,36 +20,36 @@ impl Random {
     }
 
     /// One of the numbers of `range`, which is not empty.
-    pub(super) fn below(&mut self, range: Range<u64>) -> u64 {
+    pub(super) fn in_range(&mut self, range: Range<u64>) -> u64 {
         range.start + self.next() % (range.end - range.start)
     }
 
     /// True in `percent` of a hundred cases.
     pub(super) fn percent(&mut self, percent: u64) -> bool {
-        self.below(0..100) < percent
+        self.in_range(0..100) < percent
     }
 
     pub(crate) fn micros(&mut self, range: Range<u64>) -> Duration {
-        Duration::from_micros(self.below(range))
+        Duration::from_micros(self.in_range(range))
     }
 
     pub(super) fn millis(&mut self, range: Range<u64>) -> Duration {
         self.micros(range.start * 1000..range.end * 1000)
     }
 
-    pub(super) fn one_of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(0..all.len() as u64) as usize]
+    pub(super) fn choose<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.in_range(0..items.len() as u64) as usize]
     }
 
-    pub(super) fn shuffle<T>(&mut self, all: &mut [T]) {
-        for last in (1..all.len()).rev() {
-            let other = self.below(0..last as u64 + 1) as usize;
-            all.swap(last, other);
+    pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            let other = self.in_range(0..last as u64 + 1) as usize;
+            items.swap(last, other);
         }
     }
 }
 
-impl TryRng for Random {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {

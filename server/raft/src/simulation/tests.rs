@@ -1,4 +1,4 @@
-mod promised;
+mod timer_guarantees;
 
 use std::{
     sync::{
@@ -9,50 +9,56 @@ use std::{
 };
 
 use super::{
-    forming::{Victim, run_disturbed, run_interrupted},
-    late_answer::run_with_late_answer,
+    forming::{WipeTarget, run_forming_with_faults, run_interrupted},
     late_apply::run_with_late_apply,
-    run::{Outcome, run, run_with_exchanges, run_with_lost_entries, run_with_lost_join},
+    late_response::run_with_late_response,
+    run::{
+        SimulationOutcome, run, run_with_lost_entries, run_with_lost_join, run_with_replacements,
+    },
 };
-use crate::planted::{Bug, PLANTED};
+use crate::planted_bugs::{PlantedBug, SIMULATED_BUG};
 
 /// While somebody works on it. A whole test run lives five times as many lives of each kind (`KRAKEND_SIM_TIMES`).
 const SEEDS: u64 = 100;
 const THREADS: usize = 2;
 /// Within so many seeds each planted bug has to be found.
-const FOUND_WITHIN: u64 = 400;
+const MAX_SEEDS_PER_BUG: u64 = 400;
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
     Some(text.parse().expect("a number"))
 }
 
 /// What many seeds came to.
 #[derive(Default)]
-struct Summary {
+struct SimulationSummary {
     events: u64,
-    took: Duration,
+    elapsed: Duration,
     /// The first seed that fails.
-    failure: Option<(u64, Outcome)>,
+    failure: Option<(u64, SimulationOutcome)>,
 }
 
-type Life = fn(u64) -> Outcome;
+type ScenarioFn = fn(u64) -> SimulationOutcome;
 
 /// Runs seeds on all cores until one fails.
-fn first_failure(seeds: std::ops::Range<u64>, bug: Option<Bug>, life: Life) -> Summary {
+fn first_failure(
+    seeds: std::ops::Range<u64>,
+    bug: Option<PlantedBug>,
+    scenario: ScenarioFn,
+) -> SimulationSummary {
     let next = AtomicU64::new(seeds.start);
-    let summary = Mutex::new(Summary::default());
-    let look = || {
-        PLANTED.set(bug);
+    let summary = Mutex::new(SimulationSummary::default());
+    let worker = || {
+        SIMULATED_BUG.set(bug);
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
             }
-            let outcome = life(seed);
+            let outcome = scenario(seed);
             let mut summary = summary.lock().expect("no panic");
             summary.events += outcome.trace.events;
-            summary.took += outcome.took;
+            summary.elapsed += outcome.elapsed;
             let is_first = summary.failure.as_ref().is_none_or(|(it, _)| seed < *it);
             if outcome.result.is_err() && is_first {
                 next.store(seeds.end, Ordering::Relaxed);
@@ -62,7 +68,7 @@ fn first_failure(seeds: std::ops::Range<u64>, bug: Option<Bug>, life: Life) -> S
     };
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
-            scope.spawn(look);
+            scope.spawn(worker);
         }
     });
     summary.into_inner().expect("no panic")
@@ -74,85 +80,87 @@ fn the_same_seed_gives_the_same_run() {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first.trace.hash(), second.trace.hash(), "seed {seed}");
         assert_eq!(first.trace.events, second.trace.events, "seed {seed}");
-        assert_eq!(first.took, second.took, "seed {seed}");
+        assert_eq!(first.elapsed, second.elapsed, "seed {seed}");
     }
     assert_ne!(run(1).trace.hash(), run(3).trace.hash(), "the seed decides");
 }
 
 /// `KRAKEND_SIM_SEEDS` says how many, `KRAKEND_SIM_SEED` from which on; one alone is told event by event.
-fn hold(usual: u64, life: Life) {
-    let usual = usual * number("KRAKEND_SIM_TIMES").unwrap_or(1);
-    let first = number("KRAKEND_SIM_SEED");
-    let count = number("KRAKEND_SIM_SEEDS").unwrap_or(first.map_or(usual, |_| 1));
+fn assert_seeds_pass(default_count: u64, scenario: ScenarioFn) {
+    let default_count = default_count * env_number("KRAKEND_SIM_TIMES").unwrap_or(1);
+    let first = env_number("KRAKEND_SIM_SEED");
+    let count = env_number("KRAKEND_SIM_SEEDS").unwrap_or(first.map_or(default_count, |_| 1));
     let first = first.unwrap_or(0);
     if count == 1 {
-        let outcome = life(first);
-        outcome.trace.told().for_each(|line| println!("{line}"));
-        assert!(outcome.result.is_ok(), "{}", outcome.tell(first));
+        let outcome = scenario(first);
+        outcome.trace.lines().for_each(|line| println!("{line}"));
+        assert!(outcome.result.is_ok(), "{}", outcome.failure_report(first));
         return;
     }
-    let begun = Instant::now();
-    let summary = first_failure(first..first + count, None, life);
+    let started = Instant::now();
+    let summary = first_failure(first..first + count, None, scenario);
     if let Some((seed, outcome)) = summary.failure {
-        panic!("{}", outcome.tell(seed));
+        panic!("{}", outcome.failure_report(seed));
     }
     println!(
         "{count} seeds from {first}: {} events in {:.0?} of simulated time, {:.1?} of real time",
         summary.events,
-        summary.took,
-        begun.elapsed()
+        summary.elapsed,
+        started.elapsed()
     );
 }
 
 #[test]
 fn no_seed_breaks_a_group() {
-    hold(SEEDS, run);
+    assert_seeds_pass(SEEDS, run);
 }
 
 /// Right after it has noted the group, and mostly before the first entry is on disk.
 #[test]
 fn a_group_forms_when_the_one_that_begins_it_dies() {
-    hold(4, |seed| run_interrupted(seed, Victim::Initiator));
-    hold(4, |seed| run_interrupted(seed, Victim::Another));
+    assert_seeds_pass(4, |seed| run_interrupted(seed, WipeTarget::Initiator));
+    assert_seeds_pass(4, |seed| run_interrupted(seed, WipeTarget::Another));
 }
 
 #[test]
 fn one_group_forms_whatever_breaks_meanwhile() {
-    hold(20, run_disturbed);
+    assert_seeds_pass(20, run_forming_with_faults);
 }
 
 #[test]
 fn a_manager_whose_state_is_ahead_of_its_log_starts_again() {
-    hold(2, run_with_lost_entries);
+    assert_seeds_pass(2, run_with_lost_entries);
 }
 
 #[test]
 fn a_newcomer_asks_again_when_the_entry_that_let_it_in_is_lost() {
-    hold(2, run_with_lost_join);
+    assert_seeds_pass(2, run_with_lost_join);
 }
 
 #[test]
 fn whoever_is_removed_or_loses_its_disk_is_replaced() {
-    hold(2, run_with_exchanges);
+    assert_seeds_pass(2, run_with_replacements);
 }
 
 #[test]
-fn a_leader_that_stood_still_is_confirmed_by_no_old_answer() {
-    hold(2, run_with_late_answer);
+fn a_paused_leader_is_not_confirmed_by_outdated_responses() {
+    assert_seeds_pass(2, run_with_late_response);
 }
 
 #[test]
-fn no_read_shows_less_than_one_before_it_where_the_leader_applies_late() {
-    hold(2, run_with_late_apply);
+fn reads_never_go_backwards_when_the_leader_applies_late() {
+    assert_seeds_pass(2, run_with_late_apply);
 }
 
 /// Silence means something only where a bug is found.
 mod planted {
-    use super::{Bug, FOUND_WITHIN, PLANTED, first_failure, run, run_with_late_answer};
+    use super::{
+        MAX_SEEDS_PER_BUG, PlantedBug, SIMULATED_BUG, first_failure, run, run_with_late_response,
+    };
 
-    fn is_found(bug: Bug) {
-        let found = first_failure(0..FOUND_WITHIN, Some(bug), run).failure;
-        let (seed, outcome) = found.unwrap_or_else(|| panic!("{bug:?} is not found"));
+    fn assert_found(bug: PlantedBug) {
+        let failure = first_failure(0..MAX_SEEDS_PER_BUG, Some(bug), run).failure;
+        let (seed, outcome) = failure.unwrap_or_else(|| panic!("{bug:?} is not found"));
         let reason = outcome.result.unwrap_err();
         println!("{bug:?} is found by seed {seed}: {reason}");
     }
@@ -161,9 +169,9 @@ mod planted {
     #[test]
     fn heartbeats_that_are_believed_are_found() {
         for seed in 0..5 {
-            PLANTED.set(Some(Bug::HeartbeatsBelieved));
-            let outcome = run_with_late_answer(seed);
-            PLANTED.set(None);
+            SIMULATED_BUG.set(Some(PlantedBug::HeartbeatsBelieved));
+            let outcome = run_with_late_response(seed);
+            SIMULATED_BUG.set(None);
             let reason = outcome.result.expect_err("it is found");
             assert!(reason.starts_with("linearizable reads"), "{reason}");
             println!("HeartbeatsBelieved is found with seed {seed}: {reason}");
@@ -172,36 +180,36 @@ mod planted {
 
     #[test]
     fn a_vote_that_is_not_on_disk_is_found() {
-        is_found(Bug::VoteNotPersisted);
+        assert_found(PlantedBug::VoteNotPersisted);
     }
 
     #[test]
     fn an_acknowledgement_before_the_fsync_is_found() {
-        is_found(Bug::AckBeforeFsync);
+        assert_found(PlantedBug::AckBeforeFsync);
     }
 
     #[test]
     fn a_read_without_a_read_index_is_found() {
-        is_found(Bug::ReadWithoutReadIndex);
+        assert_found(PlantedBug::ReadWithoutReadIndex);
     }
 
     #[test]
     fn a_deposed_leader_that_is_confirmed_is_found() {
-        is_found(Bug::VotesNotAsked);
+        assert_found(PlantedBug::VotesNotAsked);
     }
 
     #[test]
     fn an_entry_that_is_applied_twice_is_found() {
-        is_found(Bug::ApplyTwice);
+        assert_found(PlantedBug::ApplyTwice);
     }
 
     #[test]
     fn a_forgotten_idempotency_key_is_found() {
-        is_found(Bug::IdempotencyForgotten);
+        assert_found(PlantedBug::IdempotencyForgotten);
     }
 
     #[test]
     fn a_precondition_that_is_ignored_is_found() {
-        is_found(Bug::PreconditionIgnored);
+        assert_found(PlantedBug::PreconditionIgnored);
     }
 }

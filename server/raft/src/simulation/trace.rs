@@ -1,22 +1,22 @@
 use std::time::Duration;
 
 /// Lines that are kept for whoever looks at a failure.
-const KEEP: usize = 100_000;
+const MAX_LINES: usize = 100_000;
 
 /// What happened, as one number, and the newest of it in words.
 #[derive(Debug, Default)]
-pub(crate) struct Trace {
+pub(crate) struct EventTrace {
     hash: u64,
     /// Everything that was run, sent, written or applied.
     pub events: u64,
-    told: std::collections::VecDeque<String>,
+    lines: std::collections::VecDeque<String>,
 }
 
-impl Trace {
+impl EventTrace {
     /// Takes an event into the hash (FNV-1a, word by word).
-    pub(super) fn note(&mut self, what: &str, numbers: &[u64]) {
+    pub(super) fn record(&mut self, event: &str, numbers: &[u64]) {
         self.events += 1;
-        for byte in what.bytes() {
+        for byte in event.bytes() {
             self.mix(u64::from(byte));
         }
         for number in numbers {
@@ -24,17 +24,17 @@ impl Trace {
         }
     }
 
-    fn mix(&mut self, word: u64) {
-        let mixed = (self.hash ^ word).wrapping_mul(0x0000_0100_0000_01b3);
+    fn mix(&mut self, value: u64) {
+        let mixed = (self.hash ^ value).wrapping_mul(0x0000_0100_0000_01b3);
         self.hash = mixed ^ (mixed >> 29);
     }
 
-    pub(super) fn tell(&mut self, now: Duration, what: &str, numbers: &[u64]) {
-        if self.told.len() == KEEP {
-            self.told.pop_front();
+    pub(super) fn log(&mut self, now: Duration, event: &str, numbers: &[u64]) {
+        if self.lines.len() == MAX_LINES {
+            self.lines.pop_front();
         }
-        self.told
-            .push_back(format!("{now:>12.6?} {what} {numbers:?}"));
+        self.lines
+            .push_back(format!("{now:>12.6?} {event} {numbers:?}"));
     }
 
     /// The same seed gives the same number.
@@ -43,7 +43,7 @@ impl Trace {
     }
 
     /// The newest events in words, oldest first.
-    pub(crate) fn told(&self) -> impl Iterator<Item = &String> {
-        self.told.iter()
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &String> {
+        self.lines.iter()
     }
 }

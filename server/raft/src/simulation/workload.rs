@@ -6,32 +6,32 @@ use bytes::Bytes;
 use krakend_domain::{Command, CommandError, CommandOutput, Digest, FleetName, VersionPublication};
 
 use super::{
-    checks::{Acknowledged, newest},
-    machine::Machine,
-    world::{World, world},
+    invariants::{AcknowledgedWrite, newest_version},
+    machine::SimulatedMachine,
+    world::{SimulatedWorld, world},
 };
 use crate::{error::ProposeError, rt::Instant};
 
-const WITHIN: Duration = Duration::from_millis(2_500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Runs until it is told to stop.
-pub(super) struct Client {
-    pub machines: Arc<Vec<Machine>>,
+pub(super) struct SimulatedClient {
+    pub machines: Arc<Vec<SimulatedMachine>>,
     pub stop: Arc<std::sync::atomic::AtomicBool>,
     /// Its operations are numbered from here.
-    pub first: u64,
+    pub first_operation: u64,
 }
 
-impl Client {
+impl SimulatedClient {
     pub(super) async fn run(self) {
         let world = world();
-        let mut operation = self.first;
+        let mut operation = self.first_operation;
         // The newest version that it knows of.
         let mut parent = None;
         while !self.stop.load(std::sync::atomic::Ordering::Relaxed) {
             let pause = world.random(|random| random.millis(5..140));
             world.sleep(pause).await;
-            let machine = self.any(&world);
+            let machine = self.random_machine(&world);
             if world.random(|random| random.percent(40)) {
                 if let Some(newest) = read(&world, &machine).await {
                     parent = newest;
@@ -39,58 +39,68 @@ impl Client {
                 continue;
             }
             operation += 1;
-            let keyed = world.random(|random| random.percent(50));
-            let asked = Asked {
+            let is_idempotent = world.random(|random| random.percent(50));
+            let request = PublishRequest {
                 operation,
                 parent,
-                keyed,
+                is_idempotent,
             };
-            parent = self.publish(&world, asked, machine).await.unwrap_or(parent);
+            parent = self
+                .publish(&world, request, machine)
+                .await
+                .unwrap_or(parent);
         }
     }
 
     /// One publication through `machine`; true when it was acknowledged.
-    pub(super) async fn write(&self, asked: Asked, machine: Machine) -> bool {
-        self.publish(&world(), asked, machine).await == Some(Some(asked.digest()))
+    pub(super) async fn write(&self, request: PublishRequest, machine: SimulatedMachine) -> bool {
+        self.publish(&world(), request, machine).await == Some(Some(request.digest()))
     }
 
-    fn any(&self, world: &World) -> Machine {
-        world.random(|random| random.one_of(&self.machines).clone())
+    fn random_machine(&self, world: &SimulatedWorld) -> SimulatedMachine {
+        world.random(|random| random.choose(&self.machines).clone())
     }
 
     /// Returns the newest version where it has learnt that.
     async fn publish(
         &self,
-        world: &World,
-        asked: Asked,
-        machine: Machine,
+        world: &SimulatedWorld,
+        request: PublishRequest,
+        machine: SimulatedMachine,
     ) -> Option<Option<Digest>> {
-        let since = world.checks().known();
-        world.checks().will_follow(asked.operation, asked.parent);
+        let min_index = world.invariants().observed_index();
+        world
+            .invariants()
+            .record_parent(request.operation, request.parent);
         let mut machine = machine;
         for _ in 0..4 {
-            match propose(&machine, asked.command()).await {
-                Told::Done(index, CommandOutput::Published { number, digest, .. }) => {
-                    let done = Acknowledged { number, index };
-                    world.checks().was_done(asked.operation, since, done);
+            match propose(&machine, request.command()).await {
+                WriteOutcome::Done(index, CommandOutput::Published { number, digest, .. }) => {
+                    let write = AcknowledgedWrite { number, index };
+                    world
+                        .invariants()
+                        .record_acknowledged(request.operation, min_index, write);
                     return Some(Some(digest));
                 }
-                Told::Done(_, other) => {
-                    world.fail(format!("writes: {} is answered {other:?}", asked.operation));
+                WriteOutcome::Done(_, other) => {
+                    world.fail(format!(
+                        "writes: {} is answered {other:?}",
+                        request.operation
+                    ));
                     return None;
                 }
-                Told::Refused(current) => {
-                    world.checks().was_refused(asked.operation);
+                WriteOutcome::Rejected(current) => {
+                    world.invariants().record_rejected(request.operation);
                     return current;
                 }
-                Told::Unknown if asked.keyed => {
+                WriteOutcome::Indeterminate if request.is_idempotent => {
                     world.sleep(Duration::from_millis(50)).await;
-                    machine = self.any(world);
+                    machine = self.random_machine(world);
                 }
-                Told::Unknown => return None,
-                Told::NothingDone if asked.keyed => return None,
-                Told::NothingDone => {
-                    world.checks().was_refused(asked.operation);
+                WriteOutcome::Indeterminate => return None,
+                WriteOutcome::NotWritten if request.is_idempotent => return None,
+                WriteOutcome::NotWritten => {
+                    world.invariants().record_rejected(request.operation);
                     return None;
                 }
             }
@@ -101,14 +111,14 @@ impl Client {
 
 /// A publication that a client wants.
 #[derive(Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct PublishRequest {
     pub operation: u64,
     pub parent: Option<Digest>,
     /// With a key, so that it may be repeated.
-    pub keyed: bool,
+    pub is_idempotent: bool,
 }
 
-impl Asked {
+impl PublishRequest {
     fn digest(&self) -> Digest {
         let mut digest = [0; 32];
         digest[..8].copy_from_slice(&self.operation.to_be_bytes());
@@ -125,7 +135,7 @@ impl Asked {
             author: self.operation.to_string(),
             message: String::new(),
         });
-        match self.keyed {
+        match self.is_idempotent {
             false => publish,
             true => Command::Idempotent {
                 key: self.operation.to_string(),
@@ -137,53 +147,62 @@ impl Asked {
 }
 
 /// What a client knows of its write.
-enum Told {
+enum WriteOutcome {
     Done(u64, CommandOutput),
     /// Never done; the newest version where the answer says it.
-    Refused(Option<Option<Digest>>),
-    NothingDone,
-    Unknown,
+    Rejected(Option<Option<Digest>>),
+    NotWritten,
+    Indeterminate,
 }
 
-async fn propose(machine: &Machine, command: Command) -> Told {
+async fn propose(machine: &SimulatedMachine, command: Command) -> WriteOutcome {
     if machine.group().is_none() {
-        return Told::NothingDone;
+        return WriteOutcome::NotWritten;
     }
-    let asked = machine.ask(2 * WITHIN, |group| async move {
-        group.propose(command, Instant::now() + WITHIN).await
+    let request = machine.call(2 * REQUEST_TIMEOUT, |group| async move {
+        group
+            .propose(command, Instant::now() + REQUEST_TIMEOUT)
+            .await
     });
     // A manager that died, or stands still, leaves its client without an answer.
-    let Some(answer) = asked.await else {
-        return Told::Unknown;
+    let Some(response) = request.await else {
+        return WriteOutcome::Indeterminate;
     };
-    match answer {
-        Ok(done) => match done.applied {
+    match response {
+        Ok(proposal) => match proposal.applied {
             CommandOutput::Replayed { index, result } => match *result {
-                Ok(applied) => Told::Done(index, applied),
-                Err(rejected) => Told::Refused(current(&rejected)),
+                Ok(applied) => WriteOutcome::Done(index, applied),
+                Err(rejected) => WriteOutcome::Rejected(current_version(&rejected)),
             },
-            applied => Told::Done(done.index, applied),
+            applied => WriteOutcome::Done(proposal.index, applied),
         },
-        Err(ProposeError::Rejected { rejected, .. }) => Told::Refused(current(&rejected)),
-        Err(error) if error.is_indeterminate() => Told::Unknown,
-        Err(_) => Told::NothingDone,
+        Err(ProposeError::Rejected { rejected, .. }) => {
+            WriteOutcome::Rejected(current_version(&rejected))
+        }
+        Err(error) if error.is_indeterminate() => WriteOutcome::Indeterminate,
+        Err(_) => WriteOutcome::NotWritten,
     }
 }
 
-fn current(rejected: &CommandError) -> Option<Option<Digest>> {
+fn current_version(rejected: &CommandError) -> Option<Option<Digest>> {
     match rejected {
-        CommandError::StaleParent { current } => Some(current.map(|(_, digest)| digest)),
+        CommandError::StaleParent {
+            current: current_version,
+        } => Some(current_version.map(|(_, digest)| digest)),
         _ => None,
     }
 }
 
 /// The newest version, where the read was answered.
-pub(super) async fn read(world: &World, machine: &Machine) -> Option<Option<Digest>> {
-    let since = world.checks().known();
-    let asked = machine.ask(2 * WITHIN, |group| async move {
-        group.linearizable(Instant::now() + WITHIN).await
+pub(super) async fn read(
+    world: &SimulatedWorld,
+    machine: &SimulatedMachine,
+) -> Option<Option<Digest>> {
+    let min_index = world.invariants().observed_index();
+    let request = machine.call(2 * REQUEST_TIMEOUT, |group| async move {
+        group.linearizable(Instant::now() + REQUEST_TIMEOUT).await
     });
-    let view = asked.await?.ok()?;
-    world.checks().was_read(since, &view);
-    Some(newest(&view.state).map(|(_, digest)| digest))
+    let view = request.await?.ok()?;
+    world.invariants().record_read(min_index, &view);
+    Some(newest_version(&view.state).map(|(_, digest)| digest))
 }

@@ -15,9 +15,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Random, Trace, checks::Checks, network::Net};
+use super::{EventTrace, SeededRng, invariants::InvariantChecker, network::SimulatedNetwork};
 
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
+type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 type TaskId = u64;
 
 /// More rounds than anything sensible takes.
@@ -25,12 +25,12 @@ const MAX_ROUNDS: u64 = 100_000;
 
 /// One run of a manager's process. Host 0 is the world outside: network, clients, faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Host(pub u64);
+pub(crate) struct ProcessId(pub u64);
 
-pub(super) const OUTSIDE: Host = Host(0);
+pub(super) const HARNESS: ProcessId = ProcessId(0);
 
 thread_local! {
-    static CURRENT: RefCell<Option<World>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<SimulatedWorld>> = const { RefCell::new(None) };
 }
 
 /// Whether this thread is inside a simulation.
@@ -39,53 +39,53 @@ pub(crate) fn is_running() -> bool {
 }
 
 /// The simulation that this thread is inside of.
-pub(crate) fn world() -> World {
+pub(crate) fn world() -> SimulatedWorld {
     let world = CURRENT.with_borrow(Clone::clone);
     world.expect("inside a simulation")
 }
 
 /// A simulation. Clones are the same one.
 #[derive(Clone)]
-pub(crate) struct World {
-    state: Arc<Mutex<State>>,
+pub(crate) struct SimulatedWorld {
+    state: Arc<Mutex<SchedulerState>>,
     ready: Arc<Mutex<BTreeSet<TaskId>>>,
     /// What the clock of the simulation counts from; only differences are ever looked at.
-    began: Instant,
-    net: Arc<Net>,
-    checks: Arc<Checks>,
+    origin: Instant,
+    net: Arc<SimulatedNetwork>,
+    invariants: Arc<InvariantChecker>,
 }
 
-struct State {
+struct SchedulerState {
     now: Duration,
-    random: Random,
-    trace: Trace,
-    tasks: BTreeMap<TaskId, Task>,
+    random: SeededRng,
+    trace: EventTrace,
+    tasks: BTreeMap<TaskId, SimulatedTask>,
     timers: BTreeMap<(Duration, u64), Waker>,
     /// Tasks and timers that there have been.
-    counted: u64,
+    last_id: u64,
     /// Whose task is running.
-    here: Host,
-    paused: BTreeSet<Host>,
-    ended: BTreeSet<Host>,
+    current_process: ProcessId,
+    paused: BTreeSet<ProcessId>,
+    killed: BTreeSet<ProcessId>,
     /// Rounds without any time passing.
     rounds: u64,
     /// The first thing that went wrong.
     failure: Option<String>,
 }
 
-struct Task {
-    host: Host,
+struct SimulatedTask {
+    process: ProcessId,
     waker: Waker,
     /// Absent while it runs.
-    work: Option<Work>,
+    future: Option<TaskFuture>,
 }
 
-struct Woken {
+struct TaskWaker {
     id: TaskId,
     ready: Arc<Mutex<BTreeSet<TaskId>>>,
 }
 
-impl Wake for Woken {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         lock(&self.ready).insert(self.id);
     }
@@ -95,35 +95,35 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl World {
+impl SimulatedWorld {
     /// Runs `main` to its end, and says how often anything was run, what went by, and what went wrong.
     pub(super) fn run(
         seed: u64,
         main: impl Future<Output = ()> + Send + 'static,
-    ) -> (Trace, Duration, Result<(), String>) {
+    ) -> (EventTrace, Duration, Result<(), String>) {
         let world = Self {
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(SchedulerState {
                 now: Duration::ZERO,
-                random: Random::new(seed),
-                trace: Trace::default(),
+                random: SeededRng::new(seed),
+                trace: EventTrace::default(),
                 tasks: BTreeMap::new(),
                 timers: BTreeMap::new(),
-                counted: 0,
-                here: OUTSIDE,
+                last_id: 0,
+                current_process: HARNESS,
                 paused: BTreeSet::new(),
-                ended: BTreeSet::new(),
+                killed: BTreeSet::new(),
                 rounds: 0,
                 failure: None,
             })),
             ready: Arc::default(),
-            began: Instant::now(),
+            origin: Instant::now(),
             net: Arc::default(),
-            checks: Arc::default(),
+            invariants: Arc::default(),
         };
         CURRENT.set(Some(world.clone()));
-        let main = world.spawn(OUTSIDE, main);
-        while world.failure().is_none() && world.has(main) && world.round() {}
-        if world.has(main) && world.failure().is_none() {
+        let main = world.spawn(HARNESS, main);
+        while world.failure().is_none() && world.has_task(main) && world.run_round() {}
+        if world.has_task(main) && world.failure().is_none() {
             world.fail("nothing can run any more, and nothing is waited for".into());
         }
         let tasks = std::mem::take(&mut lock(&world.state).tasks);
@@ -137,10 +137,10 @@ impl World {
     }
 
     /// Runs what is awake, else lets time pass to the next timer. False: there is neither.
-    fn round(&self) -> bool {
+    fn run_round(&self) -> bool {
         let batch = self.batch();
         if batch.is_empty() {
-            return self.pass_time();
+            return self.advance_time();
         }
         for id in batch {
             self.poll(id);
@@ -155,14 +155,14 @@ impl World {
         let mut state = lock(&self.state);
         state.rounds += 1;
         if state.rounds > MAX_ROUNDS {
-            let here = format!("something runs for ever at {:?}", state.now);
-            state.failure.get_or_insert(here);
+            let message = format!("something runs for ever at {:?}", state.now);
+            state.failure.get_or_insert(message);
             return Vec::new();
         }
         let mut ready = lock(&self.ready);
         ready.retain(|id| state.tasks.contains_key(id));
-        let runs = |id: &TaskId| !state.paused.contains(&state.tasks[id].host);
-        let mut batch: Vec<TaskId> = ready.iter().copied().filter(runs).collect();
+        let is_runnable = |id: &TaskId| !state.paused.contains(&state.tasks[id].process);
+        let mut batch: Vec<TaskId> = ready.iter().copied().filter(is_runnable).collect();
         for id in &batch {
             ready.remove(id);
         }
@@ -171,26 +171,28 @@ impl World {
     }
 
     fn poll(&self, id: TaskId) {
-        let (mut work, waker) = {
+        let (mut future, waker) = {
             let mut state = lock(&self.state);
             let Some(task) = state.tasks.get_mut(&id) else {
                 return;
             };
-            let Some(work) = task.work.take() else { return };
-            let (waker, host) = (task.waker.clone(), task.host);
-            state.here = host;
+            let Some(future) = task.future.take() else {
+                return;
+            };
+            let (waker, process) = (task.waker.clone(), task.process);
+            state.current_process = process;
             let now = state.now;
-            state.trace.note("run", &[id, now.as_nanos() as u64]);
-            (work, waker)
+            state.trace.record("run", &[id, now.as_nanos() as u64]);
+            (future, waker)
         };
         let mut context = Context::from_waker(&waker);
-        let polled = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut context)));
+        let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut context)));
         let mut state = lock(&self.state);
-        state.here = OUTSIDE;
-        let done = match polled {
+        state.current_process = HARNESS;
+        let finished = match polled {
             Ok(Poll::Pending) => {
                 if let Some(task) = state.tasks.get_mut(&id) {
-                    task.work = Some(work);
+                    task.future = Some(future);
                     return;
                 }
                 // Its host has ended meanwhile.
@@ -208,11 +210,11 @@ impl World {
             }
         };
         drop(state);
-        drop(work);
-        drop(done);
+        drop(future);
+        drop(finished);
     }
 
-    fn pass_time(&self) -> bool {
+    fn advance_time(&self) -> bool {
         let due: Vec<Waker> = {
             let mut state = lock(&self.state);
             let Some((&(next, _), _)) = state.timers.first_key_value() else {
@@ -229,33 +231,33 @@ impl World {
         true
     }
 
-    fn has(&self, id: TaskId) -> bool {
+    fn has_task(&self, id: TaskId) -> bool {
         lock(&self.state).tasks.contains_key(&id)
     }
 
     /// Begins a task of a host, unless that one has ended.
     pub(super) fn spawn(
         &self,
-        host: Host,
-        work: impl Future<Output = ()> + Send + 'static,
+        process: ProcessId,
+        future: impl Future<Output = ()> + Send + 'static,
     ) -> TaskId {
-        let work: Work = Box::pin(work);
+        let future: TaskFuture = Box::pin(future);
         let mut state = lock(&self.state);
-        state.counted += 1;
-        let id = state.counted;
-        if state.ended.contains(&host) {
+        state.last_id += 1;
+        let id = state.last_id;
+        if state.killed.contains(&process) {
             drop(state);
-            drop(work);
+            drop(future);
             return id;
         }
-        let waker = Waker::from(Arc::new(Woken {
+        let waker = Waker::from(Arc::new(TaskWaker {
             id,
             ready: self.ready.clone(),
         }));
-        let task = Task {
-            host,
+        let task = SimulatedTask {
+            process,
             waker,
-            work: Some(work),
+            future: Some(future),
         };
         state.tasks.insert(id, task);
         lock(&self.ready).insert(id);
@@ -263,49 +265,49 @@ impl World {
     }
 
     /// The process ends at once: nothing of it ever runs again.
-    pub(super) fn end(&self, host: Host) {
-        let gone: Vec<Task> = {
+    pub(super) fn kill(&self, process: ProcessId) {
+        let removed: Vec<SimulatedTask> = {
             let mut state = lock(&self.state);
-            state.ended.insert(host);
-            state.paused.remove(&host);
+            state.killed.insert(process);
+            state.paused.remove(&process);
             let ids: Vec<TaskId> = state
                 .tasks
                 .iter()
-                .filter(|(_, it)| it.host == host)
+                .filter(|(_, it)| it.process == process)
                 .map(|(id, _)| *id)
                 .collect();
             ids.iter().filter_map(|id| state.tasks.remove(id)).collect()
         };
-        drop(gone);
+        drop(removed);
     }
 
     /// The process stands still, or goes on.
-    pub(super) fn pause(&self, host: Host, paused: bool) {
+    pub(super) fn pause(&self, process: ProcessId, paused: bool) {
         let mut state = lock(&self.state);
         if paused {
-            state.paused.insert(host);
+            state.paused.insert(process);
         } else {
-            state.paused.remove(&host);
+            state.paused.remove(&process);
         }
     }
 
     /// Whose task is running.
-    pub(super) fn here(&self) -> Host {
-        lock(&self.state).here
+    pub(super) fn current_process(&self) -> ProcessId {
+        lock(&self.state).current_process
     }
 
-    pub(super) fn new_host(&self) -> Host {
+    pub(super) fn new_process(&self) -> ProcessId {
         let mut state = lock(&self.state);
-        state.counted += 1;
-        Host(state.counted)
+        state.last_id += 1;
+        ProcessId(state.last_id)
     }
 
-    pub(super) fn net(&self) -> &Net {
+    pub(super) fn net(&self) -> &SimulatedNetwork {
         &self.net
     }
 
-    pub(super) fn checks(&self) -> &Checks {
-        &self.checks
+    pub(super) fn invariants(&self) -> &InvariantChecker {
+        &self.invariants
     }
 
     /// Time since the simulation began.
@@ -314,18 +316,18 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Instant {
-        self.began + self.elapsed()
+        self.origin + self.elapsed()
     }
 
-    pub(crate) fn random<T>(&self, draw: impl FnOnce(&mut Random) -> T) -> T {
+    pub(crate) fn random<T>(&self, draw: impl FnOnce(&mut SeededRng) -> T) -> T {
         draw(&mut lock(&self.state).random)
     }
 
-    pub(super) fn note(&self, what: &str, numbers: &[u64]) {
+    pub(super) fn record(&self, event: &str, numbers: &[u64]) {
         let mut state = lock(&self.state);
         let now = state.now;
-        state.trace.note(what, numbers);
-        state.trace.tell(now, what, numbers);
+        state.trace.record(event, numbers);
+        state.trace.log(now, event, numbers);
     }
 
     pub(super) fn fail(&self, reason: String) {
@@ -339,42 +341,42 @@ impl World {
     /// Wakes `waker` at an instant; returns what [`Self::cancel`] takes.
     fn wake_at(&self, at: Duration, waker: Waker) -> (Duration, u64) {
         let mut state = lock(&self.state);
-        state.counted += 1;
-        let key = (at, state.counted);
+        state.last_id += 1;
+        let key = (at, state.last_id);
         state.timers.insert(key, waker);
         key
     }
 
     fn cancel(&self, key: (Duration, u64)) {
-        let gone = lock(&self.state).timers.remove(&key);
-        drop(gone);
+        let removed = lock(&self.state).timers.remove(&key);
+        drop(removed);
     }
 
-    pub(crate) fn sleep(&self, time: Duration) -> Sleep {
-        self.sleep_until(self.elapsed() + time)
+    pub(crate) fn sleep(&self, duration: Duration) -> SimulatedSleep {
+        self.sleep_until(self.elapsed() + duration)
     }
 
-    pub(super) fn sleep_until(&self, at: Duration) -> Sleep {
-        Sleep {
+    pub(super) fn sleep_until(&self, at: Duration) -> SimulatedSleep {
+        SimulatedSleep {
             world: self.clone(),
             at,
             timer: None,
         }
     }
 
-    pub(crate) fn sleep_until_instant(&self, at: Instant) -> Sleep {
-        self.sleep_until(at.saturating_duration_since(self.began))
+    pub(crate) fn sleep_until_instant(&self, at: Instant) -> SimulatedSleep {
+        self.sleep_until(at.saturating_duration_since(self.origin))
     }
 }
 
 /// Ends when the simulation's clock says so.
-pub(crate) struct Sleep {
-    world: World,
+pub(crate) struct SimulatedSleep {
+    world: SimulatedWorld,
     at: Duration,
     timer: Option<(Duration, u64)>,
 }
 
-impl Future for Sleep {
+impl Future for SimulatedSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -390,7 +392,7 @@ impl Future for Sleep {
     }
 }
 
-impl Drop for Sleep {
+impl Drop for SimulatedSleep {
     fn drop(&mut self) {
         if let Some(timer) = self.timer.take() {
             self.world.cancel(timer);

@@ -15,15 +15,15 @@ use krakend_storage::{LogPosition, SnapshotFiles, SnapshotReader};
 use openraft::storage::RaftStateMachine;
 use uuid::Uuid;
 
-use super::{Current, Shared, StateMachine, WriteBehind, build_snapshot};
+use super::{AppliedState, SharedAppliedState, StateMachine, WriteBehind, build_snapshot};
 use crate::{codec, types::SnapshotMeta};
 
-const DIR: &str = "FOOTPRINT_TEST_DIR";
-const INDEX: &str = "FOOTPRINT_TEST_INDEX";
+const DIR_VAR: &str = "FOOTPRINT_TEST_DIR";
+const INDEX_VAR: &str = "FOOTPRINT_TEST_INDEX";
 const DOCUMENT_BYTES: usize = 256 * 1024;
 const STATE_BYTES: usize = 128 * 1024 * 1024;
 /// For caches, buffers and the program. A second copy of the state has no room in it.
-const BESIDE_BYTES: usize = 120 * 1024 * 1024;
+const MAX_OVERHEAD_BYTES: usize = 120 * 1024 * 1024;
 
 pub(super) fn publish(number: u64) -> Command {
     let digest = |number: u64| {
@@ -75,28 +75,28 @@ fn write_snapshot(state: &mut ClusterState, last: u64, files: &SnapshotFiles) {
         term: 1,
         index: last,
     };
-    let current = Current {
+    let current = AppliedState {
         state: state.clone(),
         last_applied: Some(codec::log_id(position)),
-        ..Current::default()
+        ..AppliedState::default()
     };
     build_snapshot(&current, files).expect("written");
 }
 
-fn install_in_a_process(dir: &Path, index: u64) {
+fn install_in_child_process(dir: &Path, index: u64) {
     let process = Process::new(std::env::current_exe().expect("a path"))
         .args(["--exact", "store::footprint::the_process_that_installs"])
         .args(["--ignored", "--nocapture"])
-        .env(DIR, dir)
-        .env(INDEX, index.to_string())
+        .env(DIR_VAR, dir)
+        .env(INDEX_VAR, index.to_string())
         // Documents that are freed go back to the system at once: what counts is what is held.
         .env("MALLOC_MMAP_THRESHOLD_", "65536")
         .output()
         .expect("started");
-    let said = String::from_utf8_lossy(&process.stdout);
-    let failed = String::from_utf8_lossy(&process.stderr);
-    println!("{said}");
-    assert!(process.status.success(), "{failed}");
+    let stdout = String::from_utf8_lossy(&process.stdout);
+    let stderr = String::from_utf8_lossy(&process.stderr);
+    println!("{stdout}");
+    assert!(process.status.success(), "{stderr}");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn an_installation_takes_little_memory_beside_the_state() {
     // Into an empty manager, and into one that has missed a little.
     for index in [documents, documents + 20] {
         write_snapshot(&mut state, index, &files);
-        install_in_a_process(dir.path(), index);
+        install_in_child_process(dir.path(), index);
     }
 }
 
@@ -116,8 +116,11 @@ fn an_installation_takes_little_memory_beside_the_state() {
 #[tokio::test]
 #[ignore = "started by the test in this file"]
 async fn the_process_that_installs() {
-    let dir = PathBuf::from(std::env::var_os(DIR).expect("a directory"));
-    let index: u64 = std::env::var(INDEX).expect("given").parse().expect("one");
+    let dir = PathBuf::from(std::env::var_os(DIR_VAR).expect("a directory"));
+    let index: u64 = std::env::var(INDEX_VAR)
+        .expect("given")
+        .parse()
+        .expect("one");
     let sent = SnapshotFiles::open(&dir.join("sent")).expect("opened");
     let file = sent.newest().expect("listed").expect("one");
     assert_eq!(file.position.index, index);
@@ -125,26 +128,30 @@ async fn the_process_that_installs() {
     let meta: SnapshotMeta = codec::decode(reader.meta()).expect("readable");
 
     let (store, current) = WriteBehind::load(&dir.join("state")).expect("opened");
-    let had = current.last_applied.map(|it| it.index);
-    let shared = Shared::new(current);
-    let behind = WriteBehind::start(store, shared.clone()).expect("started");
+    let previous_index = current.last_applied.map(|it| it.index);
+    let shared = SharedAppliedState::new(current);
+    let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
     let files = SnapshotFiles::open(&dir.join("snapshots")).expect("opened");
-    let mut machine = StateMachine::new(shared.clone(), behind.clone(), files);
+    let mut machine = StateMachine::new(shared.clone(), write_behind.clone(), files);
     let installed = machine.install_snapshot(&meta, file).await;
     installed.expect("installed");
-    behind.close();
+    write_behind.close();
     assert_eq!(shared.applied_index(), index);
-    let most = most_occupied();
+    let peak = peak_rss_bytes();
     println!(
-        "from {had:?} to {index}: at most {} MiB for a state of {} MiB",
-        most >> 20,
+        "from {previous_index:?} to {index}: at most {} MiB for a state of {} MiB",
+        peak >> 20,
         STATE_BYTES >> 20
     );
-    assert!(most < STATE_BYTES + BESIDE_BYTES, "{} MiB", most >> 20);
+    assert!(
+        peak < STATE_BYTES + MAX_OVERHEAD_BYTES,
+        "{} MiB",
+        peak >> 20
+    );
 }
 
 /// Bytes of memory, file mappings included.
-fn most_occupied() -> usize {
+fn peak_rss_bytes() -> usize {
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kib = line.and_then(|it| it.trim().strip_suffix(" kB"));

@@ -8,33 +8,33 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
 };
 
-use super::{LogStore, Recent, Votes};
+use super::{LatestVote, LogEntryCache, LogStore};
 use crate::{
     codec,
-    types::{Entry, LogId, TypeConfig, Vote},
+    types::{LogId, RaftEntry, TypeConfig, Vote},
 };
 
 /// Most that is read, and so sent, in one go. One entry may be larger.
-const READ_BYTES: usize = 1024 * 1024;
+const MAX_READ_BYTES: usize = 1024 * 1024;
 
 /// Raft's view of the log. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStorage {
     log: LogStore,
-    recent: Recent,
-    votes: Votes,
+    recent: LogEntryCache,
+    latest_vote: LatestVote,
 }
 
 impl LogStorage {
-    pub(crate) fn new(log: LogStore, votes: Votes) -> Self {
+    pub(crate) fn new(log: LogStore, latest_vote: LatestVote) -> Self {
         Self {
             log,
-            recent: Recent::default(),
-            votes,
+            recent: LogEntryCache::default(),
+            latest_vote,
         }
     }
 
-    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
         if let Some(entries) = self.recent.read(from, to, max_bytes) {
             return Ok(entries);
         }
@@ -47,7 +47,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + fmt::Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> Result<Vec<RaftEntry>, io::Error> {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
             Bound::Excluded(before) => before + 1,
@@ -65,7 +65,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         let vote = self.log.summary().await?.vote;
         let vote = vote.as_ref().map(codec::record_to_vote).transpose()?;
         if let Some(vote) = &vote {
-            self.votes.note(vote);
+            self.latest_vote.set(vote);
         }
         Ok(vote)
     }
@@ -74,8 +74,8 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry>, io::Error> {
-        let entries = self.read(start, end, READ_BYTES).await?;
+    ) -> Result<Vec<RaftEntry>, io::Error> {
+        let entries = self.read(start, end, MAX_READ_BYTES).await?;
         // Whoever sends to a connection that just broke may ask for what was purged since, and must not send what is behind
         // the gap.
         match entries.first() {
@@ -101,9 +101,9 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.votes.note(vote);
+        self.latest_vote.set(vote);
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted::has(crate::planted::Bug::VoteNotPersisted) {
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::VoteNotPersisted) {
             return Ok(());
         }
         Ok(self.log.save_vote(codec::vote_to_record(vote)?).await?)
@@ -126,20 +126,20 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         callback: IOFlushed<TypeConfig>,
     ) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().collect();
         let records: io::Result<Vec<_>> = entries.iter().map(codec::entry_to_record).collect();
         self.recent.append(&entries);
         #[cfg(any(test, feature = "planted-bugs"))]
-        if crate::planted::has(crate::planted::Bug::AckBeforeFsync) {
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::AckBeforeFsync) {
             self.log.append(records?, drop).await?;
             callback.io_completed(Ok(()));
             return Ok(());
         }
-        let done = move |result| callback.io_completed(result);
-        Ok(self.log.append(records?, done).await?)
+        let on_flushed = move |result| callback.io_completed(result);
+        Ok(self.log.append(records?, on_flushed).await?)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
@@ -165,8 +165,8 @@ mod tests {
         LogPosition { term: 1, index }
     }
 
-    fn blank(index: u64) -> Entry {
-        Entry {
+    fn blank(index: u64) -> RaftEntry {
+        RaftEntry {
             log_id: codec::log_id(at(index)),
             payload: EntryPayload::Blank,
         }
@@ -179,7 +179,7 @@ mod tests {
         let records = (0..10).map(|index| codec::entry_to_record(&blank(index)).unwrap());
         log.append(records.collect(), drop).await.unwrap();
         log.purge(at(4)).await.unwrap();
-        let mut reader = LogStorage::new(log, Votes::default());
+        let mut reader = LogStorage::new(log, LatestVote::default());
         let mut read = async |from| reader.limited_get_log_entries(from, 10).await.unwrap();
         assert_eq!(read(4).await.len(), 0);
         assert_eq!(read(5).await.len(), 5);

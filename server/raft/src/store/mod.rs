@@ -1,33 +1,33 @@
 //! openraft's storage traits over `krakend-storage`.
 
-mod behind;
-mod checks;
+mod dirty_keys;
+mod entry_cache;
 #[cfg(test)]
 mod footprint;
-mod keys;
+mod last_write_error;
+mod latest_vote;
 mod log;
-mod machine;
-mod recent;
-mod shared;
+mod shared_state;
 mod snapshot;
+mod state_hashes;
+mod state_machine;
 #[cfg(test)]
 mod suite;
-mod trouble;
-mod votes;
+mod write_behind;
 
 #[cfg(test)]
 pub(crate) use crate::simulation::LogStore;
 #[cfg(not(test))]
 pub(crate) use krakend_storage::LogStore;
 
-pub(crate) use behind::WriteBehind;
-#[cfg(test)]
-pub(crate) use checks::hash as state_hash;
-pub(crate) use checks::{Checks, StateHash};
+use entry_cache::LogEntryCache;
+pub(crate) use last_write_error::LastWriteError;
+pub(crate) use latest_vote::LatestVote;
 pub(crate) use log::LogStorage;
-pub(crate) use machine::{StateMachine, expect_known, read_state};
-use recent::Recent;
-pub(crate) use shared::{Current, Shared};
+pub(crate) use shared_state::{AppliedState, SharedAppliedState};
 pub(crate) use snapshot::build as build_snapshot;
-pub(crate) use trouble::Trouble;
-pub(crate) use votes::Votes;
+#[cfg(test)]
+pub(crate) use state_hashes::hash as state_hash;
+pub(crate) use state_hashes::{StateHash, StateHashCache};
+pub(crate) use state_machine::{StateMachine, check_level_supported, read_state};
+pub(crate) use write_behind::WriteBehind;

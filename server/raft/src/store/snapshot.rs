@@ -3,7 +3,7 @@ use std::{io, path::PathBuf, sync::Arc};
 use krakend_storage::{LogPosition, SnapshotFile, SnapshotFiles};
 use openraft::RaftSnapshotBuilder;
 
-use super::{Shared, shared::Current};
+use super::{SharedAppliedState, shared_state::AppliedState};
 use crate::{
     codec, rt,
     types::{Snapshot, SnapshotMeta, TypeConfig},
@@ -12,21 +12,25 @@ use crate::{
 /// Writes one frozen state to a file while the living one goes on.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
-    frozen: Current,
+    applied: AppliedState,
     files: SnapshotFiles,
-    shared: Arc<Shared>,
+    shared: Arc<SharedAppliedState>,
     /// Raft cannot go on without it.
-    needed: bool,
+    is_required: bool,
 }
 
 impl SnapshotBuilder {
-    pub(super) fn new(shared: Arc<Shared>, files: SnapshotFiles, needed: bool) -> Self {
-        let frozen = shared.read().clone();
+    pub(super) fn new(
+        shared: Arc<SharedAppliedState>,
+        files: SnapshotFiles,
+        is_required: bool,
+    ) -> Self {
+        let applied = shared.read().clone();
         Self {
-            frozen,
+            applied,
             files,
             shared,
-            needed,
+            is_required,
         }
     }
 }
@@ -37,16 +41,16 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     /// An error from here ends Raft, and a snapshot that was not written is no reason for that: log and state have
     /// everything. It is told beside Raft, and tried again.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let frozen = self.frozen.clone();
+        let applied = self.applied.clone();
         let files = self.files.clone();
-        let built = rt::spawn_background("snapshot", move || build(&frozen, &files)).await;
+        let built = rt::spawn_background("snapshot", move || build(&applied, &files)).await;
         let built = built.and_then(|it| it);
         match &built {
-            Ok(_) => self.shared.snapshot_trouble.clear(),
-            Err(error) if !self.needed => {
+            Ok(_) => self.shared.snapshot_error.clear(),
+            Err(error) if !self.is_required => {
                 tracing::error!(%error, "a snapshot was not written");
-                self.shared.snapshot_trouble.note(error.to_string());
-                return Ok(nothing_newer());
+                self.shared.snapshot_error.set(error.to_string());
+                return Ok(placeholder_snapshot());
             }
             Err(_) => {}
         }
@@ -55,7 +59,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Raft reads the position alone of what it had built, and goes on with its newest snapshot where that is not behind.
-fn nothing_newer() -> Snapshot {
+fn placeholder_snapshot() -> Snapshot {
     Snapshot {
         meta: SnapshotMeta::default(),
         snapshot: SnapshotFile {
@@ -67,17 +71,17 @@ fn nothing_newer() -> Snapshot {
 }
 
 /// Blocks. Durable on return.
-pub(crate) fn build(frozen: &Current, files: &SnapshotFiles) -> io::Result<Snapshot> {
+pub(crate) fn build(applied: &AppliedState, files: &SnapshotFiles) -> io::Result<Snapshot> {
     let meta = SnapshotMeta {
-        last_log_id: frozen.last_applied,
-        last_membership: frozen.membership.clone(),
+        last_log_id: applied.last_applied,
+        last_membership: applied.membership.clone(),
     };
-    let position = frozen
+    let position = applied
         .last_applied
         .as_ref()
         .map_or(LogPosition { term: 0, index: 0 }, codec::position);
     let started = std::time::Instant::now();
-    let file = files.write(position, &codec::encode(&meta)?, frozen.state.records())?;
+    let file = files.write(position, &codec::encode(&meta)?, applied.state.records())?;
     tracing::info!(
         index = position.index,
         bytes = file.bytes,

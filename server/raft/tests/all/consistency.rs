@@ -7,7 +7,7 @@ use krakend_domain::{Command, CommandOutput, Digest};
 use krakend_raft::{GroupHandle, ProposeError, SnapshotSettings};
 use uuid::Uuid;
 
-fn keyed(key: &str, n: u64) -> Command {
+fn idempotent_write(key: &str, n: u64) -> Command {
     Command::Idempotent {
         key: key.into(),
         request: Digest([n as u8; 32]),
@@ -15,8 +15,8 @@ fn keyed(key: &str, n: u64) -> Command {
     }
 }
 
-async fn begun() -> Vec<Manager> {
-    let managers = group(3, SnapshotSettings::default()).await;
+async fn bootstrapped_group() -> Vec<TestManager> {
+    let managers = start_group(3, SnapshotSettings::default()).await;
     let group_id = managers[0].handle().group_id().unwrap();
     propose(&managers[0].handle(), bootstrap(group_id)).await;
     managers
@@ -24,83 +24,89 @@ async fn begun() -> Vec<Manager> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_waits_for_a_leader_instead_of_failing() {
-    let mut managers = begun().await;
-    let first = leader(&managers).await;
+    let mut managers = bootstrapped_group().await;
+    let first = wait_for_leader(&managers).await;
     managers[first].crash().await;
     // Nobody leads now, and nobody is told.
     let other = managers[(first + 1) % 3].handle();
-    let written = other.propose(keyed("k", 1), soon()).await.unwrap();
+    let written = other
+        .propose(idempotent_write("k", 1), test_deadline())
+        .await
+        .unwrap();
     assert_eq!(written.applied, CommandOutput::Done);
-    let view = other.linearizable(soon()).await.unwrap();
-    assert_eq!(value(&view.state), Some(1));
+    let view = other.linearizable(test_deadline()).await.unwrap();
+    assert_eq!(register_value(&view.state), Some(1));
     stop_all(managers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_keyed_write_through_dying_leaders_is_done_once() {
-    let mut managers = begun().await;
+    let mut managers = bootstrapped_group().await;
     for round in 1..=3u64 {
-        let leads = leader(&managers).await;
-        let other = managers[(leads + 1) % 3].handle();
+        let leader = wait_for_leader(&managers).await;
+        let other = managers[(leader + 1) % 3].handle();
         let key = format!("round-{round}");
-        let command = keyed(&key, round);
+        let command = idempotent_write(&key, round);
         let writing = {
             let (other, command) = (other.clone(), command.clone());
-            tokio::spawn(async move { other.propose(command, soon()).await })
+            tokio::spawn(async move { other.propose(command, test_deadline()).await })
         };
-        managers[leads].crash().await;
+        managers[leader].crash().await;
         let first = writing.await.unwrap().unwrap();
         // Somebody else writes in between; the retry must not undo that.
         propose(&other, write(100 + round)).await;
-        let again = other.propose(command, soon()).await.unwrap();
+        let retry = other.propose(command, test_deadline()).await.unwrap();
         let index = match first.applied {
             CommandOutput::Replayed { index, .. } => index,
             _ => first.index,
         };
-        match again.applied {
-            CommandOutput::Replayed { index: of, result } => {
-                assert_eq!(of, index);
+        match retry.applied {
+            CommandOutput::Replayed {
+                index: replayed_index,
+                result,
+            } => {
+                assert_eq!(replayed_index, index);
                 assert_eq!(*result, Ok(CommandOutput::Done));
             }
             other => panic!("done twice: {other:?}"),
         }
-        let view = other.linearizable(soon()).await.unwrap();
-        assert_eq!(value(&view.state), Some(100 + round));
-        managers[leads].start().await;
+        let view = other.linearizable(test_deadline()).await.unwrap();
+        assert_eq!(register_value(&view.state), Some(100 + round));
+        managers[leader].start().await;
     }
     stop_all(managers).await;
 }
 
-async fn ages(handle: &GroupHandle, beyond_ms: u64) {
+async fn wait_until_stale(handle: &GroupHandle, threshold_ms: u64) {
     let aged = async {
-        while handle.stale().staleness_ms <= beyond_ms {
+        while handle.stale().staleness_ms <= threshold_ms {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let aged = tokio::time::timeout(PATIENCE, aged).await;
+    let aged = tokio::time::timeout(TEST_TIMEOUT, aged).await;
     assert!(aged.is_ok(), "its state ages");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_is_as_old_as_the_last_living_leader_it_was_compared_with() {
-    let mut managers = begun().await;
-    let leads = leader(&managers).await;
-    let left = (leads + 1) % 3;
-    let handle = managers[left].handle();
+    let mut managers = bootstrapped_group().await;
+    let leader = wait_for_leader(&managers).await;
+    let survivor = (leader + 1) % 3;
+    let handle = managers[survivor].handle();
     let fresh = async {
         while handle.stale().staleness_ms >= 2_000 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let fresh = tokio::time::timeout(PATIENCE, fresh).await;
+    let fresh = tokio::time::timeout(TEST_TIMEOUT, fresh).await;
     assert!(fresh.is_ok(), "a living leader keeps it fresh");
-    managers[leads].crash().await;
-    managers[(leads + 2) % 3].crash().await;
-    ages(&handle, 3_000).await;
+    managers[leader].crash().await;
+    managers[(leader + 2) % 3].crash().await;
+    wait_until_stale(&handle, 3_000).await;
     // A restart does not make it younger.
-    managers[left].crash().await;
-    let back = managers[left].start().await;
-    let view = back.stale();
+    managers[survivor].crash().await;
+    let restarted = managers[survivor].start().await;
+    let view = restarted.stale();
     assert!(view.leader.is_none());
     assert!(view.staleness_ms >= 3_000, "{}", view.staleness_ms);
     stop_all(managers).await;
@@ -108,13 +114,16 @@ async fn a_state_is_as_old_as_the_last_living_leader_it_was_compared_with() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_its_quorum_ages_and_says_what_it_does_not_know() {
-    let mut managers = begun().await;
-    let leads = leader(&managers).await;
-    let handle = managers[leads].handle();
-    managers[(leads + 1) % 3].crash().await;
-    managers[(leads + 2) % 3].crash().await;
+    let mut managers = bootstrapped_group().await;
+    let leader = wait_for_leader(&managers).await;
+    let handle = managers[leader].handle();
+    managers[(leader + 1) % 3].crash().await;
+    managers[(leader + 2) % 3].crash().await;
     let deadline = Instant::now() + Duration::from_secs(2);
-    let error = handle.propose(keyed("k", 1), deadline).await.unwrap_err();
+    let error = handle
+        .propose(idempotent_write("k", 1), deadline)
+        .await
+        .unwrap_err();
     // Appended or not: it must not claim that nothing was written unless it knows.
     match error {
         ProposeError::Indeterminate { .. } => {}
@@ -124,7 +133,7 @@ async fn a_leader_without_its_quorum_ages_and_says_what_it_does_not_know() {
         }
         other => panic!("{other}"),
     }
-    ages(&handle, 1_500).await;
+    wait_until_stale(&handle, 1_500).await;
     handle
         .linearizable(Instant::now() + Duration::from_millis(500))
         .await
@@ -133,22 +142,25 @@ async fn a_leader_without_its_quorum_ages_and_says_what_it_does_not_know() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_read_asks_for_votes_whoever_of_the_others_is_away() {
-    let mut managers = begun().await;
-    let leads = leader(&managers).await;
-    let (handle, other) = (managers[leads].handle(), managers[(leads + 1) % 3].handle());
+async fn reads_confirm_leadership_by_votes_even_when_a_follower_is_down() {
+    let mut managers = bootstrapped_group().await;
+    let leader = wait_for_leader(&managers).await;
+    let (handle, other) = (
+        managers[leader].handle(),
+        managers[(leader + 1) % 3].handle(),
+    );
     // The first question may be lost while its connection is made.
-    handle.linearizable(soon()).await.unwrap();
+    handle.linearizable(test_deadline()).await.unwrap();
     let before = handle.confirmations();
     for n in 1..=10 {
         propose(&handle, write(n)).await;
         for reader in [&handle, &other] {
-            let view = reader.linearizable(soon()).await.unwrap();
-            assert_eq!(value(&view.state), Some(n));
+            let view = reader.linearizable(test_deadline()).await.unwrap();
+            assert_eq!(register_value(&view.state), Some(n));
         }
     }
-    managers[(leads + 2) % 3].crash().await;
-    handle.linearizable(soon()).await.unwrap();
+    managers[(leader + 2) % 3].crash().await;
+    handle.linearizable(test_deadline()).await.unwrap();
     let after = handle.confirmations();
     assert!(after.by_votes >= before.by_votes + 21, "{after:?}");
     assert_eq!(after.by_heartbeats, before.by_heartbeats, "{after:?}");
@@ -157,33 +169,36 @@ async fn a_leader_that_is_read_asks_for_votes_whoever_of_the_others_is_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_written_through_a_follower_is_there_to_be_seen() {
-    let managers = begun().await;
-    let other = managers[(leader(&managers).await + 1) % 3].handle();
+    let managers = bootstrapped_group().await;
+    let other = managers[(wait_for_leader(&managers).await + 1) % 3].handle();
     for n in 1..=50 {
         propose(&other, write(n)).await;
-        assert_eq!(value(&other.stale().state), Some(n));
+        assert_eq!(register_value(&other.stale().state), Some(n));
     }
     stop_all(managers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn past_its_deadline_a_write_without_a_leader_has_not_happened() {
-    let mut managers = begun().await;
-    let leads = leader(&managers).await;
-    let left = (leads + 1) % 3;
-    managers[leads].crash().await;
-    managers[(leads + 2) % 3].crash().await;
-    managers[left].crash().await;
+    let mut managers = bootstrapped_group().await;
+    let leader = wait_for_leader(&managers).await;
+    let survivor = (leader + 1) % 3;
+    managers[leader].crash().await;
+    managers[(leader + 2) % 3].crash().await;
+    managers[survivor].crash().await;
     // Freshly started it knows of no leader, so it has nobody to ask.
-    let handle = managers[left].start().await;
-    let begun = Instant::now();
+    let handle = managers[survivor].start().await;
+    let started = Instant::now();
     let error = handle
-        .propose(keyed("k", 1), begun + Duration::from_millis(300))
+        .propose(
+            idempotent_write("k", 1),
+            started + Duration::from_millis(300),
+        )
         .await
         .unwrap_err();
     assert!(matches!(error, ProposeError::NoLeader), "{error}");
-    assert!(begun.elapsed() >= Duration::from_millis(200), "it waited");
-    assert_eq!(value(&handle.stale().state), None);
+    assert!(started.elapsed() >= Duration::from_millis(200), "it waited");
+    assert_eq!(register_value(&handle.stale().state), None);
     assert_ne!(handle.identity().manager_id, Uuid::nil());
     stop_all(managers).await;
 }
@@ -191,25 +206,25 @@ async fn past_its_deadline_a_write_without_a_leader_has_not_happened() {
 /// A manager that stood still would hand on what is long out of date.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_leader_decided_is_written_by_no_later_one() {
-    let managers = begun().await;
-    let first = leader(&managers).await;
+    let managers = bootstrapped_group().await;
+    let first = wait_for_leader(&managers).await;
     let (old, new) = (managers[first].handle(), managers[(first + 1) % 3].handle());
     let term = old.leadership().borrow().term;
-    let done = old.propose_as_leader(term, write(1), soon()).await;
-    assert!(done.is_ok(), "{done:?}");
+    let result = old.propose_as_leader(term, write(1), test_deadline()).await;
+    assert!(result.is_ok(), "{result:?}");
     for (from, to) in [(&old, &new), (&new, &old)] {
         let id = to.identity().manager_id;
-        from.transfer_leadership(id, soon()).await.unwrap();
+        from.transfer_leadership(id, test_deadline()).await.unwrap();
         let mut leadership = old.leadership();
         let changed = leadership.wait_for(|now| now.leader == Some(id) && now.term > term);
-        tokio::time::timeout(PATIENCE, changed)
+        tokio::time::timeout(TEST_TIMEOUT, changed)
             .await
             .unwrap()
             .unwrap();
-        let late = old.propose_as_leader(term, write(2), soon()).await;
+        let late = old.propose_as_leader(term, write(2), test_deadline()).await;
         assert!(matches!(late, Err(ProposeError::NoLeader)), "{late:?}");
     }
-    let view = new.linearizable(soon()).await.unwrap();
-    assert_eq!(value(&view.state), Some(1));
+    let view = new.linearizable(test_deadline()).await.unwrap();
+    assert_eq!(register_value(&view.state), Some(1));
     stop_all(managers).await;
 }

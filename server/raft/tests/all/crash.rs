@@ -17,29 +17,29 @@ use crate::support::*;
 use krakend_domain::{Digest, FleetName, VersionPublication};
 use krakend_raft::{GroupHandle, SnapshotSettings, failpoint};
 
-const DIR: &str = "CRASH_TEST_DIR";
-const PLACE: &str = "CRASH_TEST_PLACE";
-const NTH: &str = "CRASH_TEST_NTH";
+const DIR_VAR: &str = "CRASH_TEST_DIR";
+const FAILPOINT_VAR: &str = "CRASH_TEST_PLACE";
+const NTH_VAR: &str = "CRASH_TEST_NTH";
 const SIGABRT: i32 = 6;
 /// More writes than any failpoint lets through.
 const WRITES: u64 = 3_000;
 
-fn often() -> SnapshotSettings {
+fn frequent_snapshots() -> SnapshotSettings {
     SnapshotSettings {
-        every_bytes: 1,
-        every: Duration::from_secs(3600),
+        threshold_bytes: 1,
+        interval: Duration::from_secs(3600),
         keep_entries: 5,
-        look_every: Duration::from_millis(100),
+        poll_interval: Duration::from_millis(100),
     }
 }
 
-fn installs(place: &str) -> bool {
-    place.starts_with("install")
+fn is_install_failpoint(point: &str) -> bool {
+    point.starts_with("install")
 }
 
 /// The first and a later time; some places are come to only once or twice in a short run.
-fn times(place: &str) -> &'static [u64] {
-    match place {
+fn hits_to_test(point: &str) -> &'static [u64] {
+    match point {
         "log-append" | "log-appended" | "log-synced" | "apply" | "applied" => &[1, 40],
         "state-write" | "state-written" => &[1, 4],
         // When the old records are gone, and between the parts of the new ones.
@@ -50,45 +50,45 @@ fn times(place: &str) -> &'static [u64] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_anywhere_loses_nothing_that_was_acknowledged() {
-    for place in failpoint::NAMES {
-        for nth in times(place) {
+    for point in failpoint::NAMES {
+        for nth in hits_to_test(point) {
             let dir = tempfile::tempdir().unwrap();
-            die_at(dir.path(), place, *nth);
-            let acknowledged = acknowledged(dir.path());
-            println!("{place}, time {nth}: {acknowledged:?} was acknowledged");
-            if installs(place) {
-                three_come_back(dir.path(), place, acknowledged).await;
+            crash_child_at(dir.path(), point, *nth);
+            let acknowledged = last_acknowledged(dir.path());
+            println!("{point}, time {nth}: {acknowledged:?} was acknowledged");
+            if is_install_failpoint(point) {
+                verify_group_restart(dir.path(), point, acknowledged).await;
             } else {
-                one_comes_back(dir.path(), place, acknowledged).await;
+                verify_single_restart(dir.path(), point, acknowledged).await;
             }
         }
     }
 }
 
-fn die_at(dir: &Path, place: &str, nth: u64) {
-    let ended = Command::new(std::env::current_exe().unwrap())
+fn crash_child_at(dir: &Path, point: &str, nth: u64) {
+    let status = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
             "crash::the_process_that_dies",
             "--ignored",
             "--nocapture",
         ])
-        .env(DIR, dir)
-        .env(PLACE, place)
-        .env(NTH, nth.to_string())
+        .env(DIR_VAR, dir)
+        .env(FAILPOINT_VAR, point)
+        .env(NTH_VAR, nth.to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()
         .unwrap();
     assert_eq!(
-        ended.signal(),
+        status.signal(),
         Some(SIGABRT),
-        "{place} was not come to: {ended}"
+        "{point} was not come to: {status}"
     );
 }
 
-fn acknowledged(dir: &Path) -> Option<u64> {
+fn last_acknowledged(dir: &Path) -> Option<u64> {
     let text = fs::read_to_string(dir.join("acknowledged")).unwrap_or_default();
     text.lines().last().map(|line| line.parse().unwrap())
 }
@@ -97,34 +97,34 @@ fn acknowledged(dir: &Path) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "started by the test in this file"]
 async fn the_process_that_dies() {
-    let dir = std::path::PathBuf::from(std::env::var_os(DIR).expect("a directory"));
-    let place = std::env::var(PLACE).unwrap();
-    failpoint::arm(&place, std::env::var(NTH).unwrap().parse().unwrap());
-    let count = if installs(&place) { 3 } else { 1 };
-    let mut managers = group_in(&dir, count, often()).await;
-    let leads = leader(&managers).await;
-    let handle = managers[leads].handle();
+    let dir = std::path::PathBuf::from(std::env::var_os(DIR_VAR).expect("a directory"));
+    let point = std::env::var(FAILPOINT_VAR).unwrap();
+    failpoint::arm(&point, std::env::var(NTH_VAR).unwrap().parse().unwrap());
+    let count = if is_install_failpoint(&point) { 3 } else { 1 };
+    let mut managers = start_group_in(&dir, count, frequent_snapshots()).await;
+    let leader = wait_for_leader(&managers).await;
+    let handle = managers[leader].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    if place == "install-part" {
-        publish_much(&handle).await;
+    if point == "install-part" {
+        publish_large_versions(&handle).await;
     }
-    let away = (leads + 1) % count;
+    let stopped = (leader + 1) % count;
     if count == 3 {
-        managers[away].crash().await;
+        managers[stopped].crash().await;
     }
-    let mut notes = fs::File::create(dir.join("acknowledged")).unwrap();
+    let mut ack_file = fs::File::create(dir.join("acknowledged")).unwrap();
     for n in 1..=WRITES {
         propose(&handle, write(n)).await;
-        writeln!(notes, "{n}").unwrap();
+        writeln!(ack_file, "{n}").unwrap();
         if count == 3 && handle.status().purged > Some(20) {
-            managers[away].start().await;
-            tokio::time::sleep(PATIENCE).await;
+            managers[stopped].start().await;
+            tokio::time::sleep(TEST_TIMEOUT).await;
         }
     }
 }
 
 /// More than an installation writes in two parts.
-async fn publish_much(handle: &GroupHandle) {
+async fn publish_large_versions(handle: &GroupHandle) {
     for number in 1..=6_u8 {
         let publication = VersionPublication {
             fleet: FleetName::default_fleet(),
@@ -139,61 +139,65 @@ async fn publish_much(handle: &GroupHandle) {
     }
 }
 
-async fn one_comes_back(dir: &Path, place: &str, acknowledged: Option<u64>) {
-    let mut manager = Manager::in_dir(&dir.join("0")).await;
-    manager.snapshots = often();
+async fn verify_single_restart(dir: &Path, point: &str, acknowledged: Option<u64>) {
+    let mut manager = TestManager::in_dir(&dir.join("0")).await;
+    manager.snapshots = frequent_snapshots();
     let handle = manager.start().await;
     // A crash before the group was formed is made good by the next start.
-    tokio::time::timeout(PATIENCE, handle.form(&[], 1))
+    tokio::time::timeout(TEST_TIMEOUT, handle.form(&[], 1))
         .await
-        .unwrap_or_else(|_| panic!("{place}: the group is formed"))
+        .unwrap_or_else(|_| panic!("{point}: the group is formed"))
         .unwrap();
-    let view = handle.linearizable(soon()).await.unwrap();
-    let found = value(&view.state);
+    let view = handle.linearizable(test_deadline()).await.unwrap();
+    let actual = register_value(&view.state);
     assert!(
-        found >= acknowledged,
-        "{place}: {found:?} of {acknowledged:?}"
+        actual >= acknowledged,
+        "{point}: {actual:?} of {acknowledged:?}"
     );
     manager.crash().await;
     fs::remove_dir_all(dir.join("0/data/state")).unwrap();
     let handle = manager.start().await;
-    let replayed = handle.linearizable(soon()).await.unwrap();
+    let replayed = handle.linearizable(test_deadline()).await.unwrap();
     let (stored, replayed): (Vec<_>, Vec<_>) = (
         view.state.records().collect(),
         replayed.state.records().collect(),
     );
     assert_eq!(
         stored, replayed,
-        "{place}: the state is what a replay gives"
+        "{point}: the state is what a replay gives"
     );
-    let next = found.unwrap_or(0) + 1;
+    let next = actual.unwrap_or(0) + 1;
     if view.state.meta().group_id.is_none() {
         propose(&handle, bootstrap(handle.group_id().unwrap())).await;
     }
     propose(&handle, write(next)).await;
-    assert_eq!(value(&handle.stale().state), Some(next));
+    assert_eq!(register_value(&handle.stale().state), Some(next));
     manager.crash().await;
 }
 
-async fn three_come_back(dir: &Path, place: &str, acknowledged: Option<u64>) {
+async fn verify_group_restart(dir: &Path, point: &str, acknowledged: Option<u64>) {
     let mut managers = Vec::new();
     for n in 0..3 {
-        let mut manager = Manager::in_dir(&dir.join(n.to_string())).await;
-        manager.snapshots = often();
+        let mut manager = TestManager::in_dir(&dir.join(n.to_string())).await;
+        manager.snapshots = frequent_snapshots();
         manager.start().await;
         managers.push(manager);
     }
-    leader(&managers).await;
+    wait_for_leader(&managers).await;
     let mut states = Vec::new();
     for manager in &managers {
-        let view = manager.handle().linearizable(soon()).await.unwrap();
-        let found = value(&view.state);
+        let view = manager
+            .handle()
+            .linearizable(test_deadline())
+            .await
+            .unwrap();
+        let actual = register_value(&view.state);
         assert!(
-            found >= acknowledged,
-            "{place}: {found:?} of {acknowledged:?}"
+            actual >= acknowledged,
+            "{point}: {actual:?} of {acknowledged:?}"
         );
         states.push(view.state.records().collect::<Vec<_>>());
     }
-    assert!(states.iter().all(|it| *it == states[0]), "{place}");
+    assert!(states.iter().all(|it| *it == states[0]), "{point}");
     stop_all(managers).await;
 }

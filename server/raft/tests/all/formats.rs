@@ -14,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::everything::{self, NODES, kind};
-use crate::offline::{differing, records};
+use crate::fixture_commands::{self, NODES, record_kind};
+use crate::offline::{differing_kinds, records};
 use crate::support::*;
 use krakend_domain::{
     ClusterState, Command, CommandError, EventKind, FEATURE_LEVEL, FleetName, GatewayKind,
@@ -24,7 +24,7 @@ use krakend_domain::{
 use krakend_raft::{ProposeError, recover};
 
 /// In no numbered fixture: one takes 100,000 writes, the other is taken over when the level is raised.
-const OUT_OF_REACH: [&str; 2] = ["audit anchor", "minute of a group that forms"];
+const KINDS_NOT_IN_FIXTURES: [&str; 2] = ["audit anchor", "minute of a group that forms"];
 
 fn fixture(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
@@ -37,20 +37,20 @@ pub fn fixtures() -> Vec<PathBuf> {
     numbered.take_while(|dir| dir.is_dir()).collect()
 }
 
-pub fn copy(from: &Path, to: &Path) {
+pub fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy(&entry.path(), &target);
+            copy_dir(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).unwrap();
         }
     }
 }
 
-fn holds_everything(state: &ClusterState) {
+fn assert_fixture_state(state: &ClusterState) {
     let fleet = "default".parse().unwrap();
     let versions: Vec<_> = state
         .versions(&fleet)
@@ -61,21 +61,21 @@ fn holds_everything(state: &ClusterState) {
     assert_eq!(state.join_tokens().count(), 1);
     assert!(state.tokens().any(|it| it.name == "first"));
     assert!(state.events().count() > 4);
-    holds_tokens_and_trail(state);
-    holds_nodes(state);
-    holds_what_came_and_went(state);
+    assert_tokens_and_audit(state);
+    assert_nodes(state);
+    assert_lifecycles(state);
     let found = kinds(state);
-    for name in everything::kinds_of(state.meta().feature_level) {
-        let there = found.contains(name) || OUT_OF_REACH.contains(&name);
-        assert!(there, "no record of the kind {name}: {found:?}");
+    for name in fixture_commands::kinds_at_level(state.meta().feature_level) {
+        let is_covered = found.contains(name) || KINDS_NOT_IN_FIXTURES.contains(&name);
+        assert!(is_covered, "no record of the kind {name}: {found:?}");
     }
     if state.meta().feature_level >= 11 {
-        let gateway = state.declared_gateway(&everything::EMPTY.parse().unwrap());
+        let gateway = state.declared_gateway(&fixture_commands::EMPTY_FLEET.parse().unwrap());
         assert_eq!(gateway, Some(GatewayKind::Krakend));
     }
 }
 
-fn holds_tokens_and_trail(state: &ClusterState) {
+fn assert_tokens_and_audit(state: &ClusterState) {
     let id = NodeId(NODES[0]);
     assert_eq!(state.node(id).unwrap().name, "gateway-1");
     assert!(state.certificate(id).is_some());
@@ -91,7 +91,7 @@ fn holds_tokens_and_trail(state: &ClusterState) {
     state.audit_verify().unwrap();
 }
 
-fn holds_nodes(state: &ClusterState) {
+fn assert_nodes(state: &ClusterState) {
     let [first, silent, stopped] = NODES.map(NodeId);
     let states = [first, silent, stopped].map(|id| {
         let node = state.node(id).unwrap();
@@ -117,7 +117,7 @@ fn holds_nodes(state: &ClusterState) {
     assert_eq!(state.recent_samples(first).unwrap().len(), 2);
     assert!(state.series_count() > 2, "{}", state.series_count());
     assert_eq!(state.series_meta().max_bytes, 100 << 20);
-    assert!(state.is_removed_manager(everything::departed(state)));
+    assert!(state.is_removed_manager(fixture_commands::removed_manager_id(state)));
     assert_eq!(state.meta().epoch, 2);
     assert_eq!(state.lineage().count(), 1);
     assert_eq!(state.secret().in_use, Some(SecretId([4; 8])));
@@ -128,26 +128,29 @@ fn holds_nodes(state: &ClusterState) {
     assert!(state.idempotency_record("fixture").is_some());
 }
 
-fn holds_what_came_and_went(state: &ClusterState) {
+fn assert_lifecycles(state: &ClusterState) {
     let edge = "edge".parse().unwrap();
     let versions = state.versions(&edge);
     let documents: Vec<_> = versions.map(|it| (it.number, it.has_document())).collect();
     assert_eq!(documents, [(4, true), (3, true), (2, false), (1, false)]);
     let moved = state.address_change(NodeId(NODES[0])).unwrap();
     assert_eq!(moved.gateway_address, "192.0.2.11:8080");
-    let gone = everything::GONE.parse().unwrap();
-    assert!(state.fleet(&gone).is_none() && state.versions(&gone).next().is_none());
-    let told = |kind, name| {
+    let removed = fixture_commands::REMOVED_FLEET.parse().unwrap();
+    assert!(state.fleet(&removed).is_none() && state.versions(&removed).next().is_none());
+    let count_events = |kind, name| {
         let events = state.events().filter(|event| event.kind == kind);
         events.filter(|event| event.message.contains(name)).count()
     };
-    assert_eq!(told(EventKind::FleetRemoved, everything::GONE), 1);
+    assert_eq!(
+        count_events(EventKind::FleetRemoved, fixture_commands::REMOVED_FLEET),
+        1
+    );
     // It came back after it had been stopped, and gave its lease back.
-    assert_eq!(told(EventKind::NodeRemoved, "gateway-3"), 2);
+    assert_eq!(count_events(EventKind::NodeRemoved, "gateway-3"), 2);
     let mut audit = state.audit();
     assert!(audit.any(|it| it.action == "remove-fleet"));
-    let refused = state.idempotency_record("refused").unwrap();
-    assert_eq!(refused.result, Err(CommandError::DefaultFleet));
+    let rejected = state.idempotency_record("refused").unwrap();
+    assert_eq!(rejected.result, Err(CommandError::DefaultFleet));
     let mut former = state.former_nodes();
     let former = former.find(|node| node.name == "gateway-4").unwrap();
     assert_eq!(former.reason, "left for good");
@@ -155,7 +158,7 @@ fn holds_what_came_and_went(state: &ClusterState) {
 
 fn kinds(state: &ClusterState) -> BTreeSet<&'static str> {
     let keys = state.records().map(|(key, _)| RecordKey::from_bytes(&key));
-    keys.map(|key| kind(&key.unwrap())).collect()
+    keys.map(|key| record_kind(&key.unwrap())).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -164,22 +167,22 @@ async fn every_data_directory_of_earlier_versions_opens() {
     assert!(!found.is_empty(), "there are fixtures");
     for fixture in found {
         let name = fixture.display();
-        let mut manager = Manager::new().await;
-        copy(&fixture, &manager.data_dir());
+        let mut manager = TestManager::new().await;
+        copy_dir(&fixture, &manager.data_dir());
         let stored = fs::read_to_string(fixture.join("identity.json")).unwrap();
         let handle = manager.start().await;
         let id = handle.identity().manager_id.to_string();
         assert!(stored.contains(&id), "{name}: it keeps its id");
-        let view = handle.linearizable(soon()).await.unwrap();
-        holds_everything(&view.state);
+        let view = handle.linearizable(test_deadline()).await.unwrap();
+        assert_fixture_state(&view.state);
         propose(&handle, write(7)).await;
         manager.crash().await;
         // And without the applied state, from snapshot and log alone.
         fs::remove_dir_all(manager.data_dir().join("state")).unwrap();
         let handle = manager.start().await;
-        let view = handle.linearizable(soon()).await.unwrap();
-        holds_everything(&view.state);
-        assert_eq!(value(&view.state), Some(7), "{name}");
+        let view = handle.linearizable(test_deadline()).await.unwrap();
+        assert_fixture_state(&view.state);
+        assert_eq!(register_value(&view.state), Some(7), "{name}");
         manager.crash().await;
     }
 }
@@ -188,16 +191,22 @@ async fn every_data_directory_of_earlier_versions_opens() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
     for name in ["data-7", "data-8", "forming"] {
-        let mut manager = Manager::new().await;
-        copy(&fixture(name), &manager.data_dir());
+        let mut manager = TestManager::new().await;
+        copy_dir(&fixture(name), &manager.data_dir());
         let handle = manager.start().await;
-        let stored = records(&handle.linearizable(soon()).await.unwrap().state);
+        let stored = records(&handle.linearizable(test_deadline()).await.unwrap().state);
         manager.crash().await;
         fs::remove_dir_all(manager.data_dir().join("state")).unwrap();
         let handle = manager.start().await;
-        let replayed = records(&handle.linearizable(soon()).await.unwrap().state);
-        let differ = [differing(&stored, &replayed), differing(&replayed, &stored)];
-        assert!(differ.iter().all(BTreeSet::is_empty), "{name}: {differ:?}");
+        let replayed = records(&handle.linearizable(test_deadline()).await.unwrap().state);
+        let differences = [
+            differing_kinds(&stored, &replayed),
+            differing_kinds(&replayed, &stored),
+        ];
+        assert!(
+            differences.iter().all(BTreeSet::is_empty),
+            "{name}: {differences:?}"
+        );
         manager.crash().await;
     }
 }
@@ -205,14 +214,14 @@ async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
     let (minute, window) = ("minute of a group that forms", "window");
-    let mut manager = Manager::new().await;
-    copy(&fixture("forming"), &manager.data_dir());
+    let mut manager = TestManager::new().await;
+    copy_dir(&fixture("forming"), &manager.data_dir());
     let handle = manager.start().await;
-    let state = handle.linearizable(soon()).await.unwrap().state;
+    let state = handle.linearizable(test_deadline()).await.unwrap().state;
     assert!(state.is_forming());
     let found = kinds(&state);
     assert!(found.contains(minute) && !found.contains(window));
-    propose(&handle, raise(RELEASED_LEVEL)).await;
+    propose(&handle, raise_level(RELEASED_LEVEL)).await;
     propose(&handle, Command::Tick).await;
     let found = kinds(&handle.stale().state);
     assert!(found.contains(window) && !found.contains(minute));
@@ -223,25 +232,25 @@ async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
 /// level knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
-    for (name, level, later) in [
-        ("data-7", RELEASED_LEVEL, everything::of_level_11()),
-        ("data-8", 11, everything::of_level_12()),
+    for (name, level, newer_steps) in [
+        ("data-7", RELEASED_LEVEL, fixture_commands::level_11_steps()),
+        ("data-8", 11, fixture_commands::level_12_steps()),
     ] {
-        let mut manager = Manager::new().await;
-        copy(&fixture(name), &manager.data_dir());
+        let mut manager = TestManager::new().await;
+        copy_dir(&fixture(name), &manager.data_dir());
         let handle = manager.start().await;
-        let state = handle.linearizable(soon()).await.unwrap().state;
+        let state = handle.linearizable(test_deadline()).await.unwrap().state;
         assert_eq!(state.meta().feature_level, level);
-        for step in later {
+        for step in newer_steps {
             let command = step(&handle.stale().state, 0);
-            let done = handle.propose(command, soon()).await;
-            let refused = matches!(
-                done,
+            let result = handle.propose(command, test_deadline()).await;
+            let rejected = matches!(
+                result,
                 Err(ProposeError::FeatureLevel { needs, is }) if needs == level + 1 && is == level
             );
-            assert!(refused, "{done:?}");
+            assert!(rejected, "{result:?}");
         }
-        let known = everything::kinds_of(level);
+        let known = fixture_commands::kinds_at_level(level);
         for kind in kinds(&handle.stale().state) {
             assert!(known.contains(&kind), "a record of the kind {kind}");
         }
@@ -249,7 +258,7 @@ async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
     }
 }
 
-fn raise(level: u32) -> Command {
+fn raise_level(level: u32) -> Command {
     Command::RaiseFeatureLevel {
         level,
         by: "admin".into(),
@@ -264,17 +273,17 @@ async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
         (FEATURE_LEVEL + 1, "start a newer version"),
         (RELEASED_LEVEL - 1, "start the first release"),
     ] {
-        let mut manager = Manager::new().await;
-        copy(&fixture("forming"), &manager.data_dir());
+        let mut manager = TestManager::new().await;
+        copy_dir(&fixture("forming"), &manager.data_dir());
         let handle = manager.start().await;
-        handle.linearizable(soon()).await.unwrap();
-        handle.spoil(raise(level));
-        let before = value(&handle.stale().state);
-        let done = handle.propose(write(8), soon()).await;
-        assert!(done.is_err(), "{done:?}");
+        handle.linearizable(test_deadline()).await.unwrap();
+        handle.corrupt_state(raise_level(level));
+        let before = register_value(&handle.stale().state);
+        let result = handle.propose(write(8), test_deadline()).await;
+        assert!(result.is_err(), "{result:?}");
         let reason = handle.fatal().await;
         assert!(reason.contains(expected), "{reason}");
-        assert_eq!(value(&handle.stale().state), before);
+        assert_eq!(register_value(&handle.stale().state), before);
         manager.crash().await;
     }
 }
@@ -283,17 +292,17 @@ async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes a fixture"]
 async fn write_the_next_fixture() {
-    let mut manager = Manager::new().await;
+    let mut manager = TestManager::new().await;
     let handle = manager.start().await;
     handle.form(&[], 1).await.unwrap();
     let group_id = handle.group_id().unwrap();
     propose(&handle, bootstrap(group_id)).await;
-    for command in everything::while_forming() {
+    for command in fixture_commands::forming_commands() {
         propose(&handle, command).await;
     }
-    propose(&handle, raise(FEATURE_LEVEL)).await;
+    propose(&handle, raise_level(FEATURE_LEVEL)).await;
     manager.shutdown().await;
-    recover(&manager.data_dir(), group_id, "ann", clock())
+    recover(&manager.data_dir(), group_id, "ann", now_ms())
         .await
         .unwrap();
 
@@ -302,26 +311,28 @@ async fn write_the_next_fixture() {
     let secret = SecretId([4; 8]);
     handle.set_secrets(&[secret], secret);
     handle.snapshot().await.unwrap();
-    until("a snapshot is written", || {
+    wait_until("a snapshot is written", || {
         handle.status().snapshot.is_some()
     })
     .await;
-    come_and_go(&manager).await;
+    add_and_remove_manager(&manager).await;
     let fleet = FleetName::default_fleet();
-    let steps = everything::of_the_first_release().into_iter();
+    let steps = fixture_commands::first_release_steps().into_iter();
     for step in steps
-        .chain(everything::of_level_11())
-        .chain(everything::of_level_12())
+        .chain(fixture_commands::level_11_steps())
+        .chain(fixture_commands::level_12_steps())
     {
         let state = handle.stale().state;
         let order = state.fleet(&fleet).map(|it| it.generation);
         propose(&handle, step(&state, order.unwrap_or_default())).await;
     }
-    let refused = handle.propose(everything::refused(), soon()).await;
-    assert!(matches!(refused, Err(ProposeError::Rejected { .. })));
+    let rejected = handle
+        .propose(fixture_commands::rejected_command(), test_deadline())
+        .await;
+    assert!(matches!(rejected, Err(ProposeError::Rejected { .. })));
     manager.shutdown().await;
     let target = fixture(&format!("data-{}", fixtures().len() + 7));
-    copy(&manager.data_dir(), &target);
+    copy_dir(&manager.data_dir(), &target);
     let entries = fs::read_dir(&target).unwrap();
     for entry in entries.map(|entry| entry.unwrap().path()) {
         let name = entry.file_name().unwrap().to_string_lossy().into_owned();
@@ -336,25 +347,25 @@ async fn write_the_next_fixture() {
 }
 
 /// Another manager joins the group and is removed again.
-async fn come_and_go(manager: &Manager) {
+async fn add_and_remove_manager(manager: &TestManager) {
     let handle = manager.handle();
-    let mut other = Manager::new().await;
+    let mut other = TestManager::new().await;
     let joining = other.start().await;
     let peers = [manager.address.clone()];
     joining.form(&peers, 1).await.unwrap();
-    let register = everything::registration_of_manager(joining.identity().manager_id);
+    let register = fixture_commands::register_removed_manager(joining.identity().manager_id);
     propose(&handle, register).await;
     handle
-        .remove(joining.identity().manager_id, soon())
+        .remove(joining.identity().manager_id, test_deadline())
         .await
         .unwrap();
     other.crash().await;
 }
 
-async fn until(what: &str, seen: impl Fn() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !seen() {
-        assert!(Instant::now() < until, "{what}");
+async fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "{description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

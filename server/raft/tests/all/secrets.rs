@@ -4,10 +4,10 @@ use crate::support::*;
 use krakend_domain::{Command, SecretId};
 use krakend_raft::{GroupHandle, ProposeError};
 
-const OLD: SecretId = SecretId([1; 8]);
-const NEW: SecretId = SecretId([2; 8]);
+const OLD_SECRET: SecretId = SecretId([1; 8]);
+const NEW_SECRET: SecretId = SecretId([2; 8]);
 
-fn using(id: SecretId) -> Command {
+fn use_secret(id: SecretId) -> Command {
     Command::UseSecret {
         id,
         by: "test".into(),
@@ -15,16 +15,19 @@ fn using(id: SecretId) -> Command {
 }
 
 /// What the leader says to the use of a secret, once it is a leader that has heard everybody.
-async fn answer(handle: &GroupHandle, id: SecretId) -> Result<(), ProposeError> {
-    handle.propose(using(id), soon()).await.map(drop)
+async fn propose_secret(handle: &GroupHandle, id: SecretId) -> Result<(), ProposeError> {
+    handle
+        .propose(use_secret(id), test_deadline())
+        .await
+        .map(drop)
 }
 
-fn lacks(answer: &Result<(), ProposeError>, name: &str) -> bool {
-    matches!(answer, Err(ProposeError::SecretNotHeld { who, .. }) if who.contains(name))
+fn is_not_held_by(result: &Result<(), ProposeError>, name: &str) -> bool {
+    matches!(result, Err(ProposeError::SecretNotHeld { who, .. }) if who.contains(name))
 }
 
-async fn until_used(handle: &GroupHandle, id: SecretId) {
-    while let Err(error) = answer(handle, id).await {
+async fn retry_until_used(handle: &GroupHandle, id: SecretId) {
+    while let Err(error) = propose_secret(handle, id).await {
         assert!(
             matches!(error, ProposeError::SecretNotHeld { .. }),
             "{error}"
@@ -35,44 +38,44 @@ async fn until_used(handle: &GroupHandle, id: SecretId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_secret_is_used_when_every_voter_holds_it_and_not_before() {
-    let mut first = Manager::new().await;
-    let leads = first.start().await;
-    leads.form(&[], 1).await.unwrap();
-    propose(&leads, bootstrap(leads.group_id().unwrap())).await;
+    let mut first = TestManager::new().await;
+    let leader = first.start().await;
+    leader.form(&[], 1).await.unwrap();
+    propose(&leader, bootstrap(leader.group_id().unwrap())).await;
     let raise = Command::RaiseFeatureLevel {
         level: krakend_domain::FEATURE_LEVEL,
         by: "test".into(),
     };
-    propose(&leads, raise).await;
-    leads.set_secrets(&[OLD], OLD);
-    tokio::time::timeout(PATIENCE, until_used(&leads, OLD))
+    propose(&leader, raise).await;
+    leader.set_secrets(&[OLD_SECRET], OLD_SECRET);
+    tokio::time::timeout(TEST_TIMEOUT, retry_until_used(&leader, OLD_SECRET))
         .await
         .expect("it holds that one");
 
-    let mut second = Manager::new().await;
-    let joins = second.start().await;
-    joins.set_secrets(&[OLD], OLD);
+    let mut second = TestManager::new().await;
+    let follower = second.start().await;
+    follower.set_secrets(&[OLD_SECRET], OLD_SECRET);
     let peers = [first.address.clone()];
-    joins.form(&peers, 1).await.unwrap();
-    leads
-        .promote(joins.identity().manager_id, soon())
+    follower.form(&peers, 1).await.unwrap();
+    leader
+        .promote(follower.identity().manager_id, test_deadline())
         .await
         .unwrap();
-    leads.set_secrets(&[NEW, OLD], OLD);
+    leader.set_secrets(&[NEW_SECRET, OLD_SECRET], OLD_SECRET);
     let name = format!("manager-{}", second.address);
-    let refused = answer(&leads, NEW).await;
-    assert!(lacks(&refused, &name), "{refused:?}");
+    let result = propose_secret(&leader, NEW_SECRET).await;
+    assert!(is_not_held_by(&result, &name), "{result:?}");
     // The same asked of the follower, which forwards it.
-    let refused = answer(&joins, NEW).await;
-    assert!(lacks(&refused, &name), "{refused:?}");
-    assert_eq!(leads.stale().state.secret().in_use, Some(OLD));
+    let result = propose_secret(&follower, NEW_SECRET).await;
+    assert!(is_not_held_by(&result, &name), "{result:?}");
+    assert_eq!(leader.stale().state.secret().in_use, Some(OLD_SECRET));
 
-    joins.set_secrets(&[NEW, OLD], OLD);
-    tokio::time::timeout(PATIENCE, until_used(&leads, NEW))
+    follower.set_secrets(&[NEW_SECRET, OLD_SECRET], OLD_SECRET);
+    tokio::time::timeout(TEST_TIMEOUT, retry_until_used(&leader, NEW_SECRET))
         .await
         .expect("both hold it");
-    let view = joins.linearizable(soon()).await.unwrap();
-    assert_eq!(view.state.secret().in_use, Some(NEW));
+    let view = follower.linearizable(test_deadline()).await.unwrap();
+    assert_eq!(view.state.secret().in_use, Some(NEW_SECRET));
     second.crash().await;
     first.crash().await;
 }

@@ -88,8 +88,9 @@ async fn require_capabilities(
     headers: &HeaderMap,
     body: &Bytes,
 ) -> Result<(), Failure> {
-    let lacks =
-        |required: &BTreeSet<NodeCapability>| api.group.look(|state| lack(state, fleet, required));
+    let lacks = |required: &BTreeSet<NodeCapability>| {
+        api.group.inspect(|state| lack(state, fleet, required))
+    };
     // An upgraded fleet has them all, and then the document need not be parsed.
     if lacks(&NodeCapability::ALL.into()).is_none() {
         return Ok(());

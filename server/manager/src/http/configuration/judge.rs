@@ -120,7 +120,7 @@ async fn checked(
     let manifest = bundles::manifest(body)?;
     let is_plain = manifest.is_none();
     let is_template = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
-    let nodes_render = !is_template && api.group.look(|state| all_have_fc_enable(state, fleet));
+    let nodes_render = !is_template && api.group.inspect(|state| all_have_fc_enable(state, fleet));
     let check = move |body: &[u8]| {
         let has_references = manifest.as_ref().is_some_and(|it| it.variables.is_some());
         let is_filled_in = |text: &str| {
@@ -160,7 +160,7 @@ pub async fn judged(
 ) -> Result<(ConfigReport, Digest), Failure> {
     let rules = |state: &ClusterState| existing(state, fleet).map(|()| Rules::of(state, fleet));
     let asked = (api, fleet);
-    let known = api.group.look(rules).ok();
+    let known = api.group.inspect(rules).ok();
     let judged = match known {
         Some(rules) => Some(Box::pin(checked(asked, rules, body)).await),
         None => None,

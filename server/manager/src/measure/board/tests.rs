@@ -40,10 +40,10 @@ impl Parts {
     }
 }
 
-fn pace(id: u128) -> MemberPace {
-    MemberPace {
+fn pace(id: u128) -> ReplicationLag {
+    ReplicationLag {
         id: Uuid::from_u128(id),
-        heard: Some(Duration::from_millis(70)),
+        heartbeat_age: Some(Duration::from_millis(70)),
         lag: Some(Duration::from_millis(190)),
     }
 }

@@ -14,20 +14,20 @@ use tower::Service;
 use super::*;
 use crate::{group::GroupConfig, network::PeerService, types::ManagerNode};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A manager's port, as a release serves it that knows no question for votes.
 #[derive(Clone)]
-struct Port {
-    served: ManagerPeerServer<PeerService>,
+struct LegacyPeerService {
+    service: ManagerPeerServer<PeerService>,
     is_old: Arc<AtomicBool>,
 }
 
-impl NamedService for Port {
+impl NamedService for LegacyPeerService {
     const NAME: &'static str = <ManagerPeerServer<PeerService> as NamedService>::NAME;
 }
 
-impl Service<http::Request<Body>> for Port {
+impl Service<http::Request<Body>> for LegacyPeerService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -40,11 +40,11 @@ impl Service<http::Request<Body>> for Port {
         if self.is_old.load(Ordering::Relaxed) && request.uri().path().ends_with("/Confirm") {
             return Box::pin(async { Ok(Status::unimplemented("").into_http()) });
         }
-        Box::pin(self.served.call(request))
+        Box::pin(self.service.call(request))
     }
 }
 
-async fn start(dir: &std::path::Path, is_old: &Arc<AtomicBool>) -> (Arc<Inner>, String) {
+async fn start(dir: &std::path::Path, is_old: &Arc<AtomicBool>) -> (Arc<GroupInner>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let node = ManagerNode {
@@ -54,29 +54,29 @@ async fn start(dir: &std::path::Path, is_old: &Arc<AtomicBool>) -> (Arc<Inner>, 
         http_address: String::new(),
     };
     let config = GroupConfig::new(dir.join(&address), node);
-    let inner = Inner::open(config, None, Arc::new(|| 0)).await;
+    let inner = GroupInner::open(config, None, Arc::new(|| 0)).await;
     let inner = inner.expect("opened");
-    let port = Port {
-        served: ManagerPeerServer::new(PeerService::new(inner.clone(), None)),
+    let legacy = LegacyPeerService {
+        service: ManagerPeerServer::new(PeerService::new(inner.clone(), None)),
         is_old: is_old.clone(),
     };
-    let served = Server::builder().add_service(port);
-    tokio::spawn(served.serve_with_incoming(TcpListenerStream::new(listener)));
+    let server = Server::builder().add_service(legacy);
+    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
     (inner, address)
 }
 
 /// Reads until the leader knows of a voter that cannot be asked, or of none.
-async fn read_until(managers: &[Arc<Inner>], lacking: bool) {
-    let until = Instant::now() + PATIENCE;
+async fn read_until(managers: &[Arc<GroupInner>], has_unsupported: bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         let leader = managers.iter().find(|it| it.is_leader());
         if let Some(leader) = leader
-            && leader.linearizable(until).await.is_ok()
-            && leader.lines.is_lacking() == lacking
+            && leader.linearizable(deadline).await.is_ok()
+            && leader.voter_connections.has_unsupported_voter() == has_unsupported
         {
             return;
         }
-        assert!(Instant::now() < until, "lacking: {lacking}");
+        assert!(Instant::now() < deadline, "lacking: {has_unsupported}");
         rt::sleep(Duration::from_millis(10)).await;
     }
 }

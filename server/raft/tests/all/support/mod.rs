@@ -13,49 +13,49 @@ use std::{
 
 use krakend_domain::{Command, Digest, ManagerRecord, TokenRecord, TokenRole};
 use krakend_raft::{
-    DiskFaultInjector, DiskSettings, GroupConfig, GroupHandle, ManagerNode, OpenError, Proposed,
-    SnapshotSettings, Timers,
+    AppliedProposal, DiskFaultInjector, DiskSettings, GroupConfig, GroupHandle, ManagerNode,
+    OpenError, RaftTimers, SnapshotSettings,
 };
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use uuid::Uuid;
 
 /// Longer than anything takes on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub fn clock() -> u64 {
+pub fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     now.as_millis() as u64
 }
 
-pub fn soon() -> Instant {
-    Instant::now() + PATIENCE
+pub fn test_deadline() -> Instant {
+    Instant::now() + TEST_TIMEOUT
 }
 
 pub fn reserved_address() -> String {
     format!("127.0.0.1:{}", krakend_test_ports::reserve())
 }
 
-pub struct Manager {
+pub struct TestManager {
     pub dir: TempDir,
     pub address: String,
     pub snapshots: SnapshotSettings,
     pub fault: DiskFaultInjector,
-    pub timers: Timers,
+    pub timers: RaftTimers,
     /// How far its clock is ahead of the right one, in milliseconds.
     pub ahead_ms: Arc<AtomicI64>,
     pub disk: DiskSettings,
-    kept: Option<PathBuf>,
-    running: Option<Running>,
+    persistent_dir: Option<PathBuf>,
+    running: Option<RunningManager>,
 }
 
-struct Running {
+struct RunningManager {
     handle: GroupHandle,
     stop: oneshot::Sender<()>,
     server: JoinHandle<()>,
 }
 
-impl Manager {
+impl TestManager {
     /// Reserves a port and a directory; starts nothing.
     pub async fn new() -> Self {
         Self {
@@ -63,10 +63,10 @@ impl Manager {
             address: reserved_address(),
             snapshots: SnapshotSettings::default(),
             fault: DiskFaultInjector::default(),
-            timers: Timers::lan(),
+            timers: RaftTimers::lan(),
             ahead_ms: Arc::default(),
             disk: DiskSettings::default(),
-            kept: None,
+            persistent_dir: None,
             running: None,
         }
     }
@@ -75,17 +75,17 @@ impl Manager {
     pub async fn in_dir(dir: &Path) -> Self {
         let mut manager = Self::new().await;
         std::fs::create_dir_all(dir).unwrap();
-        let kept = dir.join("address");
-        match std::fs::read_to_string(&kept) {
+        let address_file = dir.join("address");
+        match std::fs::read_to_string(&address_file) {
             Ok(address) => manager.address = address,
-            Err(_) => std::fs::write(&kept, &manager.address).unwrap(),
+            Err(_) => std::fs::write(&address_file, &manager.address).unwrap(),
         }
-        manager.kept = Some(dir.into());
+        manager.persistent_dir = Some(dir.into());
         manager
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        let dir = self.kept.as_deref().unwrap_or(self.dir.path());
+        let dir = self.persistent_dir.as_deref().unwrap_or(self.dir.path());
         dir.join("data")
     }
 
@@ -106,16 +106,16 @@ impl Manager {
         config.disk = self.disk.clone();
         config.sync_fault = Some(self.fault.clone());
         let ahead_ms = self.ahead_ms.clone();
-        let skewed = move || clock().saturating_add_signed(ahead_ms.load(Ordering::Relaxed));
+        let skewed = move || now_ms().saturating_add_signed(ahead_ms.load(Ordering::Relaxed));
         let handle = GroupHandle::open(config, None, skewed).await?;
         let listener = TcpListener::bind(&self.address).await.unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let serving = handle.clone();
         let server = tokio::spawn(async move {
-            let until = async { drop(stopped.await) };
-            serving.serve(listener, None, until).await.unwrap();
+            let shutdown = async { drop(stopped.await) };
+            serving.serve(listener, None, shutdown).await.unwrap();
         });
-        self.running = Some(Running {
+        self.running = Some(RunningManager {
             handle: handle.clone(),
             stop,
             server,
@@ -147,33 +147,40 @@ impl Manager {
 }
 
 /// Starts managers with some time in between, and forms their group.
-pub async fn group(count: usize, snapshots: SnapshotSettings) -> Vec<Manager> {
-    group_with(count, |manager| manager.snapshots = snapshots).await
+pub async fn start_group(count: usize, snapshots: SnapshotSettings) -> Vec<TestManager> {
+    start_group_with(count, |manager| manager.snapshots = snapshots).await
 }
 
 /// The same with any settings.
-pub async fn group_with(count: usize, set: impl Fn(&mut Manager)) -> Vec<Manager> {
+pub async fn start_group_with(
+    count: usize,
+    configure: impl Fn(&mut TestManager),
+) -> Vec<TestManager> {
     let mut managers = Vec::new();
     for _ in 0..count {
-        let mut manager = Manager::new().await;
-        set(&mut manager);
+        let mut manager = TestManager::new().await;
+        configure(&mut manager);
         managers.push(manager);
     }
-    formed(managers).await
+    form_group(managers).await
 }
 
 /// The same, each in a directory below `dir`.
-pub async fn group_in(dir: &Path, count: usize, snapshots: SnapshotSettings) -> Vec<Manager> {
+pub async fn start_group_in(
+    dir: &Path,
+    count: usize,
+    snapshots: SnapshotSettings,
+) -> Vec<TestManager> {
     let mut managers = Vec::new();
     for n in 0..count {
-        let mut manager = Manager::in_dir(&dir.join(n.to_string())).await;
+        let mut manager = TestManager::in_dir(&dir.join(n.to_string())).await;
         manager.snapshots = snapshots;
         managers.push(manager);
     }
-    formed(managers).await
+    form_group(managers).await
 }
 
-pub async fn formed(mut managers: Vec<Manager>) -> Vec<Manager> {
+pub async fn form_group(mut managers: Vec<TestManager>) -> Vec<TestManager> {
     let peers: Vec<String> = managers.iter().map(|it| it.address.clone()).collect();
     let mut forming = Vec::new();
     for manager in &mut managers {
@@ -181,12 +188,12 @@ pub async fn formed(mut managers: Vec<Manager>) -> Vec<Manager> {
         let peers = peers.clone();
         forming.push(tokio::spawn(async move {
             let expect = peers.len();
-            let formed = tokio::time::timeout(PATIENCE, handle.form(&peers, expect)).await;
-            formed.expect("the group forms").unwrap();
+            let task = tokio::time::timeout(TEST_TIMEOUT, handle.form(&peers, expect)).await;
+            task.expect("the group forms").unwrap();
         }));
     }
-    for formed in forming {
-        formed.await.unwrap();
+    for task in forming {
+        task.await.unwrap();
     }
     managers
 }
@@ -218,18 +225,18 @@ pub fn write(n: u64) -> Command {
 }
 
 /// What the register holds.
-pub fn value(state: &krakend_domain::ClusterState) -> Option<u64> {
+pub fn register_value(state: &krakend_domain::ClusterState) -> Option<u64> {
     let record = state.manager(Uuid::from_u128(1))?;
     record.version.parse().ok()
 }
 
-pub async fn propose(handle: &GroupHandle, command: Command) -> Proposed {
-    handle.propose(command, soon()).await.unwrap()
+pub async fn propose(handle: &GroupHandle, command: Command) -> AppliedProposal {
+    handle.propose(command, test_deadline()).await.unwrap()
 }
 
 /// The position of the manager that leads, once there is one that all of these agree on.
-pub async fn leader(managers: &[Manager]) -> usize {
-    let until = soon();
+pub async fn wait_for_leader(managers: &[TestManager]) -> usize {
+    let deadline = test_deadline();
     loop {
         let running: Vec<_> = managers
             .iter()
@@ -242,28 +249,28 @@ pub async fn leader(managers: &[Manager]) -> usize {
             .collect();
         if let Some(Some(first)) = leaders.first()
             && leaders.iter().all(|it| *it == Some(*first))
-            && let Some((at, _)) = running
+            && let Some((index, _)) = running
                 .iter()
                 .find(|(_, it)| it.handle().identity().manager_id == *first)
         {
-            return *at;
+            return *index;
         }
-        assert!(Instant::now() < until, "no leader: {leaders:?}");
+        assert!(Instant::now() < deadline, "no leader: {leaders:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Waits until a manager has applied an entry.
-pub async fn applied(handle: &GroupHandle, index: u64) {
+pub async fn wait_applied(handle: &GroupHandle, index: u64) {
     let mut applied = handle.applied();
     let reached = applied.wait_for(|it| *it >= index);
-    tokio::time::timeout(PATIENCE, reached)
+    tokio::time::timeout(TEST_TIMEOUT, reached)
         .await
         .unwrap_or_else(|_| panic!("entry {index} is applied: {:?}", handle.status()))
         .unwrap();
 }
 
-pub async fn stop_all(mut managers: Vec<Manager>) {
+pub async fn stop_all(mut managers: Vec<TestManager>) {
     for manager in &mut managers {
         manager.crash().await;
     }

@@ -32,7 +32,7 @@ impl SmallDisk {
         assert!(filled.unwrap().success());
     }
 
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         fs::remove_file(self.0.path().join("ballast")).unwrap();
     }
 }

@@ -1,0 +1,53 @@
+use krakend_domain::{FEATURE_LEVEL, RELEASED_LEVEL};
+
+/// A group that this program cannot go on with.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FeatureLevelError {
+    #[error(
+        "the group uses feature level {level}, this version supports {supported}: start a newer version; there is no way back below that level"
+    )]
+    Newer { level: u32, supported: u32 },
+    #[error(
+        "the group uses feature level {0}, which no release has: start the first release and raise it to {RELEASED_LEVEL} with `krakend-cluster-manager feature-level raise`, or restore a backup"
+    )]
+    Unreleased(u32),
+}
+
+/// Whether this program can apply what a group of that level writes.
+///
+/// # Errors
+/// It is too old, or the group is from before the first release. Level 1 is that of a group that forms.
+pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
+    let supported = supported_level();
+    match level {
+        2..RELEASED_LEVEL => Err(FeatureLevelError::Unreleased(level)),
+        _ if level > supported => Err(FeatureLevelError::Newer { level, supported }),
+        _ => Ok(()),
+    }
+}
+
+/// The highest feature level that this program supports: [`FEATURE_LEVEL`].
+#[cfg(not(debug_assertions))]
+pub fn supported_level() -> u32 {
+    FEATURE_LEVEL
+}
+
+/// The highest feature level that this program supports: [`FEATURE_LEVEL`].
+///
+/// With `KRAKEND_FORGOTTEN_LEVELS=1` it is the one before, and the program refuses what is newer as the version of that level
+/// does: for tests of groups of two versions, and in debug builds only.
+#[cfg(debug_assertions)]
+pub fn supported_level() -> u32 {
+    static FORGOTTEN: std::sync::LazyLock<u32> = std::sync::LazyLock::new(|| {
+        let levels = std::env::var("KRAKEND_FORGOTTEN_LEVELS").ok();
+        let levels = levels.and_then(|it| it.parse().ok()).unwrap_or(0);
+        if levels > 0 {
+            tracing::error!(
+                levels,
+                "this manager takes itself for an earlier version: it is for tests only"
+            );
+        }
+        levels
+    });
+    FEATURE_LEVEL.saturating_sub(*FORGOTTEN)
+}

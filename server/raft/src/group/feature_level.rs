@@ -1,0 +1,58 @@
+//! What is new is used only when every voter can apply it.
+
+use krakend_domain::{Command, RELEASED_LEVEL};
+
+use super::GroupInner;
+use crate::error::ProposeError;
+
+impl GroupInner {
+    /// Whether the group may apply this command yet. The leader alone is asked.
+    pub(super) fn check_level(&self, command: &Command) -> Result<(), ProposeError> {
+        // Not seen through by the optimiser: LLVM of Rust's present release drops the floor of 1 below (`needs > is.max(1)`
+        // became `needs > is`), and no group could begin.
+        let needs = std::hint::black_box(command.needs_level());
+        let is = self.local.feature_level();
+        // A group that has not begun has no level; its first commands are as old as the group.
+        let allowed = match is {
+            0 => 1,
+            level => level,
+        };
+        if needs > allowed {
+            return Err(ProposeError::FeatureLevel { needs, is });
+        }
+        match target_level(command) {
+            // Between the beginning and the first release there is nothing to stop at.
+            Some(level) if is < level && level < RELEASED_LEVEL => {
+                let needs = RELEASED_LEVEL;
+                Err(ProposeError::FeatureLevel { needs, is })
+            }
+            Some(level) => self.check_voters_support(level),
+            None => Ok(()),
+        }
+    }
+
+    fn check_voters_support(&self, level: u32) -> Result<(), ProposeError> {
+        let supported = self.local.supported();
+        let voters = self.voters();
+        // Who has not answered is of some release.
+        let lacks_support = |id| *supported.get(id).unwrap_or(&RELEASED_LEVEL) < level;
+        let Some(id) = voters.iter().find(|id| lacks_support(id)) else {
+            return Ok(());
+        };
+        let members = self.status().members;
+        let member = members.iter().find(|member| member.id == id.0);
+        let name = member.map_or_else(|| id.to_string(), |member| member.node.name.clone());
+        let who = match supported.get(id) {
+            Some(known) => format!("{name}, which supports {known}"),
+            None => format!("{name}, as far as is known: it has not answered this leader"),
+        };
+        Err(ProposeError::NotSupported { level, who })
+    }
+}
+
+fn target_level(command: &Command) -> Option<u32> {
+    match command.unwrapped() {
+        Command::RaiseFeatureLevel { level, .. } => Some(*level),
+        _ => None,
+    }
+}

@@ -1,0 +1,283 @@
+//! A successor within a fraction of an election timeout, when the leader's process has ended.
+//!
+//! A kernel closes the connections of a process that ends, so a follower that keeps one open to the leader hears of its
+//! death at once. Alone that proves nothing: it dials again, and only a refused connection, or an answer from another
+//! run of the process, counts. When a majority of the voters has seen the same, the one whose log reaches furthest
+//! takes over as if the leader had named it (Raft's leadership transfer; Ongaro's thesis, 3.10). Everything else,
+//! silent partitions above all, is left to the election timeout: a living leader must not be deposed by mistake.
+
+use std::{
+    cmp::Reverse,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use krakend_proto::manager::Reply;
+use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderRequest};
+use tonic::Streaming;
+
+use super::GroupInner;
+use crate::{
+    network::{LeaderDeathReply, LeaderDeathRequest, PeerClient, PeerRequestError, ProcessRunId},
+    rt,
+    types::{GroupMember, LogId, MemberId},
+};
+
+const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(1);
+const REDIAL_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long another voter may take to notice what we have noticed.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(150);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+/// The others leave so much time to the one whose turn it is.
+const TAKEOVER_DELAY: Duration = Duration::from_millis(100);
+/// A kernel closes the sockets of a process one after the other: a redial may reach a listener that is about to go.
+const REDIAL_DELAY: Duration = Duration::from_millis(10);
+/// So often in a row, then every [`RETRY`].
+const MAX_FAST_REDIALS: u32 = 50;
+const SLOW_REDIAL_DELAY: Duration = Duration::from_millis(500);
+
+/// Watches each leader that is somebody else, for as long as the group is open.
+pub(super) async fn run(inner: Weak<GroupInner>) {
+    let Some(mut leadership) = inner.upgrade().map(|it| it.leadership.subscribe()) else {
+        return;
+    };
+    loop {
+        let current = *leadership.borrow_and_update();
+        let watching = async {
+            match current.leader {
+                Some(leader) if !current.is_me => {
+                    watch(&inner, MemberId(leader), current.term).await
+                }
+                _ => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = watching => {}
+        }
+    }
+}
+
+/// Follows one leader of one term to its end. Never returns while this manager believes in that leader.
+async fn watch(inner: &Weak<GroupInner>, leader: MemberId, term: u64) {
+    let mut last_run_id = None;
+    let mut failures = 0;
+    loop {
+        match connect_to_leader(inner, leader).await {
+            // Another run: it does not lead any more, but does not say so before the election timeout.
+            LeaderLiveness::Alive(run_id, _) if last_run_id.is_some_and(|it| it != run_id) => break,
+            LeaderLiveness::Alive(run_id, mut stream) => {
+                (last_run_id, failures) = (Some(run_id), 0);
+                set_watched_leader(inner, Some(leader));
+                while let Ok(Some(_)) = stream.message().await {}
+                set_watched_leader(inner, None);
+            }
+            // The machine answers that nobody listens there.
+            LeaderLiveness::Gone => break,
+            LeaderLiveness::Unknown => {
+                failures += 1;
+                rt::sleep(if failures < MAX_FAST_REDIALS {
+                    REDIAL_DELAY
+                } else {
+                    SLOW_REDIAL_DELAY
+                })
+                .await;
+            }
+        }
+    }
+    let Some(inner) = inner.upgrade() else { return };
+    tracing::debug!(%leader, term, "the leader's process has ended");
+    inner.dead_leader.send_replace(Some((leader, term)));
+    while inner.follows(leader, term) {
+        inner.try_take_over(leader, term).await;
+        rt::sleep(REDIAL_DELAY).await;
+    }
+}
+
+fn set_watched_leader(inner: &Weak<GroupInner>, leader: Option<MemberId>) {
+    if let Some(inner) = inner.upgrade() {
+        inner.watched_leader.send_replace(leader);
+    }
+}
+
+enum LeaderLiveness {
+    /// Its run, and the connection that tells of its end.
+    Alive(ProcessRunId, Box<Streaming<Reply>>),
+    Gone,
+    Unknown,
+}
+
+async fn connect_to_leader(inner: &Weak<GroupInner>, leader: MemberId) -> LeaderLiveness {
+    let target = inner.upgrade().and_then(|inner| {
+        let (address, member) = inner.member_address(leader)?;
+        Some((inner.peers.dialer(), inner.local.clone(), address, member))
+    });
+    let Some((dialer, local, address, member)) = target else {
+        return LeaderLiveness::Unknown;
+    };
+    match rt::timeout(REDIAL_TIMEOUT, rt::dial(&address)).await {
+        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            return LeaderLiveness::Gone;
+        }
+        Ok(Ok(())) => {}
+        _ => return LeaderLiveness::Unknown,
+    }
+    let opening =
+        PeerClient::open_watch_stream(&dialer, &local, &address, (leader, member.store_id));
+    match rt::timeout(OPEN_STREAM_TIMEOUT, opening).await {
+        Ok(Some((run_id, stream))) => LeaderLiveness::Alive(run_id, Box::new(stream)),
+        _ => LeaderLiveness::Unknown,
+    }
+}
+
+impl GroupInner {
+    fn member_address(&self, id: MemberId) -> Option<(String, GroupMember)> {
+        let metrics = self.raft.server_metrics();
+        let member = metrics
+            .borrow_watched()
+            .membership_config
+            .get_node(&id)?
+            .clone();
+        Some((self.local.address_book.raft_address(id, &member), member))
+    }
+
+    fn last_log(&self) -> Option<LogId> {
+        self.raft.data_metrics().borrow_watched().last_log
+    }
+
+    /// Whether this manager still follows that leader of that term.
+    fn follows(&self, leader: MemberId, term: u64) -> bool {
+        let current = self.current_leadership();
+        current.term == term && current.leader == Some(leader.0) && !current.is_me
+    }
+
+    /// What this manager has seen of the leader; it waits a moment for seeing it too.
+    pub(crate) async fn handle_confirm_death(
+        &self,
+        request: LeaderDeathRequest,
+    ) -> LeaderDeathReply {
+        let mut dead = self.dead_leader.subscribe();
+        let expected = Some((request.leader, request.term));
+        let observed = dead.wait_for(|it| *it == expected);
+        let observed = rt::timeout(CONFIRM_TIMEOUT, observed).await;
+        LeaderDeathReply {
+            is_confirmed: matches!(observed, Ok(Ok(_))),
+            last_log: self.last_log(),
+        }
+    }
+
+    /// Takes over from a leader whose process has ended, when that is this manager's turn.
+    async fn try_take_over(self: &Arc<Self>, leader: MemberId, term: u64) {
+        let status = self.status();
+        let me = self.local.id();
+        let voters: Vec<MemberId> = status
+            .members
+            .iter()
+            .filter(|it| it.voter)
+            .map(|it| MemberId(it.id))
+            .collect();
+        let is_eligible = voters.contains(&me) && !self.is_quarantined();
+        if status.joint || !is_eligible || !self.follows(leader, term) {
+            return;
+        }
+        let others = voters.iter().filter(|id| **id != leader && **id != me);
+        let responses =
+            join_all(others.map(|id| self.request_death_confirmation(*id, leader, term))).await;
+        let mut witnesses: Vec<_> = responses.into_iter().flatten().collect();
+        witnesses.push((me, self.last_log()));
+        if witnesses.len() <= voters.len() / 2 {
+            return;
+        }
+        if preferred_successor(&witnesses) != Some(me) {
+            rt::sleep(TAKEOVER_DELAY).await;
+        }
+        if self.follows(leader, term) {
+            tracing::info!("the leader's process has ended: taking over without waiting");
+            self.take_over(&witnesses).await;
+        }
+    }
+
+    async fn request_death_confirmation(
+        &self,
+        id: MemberId,
+        leader: MemberId,
+        term: u64,
+    ) -> Option<(MemberId, Option<LogId>)> {
+        let (address, member) = self.member_address(id)?;
+        let request = LeaderDeathRequest { leader, term };
+        let response: Result<LeaderDeathReply, PeerRequestError> = self
+            .peers
+            .send(
+                &address,
+                Some((id, member.store_id)),
+                &request,
+                REQUEST_TIMEOUT,
+                |mut client, request| async move { client.confirm_death(request).await },
+            )
+            .await;
+        let response = response.ok().filter(|it| it.is_confirmed)?;
+        Some((id, response.last_log))
+    }
+
+    /// Tells the others, then this manager's own Raft, that the dead leader's lease is over and who comes next.
+    async fn take_over(&self, witnesses: &[(MemberId, Option<LogId>)]) {
+        let me = self.local.id();
+        let vote = self.raft.server_metrics().borrow_watched().vote;
+        let request = TransferLeaderRequest::new(vote, me, self.last_log());
+        let others = witnesses.iter().map(|(id, _)| *id).filter(|id| *id != me);
+        let sent = others.map(|id| {
+            let request = request.clone();
+            async move {
+                let (address, member) = self.member_address(id)?;
+                let sent: Result<openraft::raft::TransferLeaderResponse<_>, PeerRequestError> = self
+                    .peers
+                    .send(
+                        &address,
+                        Some((id, member.store_id)),
+                        &request,
+                        REQUEST_TIMEOUT,
+                        |mut client, request| async move { client.transfer_leader(request).await },
+                    )
+                    .await;
+                let _: openraft::raft::TransferLeaderResponse<crate::types::TypeConfig> =
+                    sent.ok()?;
+                Some(())
+            }
+        });
+        join_all(sent).await;
+        if let Err(error) = self.raft.handle_transfer_leader(request).await {
+            tracing::debug!("taking over failed: {error}");
+        }
+    }
+}
+
+/// Whose turn it is: the longest log, and among equals the lowest id.
+fn preferred_successor(witnesses: &[(MemberId, Option<LogId>)]) -> Option<MemberId> {
+    witnesses
+        .iter()
+        .max_by_key(|(id, last)| (*last, Reverse(*id)))
+        .map(|(id, _)| *id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::vote::RaftLeaderId;
+
+    fn log(index: u64) -> Option<LogId> {
+        let leader = openraft::impls::leader_id_std::LeaderId::new(1, MemberId::from(9));
+        Some(LogId::new(leader.to_committed(), index))
+    }
+
+    #[test]
+    fn the_longest_log_is_next_and_among_equals_the_lowest_id() {
+        let [a, b] = [MemberId::from(1), MemberId::from(2)];
+        assert_eq!(preferred_successor(&[(a, log(5)), (b, log(6))]), Some(b));
+        assert_eq!(preferred_successor(&[(b, log(6)), (a, log(6))]), Some(a));
+        assert_eq!(preferred_successor(&[(a, None), (b, log(0))]), Some(b));
+        assert_eq!(preferred_successor(&[]), None);
+    }
+}

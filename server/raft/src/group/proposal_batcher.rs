@@ -1,0 +1,127 @@
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Who waits to be handed over together. Turns do it: each takes all who wait at its time, and only so many are not over
+/// at once, so under load a turn carries those who came during the turns before it.
+#[derive(Debug)]
+pub(super) struct ProposalBatcher<T> {
+    state: Mutex<BatcherState<T>>,
+    /// Turns that may be under way.
+    limit: usize,
+}
+
+#[derive(Debug)]
+struct BatcherState<T> {
+    waiting: Vec<T>,
+    /// Turns that are not over.
+    in_flight: usize,
+    /// One of them has not taken anybody yet, so nobody else needs to begin one.
+    has_open_batch: bool,
+}
+
+impl<T> ProposalBatcher<T> {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            state: Mutex::new(BatcherState {
+                waiting: Vec::new(),
+                in_flight: 0,
+                has_open_batch: false,
+            }),
+            limit,
+        }
+    }
+
+    /// Joins; true for who has to take a turn.
+    pub(super) fn push(&self, item: T) -> bool {
+        let mut state = self.state();
+        state.waiting.push(item);
+        let starts_batch = !state.has_open_batch && state.in_flight < self.limit;
+        if starts_batch {
+            state.has_open_batch = true;
+            state.in_flight += 1;
+        }
+        starts_batch
+    }
+
+    /// Everybody who waits, in the order in which they came; for a turn that has begun.
+    pub(super) fn take_batch(&self) -> Vec<T> {
+        let mut state = self.state();
+        state.has_open_batch = false;
+        std::mem::take(&mut state.waiting)
+    }
+
+    /// Ends a turn. True where somebody waits: then it was none too many, and the caller has the next one.
+    pub(super) fn finish_batch(&self) -> bool {
+        let mut state = self.state();
+        let starts_next = !state.has_open_batch && !state.waiting.is_empty();
+        match starts_next {
+            true => state.has_open_batch = true,
+            false => state.in_flight -= 1,
+        }
+        starts_next
+    }
+
+    /// Ends a turn that failed. Who waits is let go.
+    pub(super) fn abort_batch(&self) {
+        let mut state = self.state();
+        state.in_flight -= 1;
+        state.has_open_batch = false;
+        state.waiting.clear();
+    }
+
+    fn state(&self) -> MutexGuard<'_, BatcherState<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_includes_all_items_pushed_before_it_is_taken() {
+        let batcher = ProposalBatcher::new(2);
+        assert!(batcher.push("a"));
+        assert!(!batcher.push("b"));
+        assert_eq!(batcher.take_batch(), ["a", "b"]);
+        assert!(batcher.push("c"), "a second turn may be under way");
+        assert_eq!(batcher.take_batch(), ["c"]);
+    }
+
+    #[test]
+    fn items_pushed_at_the_limit_wait_for_the_first_batch_to_finish() {
+        let batcher = ProposalBatcher::new(2);
+        for item in ["a", "b"] {
+            assert!(batcher.push(item));
+            assert_eq!(batcher.take_batch(), [item]);
+        }
+        assert!(!batcher.push("c") && !batcher.push("d"));
+        assert!(
+            batcher.finish_batch(),
+            "the one that ended has the next turn"
+        );
+        assert!(!batcher.push("e"), "it has not taken anybody yet");
+        assert_eq!(batcher.take_batch(), ["c", "d", "e"]);
+        assert!(!batcher.finish_batch() && !batcher.finish_batch());
+        assert!(batcher.push("f"), "none is under way any more");
+    }
+
+    #[test]
+    fn an_aborted_batch_frees_its_slot() {
+        let batcher = ProposalBatcher::new(1);
+        assert!(batcher.push("a"));
+        batcher.abort_batch();
+        assert!(batcher.push("b"));
+        assert_eq!(batcher.take_batch(), ["b"]);
+    }
+
+    #[test]
+    fn finishing_a_batch_starts_no_new_one_while_another_is_open() {
+        let batcher = ProposalBatcher::new(2);
+        assert!(batcher.push("a"));
+        assert_eq!(batcher.take_batch(), ["a"]);
+        assert!(batcher.push("b"));
+        assert!(!batcher.finish_batch(), "b's own turn takes it");
+        assert_eq!(batcher.take_batch(), ["b"]);
+        assert!(!batcher.finish_batch());
+    }
+}

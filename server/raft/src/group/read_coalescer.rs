@@ -1,0 +1,208 @@
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use tokio::sync::oneshot;
+
+use crate::rt;
+
+/// Lets callers that come while a question is on its way share the next one: the answer to a question that was asked
+/// after a caller came is good for that caller too. At most one question is on its way.
+#[derive(Debug)]
+pub(super) struct ReadCoalescer<T> {
+    shared: Arc<Mutex<CoalescerState<T>>>,
+}
+
+/// A gate for each scheduler whose callers come, so that nobody waits for a thread that is not its own.
+#[derive(Debug)]
+pub(super) struct CoalescerPerRuntime<T>(Mutex<HashMap<rt::RuntimeId, ReadCoalescer<T>>>);
+
+impl<T> Default for CoalescerPerRuntime<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> CoalescerPerRuntime<T> {
+    /// The caller's.
+    pub(super) fn for_current_runtime(&self) -> ReadCoalescer<T> {
+        let mut coalescers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let coalescer = coalescers.entry(rt::current_runtime_id()).or_default();
+        ReadCoalescer {
+            shared: coalescer.shared.clone(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct CoalescerState<T> {
+    callers: Vec<oneshot::Sender<T>>,
+    is_in_flight: bool,
+}
+
+impl<T> Default for ReadCoalescer<T> {
+    fn default() -> Self {
+        let state = CoalescerState {
+            callers: Vec::new(),
+            is_in_flight: false,
+        };
+        Self {
+            shared: Arc::new(Mutex::new(state)),
+        }
+    }
+}
+
+impl<T> CoalescerState<T> {
+    /// Whose turn it is; nobody ends the asking.
+    fn take_callers(&mut self) -> Vec<oneshot::Sender<T>> {
+        let callers = std::mem::take(&mut self.callers);
+        self.is_in_flight = !callers.is_empty();
+        callers
+    }
+}
+
+fn lock<T>(state: &Mutex<CoalescerState<T>>) -> MutexGuard<'_, CoalescerState<T>> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<T: Clone + Send + 'static> ReadCoalescer<T> {
+    /// The answer to a question asked from now on. `ask` must end by itself. `None`: it panicked.
+    pub(super) async fn request<F, Fut>(&self, send_request: F) -> Option<T>
+    where
+        F: Fn() -> Fut + Send + 'static,
+        Fut: Future<Output = T> + Send + 'static,
+    {
+        let (sender, receiver) = oneshot::channel();
+        let should_spawn = {
+            let mut state = lock(&self.shared);
+            state.callers.push(sender);
+            !std::mem::replace(&mut state.is_in_flight, true)
+        };
+        if should_spawn {
+            // Not by this caller, who may give up while others wait.
+            rt::spawn(serve(self.shared.clone(), send_request));
+        }
+        receiver.await.ok()
+    }
+}
+
+async fn serve<T, F, Fut>(shared: Arc<Mutex<CoalescerState<T>>>, send_request: F)
+where
+    T: Clone,
+    F: Fn() -> Fut,
+    Fut: Future<Output = T>,
+{
+    /// A question that panics must not leave the gate shut.
+    struct ResetOnPanicGuard<'a, T>(&'a Mutex<CoalescerState<T>>);
+    impl<T> Drop for ResetOnPanicGuard<'_, T> {
+        fn drop(&mut self) {
+            if std::thread::panicking() {
+                let mut state = lock(self.0);
+                state.callers.clear();
+                state.is_in_flight = false;
+            }
+        }
+    }
+    let _guard = ResetOnPanicGuard(&shared);
+    loop {
+        let callers = lock(&shared).take_callers();
+        if callers.is_empty() {
+            return;
+        }
+        let response = send_request().await;
+        for caller in callers {
+            // Who gave up meanwhile does not mind.
+            let _ = caller.send(response.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn callers_share_the_next_request_and_never_one_that_was_already_sent() {
+        let coalescer = Arc::new(ReadCoalescer::<u32>::default());
+        let request_count = Arc::new(AtomicU32::new(0));
+        let may_respond = Arc::new(Semaphore::new(0));
+        let call = || {
+            let (coalescer, request_count, may_respond) = (
+                coalescer.clone(),
+                request_count.clone(),
+                may_respond.clone(),
+            );
+            tokio::spawn(async move {
+                coalescer
+                    .request(move || {
+                        let number = request_count.fetch_add(1, Ordering::SeqCst) + 1;
+                        let may_respond = may_respond.clone();
+                        async move {
+                            may_respond.acquire().await.expect("open").forget();
+                            number
+                        }
+                    })
+                    .await
+            })
+        };
+        let first = call();
+        while request_count.load(Ordering::SeqCst) == 0 {
+            tokio::task::yield_now().await;
+        }
+        // Ten more come while the first question is on its way.
+        let rest: Vec<_> = (0..10).map(|_| call()).collect();
+        while lock(&coalescer.shared).callers.len() < 10 {
+            tokio::task::yield_now().await;
+        }
+        may_respond.add_permits(2);
+        assert_eq!(first.await.unwrap(), Some(1));
+        for caller in rest {
+            assert_eq!(caller.await.unwrap(), Some(2));
+        }
+        may_respond.add_permits(1);
+        assert_eq!(call().await.unwrap(), Some(3));
+    }
+
+    #[tokio::test]
+    async fn a_request_that_panics_does_not_block_later_callers() {
+        let coalescer = ReadCoalescer::<u32>::default();
+        let response = coalescer.request(|| async { panic!("on purpose") }).await;
+        assert_eq!(response, None);
+        assert_eq!(coalescer.request(|| async { 7 }).await, Some(7));
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_gives_up_does_not_take_the_others_answer_away() {
+        let coalescer = Arc::new(ReadCoalescer::<u32>::default());
+        let may_respond = Arc::new(Semaphore::new(0));
+        let send_request = {
+            let may_respond = may_respond.clone();
+            move || {
+                let may_respond = may_respond.clone();
+                async move {
+                    may_respond.acquire().await.expect("open").forget();
+                    1
+                }
+            }
+        };
+        let cancelled = tokio::spawn({
+            let (coalescer, send_request) = (coalescer.clone(), send_request.clone());
+            async move { coalescer.request(send_request).await }
+        });
+        while !lock(&coalescer.shared).is_in_flight {
+            tokio::task::yield_now().await;
+        }
+        let remaining = tokio::spawn({
+            let (coalescer, send_request) = (coalescer.clone(), send_request.clone());
+            async move { coalescer.request(send_request).await }
+        });
+        cancelled.abort();
+        may_respond.add_permits(2);
+        assert_eq!(remaining.await.unwrap(), Some(1));
+    }
+}

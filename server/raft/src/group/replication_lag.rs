@@ -1,0 +1,78 @@
+//! How the others follow, as their leader measures it: for people, nothing is decided by it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use krakend_storage::LogRecord;
+use openraft::{EntryPayload, Instant as _, async_runtime::WatchReceiver};
+use uuid::Uuid;
+
+use super::{GroupInner, RaftRole};
+use crate::{codec, rt, types::MemberId};
+
+/// Entries among which one with a stamp is looked for: Raft's own have none.
+const MAX_SCAN_ENTRIES: u64 = 8;
+const MAX_SCAN_BYTES: usize = 64 * 1024;
+/// A disk that hangs tells nothing.
+const READ_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How a member follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicationLag {
+    pub id: Uuid,
+    /// Since the newest heartbeat that it has answered; zero for the leader itself, `None` where it has answered none of this one's.
+    pub heartbeat_age: Option<Duration>,
+    /// Age of the oldest entry that it is not known to have on its disk, by the leader's clock; zero where it has all.
+    /// `None` where that entry is not in the log any more, or nothing is known of the member.
+    pub lag: Option<Duration>,
+}
+
+impl GroupInner {
+    /// Of every member. Empty where this manager does not lead.
+    pub(super) async fn replication_lags(&self) -> Vec<ReplicationLag> {
+        let status = self.status();
+        if status.role != RaftRole::Leader {
+            return Vec::new();
+        }
+        let last = status.last_log_index.unwrap_or(0);
+        let mut heartbeat_ages = self.heartbeat_ages();
+        heartbeat_ages.insert(self.local.id(), Duration::ZERO);
+        let mut replication_lags = Vec::new();
+        for member in status.members {
+            replication_lags.push(ReplicationLag {
+                id: member.id,
+                heartbeat_age: heartbeat_ages.get(&MemberId(member.id)).copied(),
+                lag: match member.matched {
+                    Some(matched) if matched >= last => Some(Duration::ZERO),
+                    Some(matched) => self.first_entry_age(matched + 1, last).await,
+                    None => None,
+                },
+            });
+        }
+        replication_lags
+    }
+
+    fn heartbeat_ages(&self) -> BTreeMap<MemberId, Duration> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let acks = metrics.heartbeat.iter().flatten();
+        let ages = acks.filter_map(|(id, at)| Some((*id, (*at)?.elapsed())));
+        ages.collect()
+    }
+
+    /// How long ago the first entry from `index` on was stamped.
+    async fn first_entry_age(&self, index: u64, last: u64) -> Option<Duration> {
+        let end = last.min(index + MAX_SCAN_ENTRIES) + 1;
+        let read = self.log.read(index, end, MAX_SCAN_BYTES);
+        let records = rt::timeout(READ_TIMEOUT, read).await.ok()?.ok()?;
+        let timestamp_ms = records.iter().find_map(timestamp)?;
+        let now_ms = self.local.clocks().now_ms();
+        Some(Duration::from_millis(now_ms.saturating_sub(timestamp_ms)))
+    }
+}
+
+fn timestamp(record: &LogRecord) -> Option<u64> {
+    match codec::record_to_entry(record).ok()?.payload {
+        EntryPayload::Normal(payload) => codec::decode_timestamp(&payload.0).ok(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    }
+}

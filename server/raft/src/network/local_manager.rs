@@ -1,0 +1,495 @@
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use krakend_proto::manager::{Handshake, Reply};
+use krakend_storage::{IdentityError, ManagerIdentity};
+use tonic::Status;
+use uuid::Uuid;
+
+use super::{
+    AddressBook, PROTOCOL_VERSION, PeerClocks, WallClock, address_checks::AddressChecks,
+    clocks::RequestSendTime, freshness::FreshnessTracker, low_disks::LowDiskTracker,
+    rejection_log::RejectionLogThrottle, release, secrets::PeerSecretTracker,
+    unresponsive_peers::UnresponsivePeers,
+};
+use crate::{
+    feature_level::supported_level,
+    rt::{self, Instant},
+    store::SharedAppliedState,
+    types::{GroupMember, LogId, ManagerNode, MemberId},
+};
+
+/// Managers whose answers are remembered; a group has few.
+const MAX_PEERS: usize = 64;
+/// Version of this program.
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// Who this manager is, and whom it talks to.
+#[derive(Debug)]
+pub(crate) struct LocalManager {
+    data_dir: PathBuf,
+    node: ManagerNode,
+    identity: Mutex<ManagerIdentity>,
+    shared: Arc<SharedAppliedState>,
+    /// Where moved members are.
+    pub(crate) address_book: AddressBook,
+    /// This run of the process.
+    pub(crate) run_id: Uuid,
+    started: Instant,
+    freshness: FreshnessTracker,
+    /// The last entry that others may know from this manager to be committed.
+    sent_commit_index: AtomicU64,
+    clocks: PeerClocks,
+    /// Feature levels of the others.
+    supported: Mutex<BTreeMap<MemberId, ReportedFeatureLevel>>,
+    /// Group secrets of this manager and the others, by name.
+    pub(crate) secrets: PeerSecretTracker,
+    /// Whose disk is nearly full.
+    pub(crate) low_disks: LowDiskTracker,
+    pub(super) rejection_log: RejectionLogThrottle,
+    pub(crate) unanswered: UnresponsivePeers,
+    pub(crate) address_checks: AddressChecks,
+}
+
+/// The feature level that a manager supports, as it said with its last call and with its last answer. The lower one counts:
+/// the other may be from before it was started again, in an earlier version.
+#[derive(Clone, Copy, Debug, Default)]
+struct ReportedFeatureLevel {
+    in_request: Option<u32>,
+    in_response: Option<u32>,
+}
+
+impl ReportedFeatureLevel {
+    fn level(self) -> Option<u32> {
+        self.in_request.into_iter().chain(self.in_response).min()
+    }
+}
+
+impl LocalManager {
+    pub(crate) fn new(
+        data_dir: PathBuf,
+        node: ManagerNode,
+        identity: ManagerIdentity,
+        shared: Arc<SharedAppliedState>,
+        clock: WallClock,
+    ) -> Self {
+        Self {
+            data_dir,
+            node,
+            identity: Mutex::new(identity),
+            shared,
+            address_book: AddressBook::default(),
+            run_id: rt::new_id(),
+            started: Instant::now(),
+            freshness: FreshnessTracker::new(),
+            sent_commit_index: AtomicU64::new(0),
+            clocks: PeerClocks::new(clock),
+            supported: Mutex::default(),
+            secrets: PeerSecretTracker::default(),
+            low_disks: LowDiskTracker::default(),
+            rejection_log: RejectionLogThrottle::default(),
+            unanswered: UnresponsivePeers::default(),
+            address_checks: AddressChecks::default(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ManagerIdentity> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn identity(&self) -> ManagerIdentity {
+        self.lock().clone()
+    }
+
+    pub(crate) fn id(&self) -> MemberId {
+        MemberId(self.lock().manager_id)
+    }
+
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    pub(crate) fn node(&self) -> &ManagerNode {
+        &self.node
+    }
+
+    pub(crate) fn member(&self) -> GroupMember {
+        GroupMember {
+            node: self.node.clone(),
+            store_id: self.lock().store_id,
+        }
+    }
+
+    /// Changes the identity. Durable on return; on failure nothing has changed. Blocks for an fsync.
+    pub(crate) fn update_identity(
+        &self,
+        update_identity: impl FnOnce(&mut ManagerIdentity),
+    ) -> Result<(), IdentityError> {
+        let mut identity = self.lock();
+        let mut changed = identity.clone();
+        update_identity(&mut changed);
+        if changed != *identity {
+            changed.save(&self.data_dir)?;
+            *identity = changed;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn clocks(&self) -> &PeerClocks {
+        &self.clocks
+    }
+
+    /// Takes out of an answer what it says of whoever gave it.
+    pub(crate) fn record_response(&self, sent_at: RequestSendTime, from: MemberId, reply: &Reply) {
+        self.unanswered.record_response(from);
+        self.clocks.record_response(sent_at, from, reply.time_ms);
+        self.secrets.record_response(from, &reply.secrets);
+        self.low_disks.record_response(from, reply.disk_low);
+        self.record_level(from, reply.feature_level, |it| &mut it.in_response);
+    }
+
+    /// 0 comes from a program that does not say.
+    fn record_level(
+        &self,
+        from: MemberId,
+        level: u32,
+        field: fn(&mut ReportedFeatureLevel) -> &mut Option<u32>,
+    ) {
+        let mut supported = self.peer_levels();
+        if level > 0 && (supported.len() < MAX_PEERS || supported.contains_key(&from)) {
+            *field(supported.entry(from).or_default()) = Some(level);
+        }
+    }
+
+    fn peer_levels(&self) -> MutexGuard<'_, BTreeMap<MemberId, ReportedFeatureLevel>> {
+        self.supported
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The leader, alive at `at`, had committed up to `committed`.
+    pub(crate) fn record_leader_contact(&self, committed: u64, at: Instant) {
+        self.freshness
+            .record_contact(committed, at, self.applied_index());
+    }
+
+    /// Said before another manager is told what is committed.
+    pub(super) fn record_sent_commit(&self, committed: Option<LogId>) {
+        let index = committed.map_or(0, |it| it.index);
+        self.sent_commit_index.fetch_max(index, Ordering::SeqCst);
+    }
+
+    /// No other manager has applied an entry behind this one, as far as it heard of it from here.
+    pub(crate) fn sent_commit_index(&self) -> u64 {
+        self.sent_commit_index.load(Ordering::SeqCst)
+    }
+
+    fn applied_index(&self) -> u64 {
+        let current = self.shared.read();
+        current.last_applied.map_or(0, |it| it.index)
+    }
+
+    /// Whether a living leader was heard within this time.
+    pub(crate) fn had_leader_contact(&self, max_age: std::time::Duration) -> bool {
+        let last_contact = self.freshness.last_contact();
+        last_contact.is_some_and(|at| at.elapsed() <= max_age)
+    }
+
+    /// How long ago the state was known to have everything that was committed, in milliseconds. A manager that has
+    /// heard no leader since its start goes by the stamp of its newest entry.
+    pub(crate) fn staleness_ms(&self) -> u64 {
+        if let Some(since) = self.freshness.up_to_date_at(self.applied_index()) {
+            return since.elapsed().as_millis() as u64;
+        }
+        let stamped_ms = self.shared.read().state.meta().time_ms;
+        let by_clock = match stamped_ms {
+            0 => 0,
+            stamped => self.clocks.now_ms().saturating_sub(stamped),
+        };
+        by_clock.max(self.started.elapsed().as_millis() as u64)
+    }
+
+    /// What is sent along to prove who speaks. `to` is left out while it is not known.
+    pub(crate) fn handshake(&self, to: Option<(MemberId, Uuid)>) -> Handshake {
+        let identity = self.lock();
+        let bytes = |id: Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
+        Handshake {
+            protocol: PROTOCOL_VERSION,
+            group_id: identity.group_id.map(bytes).unwrap_or_default(),
+            from_id: bytes(identity.manager_id),
+            from_store: bytes(identity.store_id),
+            to_id: to.map(|(id, _)| bytes(id.0)).unwrap_or_default(),
+            to_store: to.map(|(_, store)| bytes(store)).unwrap_or_default(),
+            release: RELEASE.into(),
+            feature_level: supported_level(),
+        }
+    }
+
+    /// Refuses, by name, whoever means another manager, another disk or another group.
+    pub(crate) fn verify(&self, handshake: Option<&Handshake>) -> Result<MemberId, Status> {
+        let handshake = handshake.ok_or_else(|| reject("the handshake is missing".into()))?;
+        self.verify_protocol(handshake)?;
+        let group = parse_id("group", &handshake.group_id)?;
+        let from = parse_id("caller", &handshake.from_id)?
+            .ok_or_else(|| reject("the caller does not say who it is".into()))?;
+        let from_store = parse_id("caller's store", &handshake.from_store)?;
+        self.verify_target(handshake)?;
+        self.verify_group(group)?;
+        self.verify_store(from, from_store)?;
+        let from = MemberId(from);
+        self.record_level(from, handshake.feature_level, |it| &mut it.in_request);
+        Ok(from)
+    }
+
+    /// The id and the data directory that a caller names, if it names this group too.
+    pub(crate) fn caller_in_group(&self, handshake: &Handshake) -> Option<(MemberId, Uuid)> {
+        let uuid = |bytes: &[u8]| Uuid::from_slice(bytes).ok();
+        if uuid(&handshake.group_id)? != self.identity().group_id? {
+            return None;
+        }
+        let id = MemberId(uuid(&handshake.from_id)?);
+        Some((id, uuid(&handshake.from_store)?))
+    }
+
+    /// Where to dial `member`, for a connection that outlives changes of its address. Raft keeps its connections when the
+    /// membership changes, and the address book forgets a move once the membership has it.
+    pub(crate) fn address_source(
+        self: &Arc<Self>,
+        id: MemberId,
+        member: GroupMember,
+    ) -> impl Fn() -> String + Send + Sync + use<> {
+        let local = self.clone();
+        let applied = move |local: &Self| local.shared.read().membership.get_node(&id).cloned();
+        // `member` may be from an entry that is not applied yet, so only a later change outranks it.
+        let initial = applied(self);
+        move || {
+            let later = applied(&local)
+                .filter(|it| Some(it) != initial.as_ref() && it.store_id == member.store_id);
+            local
+                .address_book
+                .raft_address(id, later.as_ref().unwrap_or(&member))
+        }
+    }
+
+    /// Remembers where a member is; `store` where it proved its data directory.
+    pub(crate) fn record_address(&self, id: MemberId, store: Option<Uuid>, node: ManagerNode) {
+        if id == self.id() {
+            return;
+        }
+        let member = self.shared.read().membership.get_node(&id).cloned();
+        if let Some(member) = member
+            && store.is_none_or(|store| store == member.store_id)
+        {
+            self.address_book.record(id, &member, node);
+        }
+    }
+
+    /// For calls that come before there is a group.
+    pub(crate) fn verify_non_member(&self, handshake: Option<&Handshake>) -> Result<(), Status> {
+        let handshake = handshake.ok_or_else(|| reject("the handshake is missing".into()))?;
+        self.verify_protocol(handshake)?;
+        self.verify_target(handshake)
+    }
+
+    /// Before anything else is understood: the same protocol, at most one minor version apart, and able to apply what
+    /// the group uses already.
+    fn verify_protocol(&self, handshake: &Handshake) -> Result<(), Status> {
+        if handshake.protocol != PROTOCOL_VERSION {
+            return Err(reject(format!(
+                "the caller speaks protocol {}, this manager {PROTOCOL_VERSION}: run compatible versions",
+                handshake.protocol
+            )));
+        }
+        let theirs = handshake.release.as_str();
+        if !release::are_compatible(RELEASE, theirs) {
+            return Err(reject(format!(
+                "the caller runs version {theirs:?}, this manager {RELEASE}: managers of one group may be one minor version apart; upgrade through the versions between"
+            )));
+        }
+        let (level, supported) = (self.feature_level(), handshake.feature_level);
+        if supported < level {
+            return Err(reject(format!(
+                "the group uses feature level {level}, the caller supports {supported}: upgrade the caller; there is no way back below {level}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The level that the group uses.
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.shared.read().state.meta().feature_level
+    }
+
+    /// What each manager supports that has called or answered since the start, this one included.
+    pub(crate) fn supported(&self) -> BTreeMap<MemberId, u32> {
+        let reported = self.peer_levels().clone().into_iter();
+        let mut supported: BTreeMap<_, _> = reported
+            .filter_map(|(id, it)| Some((id, it.level()?)))
+            .collect();
+        supported.insert(self.id(), supported_level());
+        supported
+    }
+
+    fn verify_target(&self, handshake: &Handshake) -> Result<(), Status> {
+        let (id, store) = {
+            let identity = self.lock();
+            (identity.manager_id, identity.store_id)
+        };
+        if let Some(expected) = parse_id("target", &handshake.to_id)?
+            && expected != id
+        {
+            return Err(reject(format!(
+                "this is manager {id}, the caller means {expected}: correct the address"
+            )));
+        }
+        if let Some(expected) = parse_id("target's store", &handshake.to_store)?
+            && expected != store
+        {
+            return Err(reject(format!(
+                "the data directory of manager {id} has changed since it joined: a wiped manager needs a new id"
+            )));
+        }
+        Ok(())
+    }
+
+    fn verify_group(&self, theirs: Option<Uuid>) -> Result<(), Status> {
+        let theirs = theirs.ok_or_else(|| reject("the caller belongs to no group yet".into()))?;
+        let identity = self.identity();
+        match (identity.group_id, identity.grant) {
+            (Some(ours), _) if ours == theirs => Ok(()),
+            (Some(ours), _) => Err(reject(self.group_mismatch(ours, theirs))),
+            // The promise is kept: whoever speaks for the promised group has initialised it.
+            (None, Some(grant)) if grant.group_id == theirs => self.adopt_group(theirs),
+            (None, _) => Err(reject(format!(
+                "this manager has not joined group {theirs}"
+            ))),
+        }
+    }
+
+    /// The promise stays with the group's id: until there is an entry in the log, it tells who was to begin that group.
+    fn adopt_group(&self, group: Uuid) -> Result<(), Status> {
+        let mut is_promised = false;
+        let saved = self.update_identity(|identity| {
+            let grant = identity.grant.as_ref();
+            is_promised = grant.is_some_and(|it| it.group_id == group);
+            if is_promised {
+                identity.group_id = Some(group);
+            }
+        });
+        match saved {
+            Ok(()) if is_promised => Ok(()),
+            Ok(()) => Err(reject(format!(
+                "this manager has just promised itself to another group than {group}"
+            ))),
+            Err(error) => Err(Status::internal(error.to_string())),
+        }
+    }
+
+    fn group_mismatch(&self, ours: Uuid, theirs: Uuid) -> String {
+        let current = self.shared.read();
+        let is_former = current.state.lineage().any(|it| it.group_id == theirs);
+        match is_former {
+            true => format!(
+                "group {theirs} was replaced by group {ours}, this one: stop the caller, move its data directory away (keep the group secret) and start it again, and it joins as a new manager"
+            ),
+            false => format!("this manager belongs to group {ours}, the caller to group {theirs}"),
+        }
+    }
+
+    fn verify_store(&self, from: Uuid, store: Option<Uuid>) -> Result<(), Status> {
+        let current = self.shared.read();
+        match current.membership.get_node(&MemberId(from)) {
+            Some(member) if Some(member.store_id) != store => Err(reject(format!(
+                "manager {from} is known with another data directory: a wiped manager needs a new id, so remove `identity.json` from its data directory"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn reject(reason: String) -> Status {
+    Status::failed_precondition(reason)
+}
+
+fn parse_id(field: &str, bytes: &[u8]) -> Result<Option<Uuid>, Status> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    Uuid::from_slice(bytes)
+        .map(Some)
+        .map_err(|_| Status::invalid_argument(format!("the {field} id has {} bytes", bytes.len())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use krakend_domain::{Command, FEATURE_LEVEL, LogEntry};
+
+    #[test]
+    fn an_incompatible_caller_is_rejected_before_anything_else_is_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let identity = ManagerIdentity::load_or_create(dir.path()).expect("an identity");
+        let shared = SharedAppliedState::new(crate::store::AppliedState::default());
+        let node = ManagerNode::default();
+        let local = LocalManager::new(
+            dir.path().into(),
+            node,
+            identity,
+            shared.clone(),
+            Arc::new(|| 1),
+        );
+        let ours = local.handshake(None);
+        local
+            .verify_non_member(Some(&ours))
+            .expect("the same program");
+        let rejection = |change: &dyn Fn(&mut Handshake)| {
+            let mut theirs = ours.clone();
+            change(&mut theirs);
+            let rejection = local.verify_non_member(Some(&theirs));
+            rejection.expect_err("it does not fit").message().to_owned()
+        };
+        let text = rejection(&|it| it.release = "0.9.0".into());
+        assert!(
+            text.contains("0.9.0") && text.contains("one minor version"),
+            "{text}"
+        );
+        let text = rejection(&|it| it.protocol += 1);
+        assert!(text.contains("protocol"), "{text}");
+        let raise = Command::RaiseFeatureLevel {
+            level: FEATURE_LEVEL + 1,
+            by: "admin".into(),
+        };
+        let begin = Command::Bootstrap {
+            group_id: Uuid::nil(),
+            first_token: krakend_domain::TokenRecord {
+                id: Uuid::nil(),
+                name: String::new(),
+                role: krakend_domain::TokenRole::Admin,
+                sha256: krakend_domain::Digest([0; 32]),
+                created_by: String::new(),
+                expires_ms: None,
+            },
+        };
+        for (index, command) in [(1, begin), (2, raise)] {
+            let entry = LogEntry {
+                time_ms: 1,
+                command,
+            };
+            shared
+                .write()
+                .state
+                .apply(index, &entry)
+                .result
+                .expect("applied");
+        }
+        let text = rejection(&|_| {});
+        let level = format!("feature level {}", FEATURE_LEVEL + 1);
+        assert!(text.contains(&level), "{text}");
+    }
+}

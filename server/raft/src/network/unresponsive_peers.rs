@@ -1,0 +1,98 @@
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use crate::{rt::Instant, types::MemberId};
+
+/// A call that is younger may yet be answered.
+const GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// Who has not been called for so long may be there by now.
+const EXPIRY: Duration = Duration::from_secs(15);
+
+/// Who has not answered this manager's newest calls, and why: a group without a leader has nothing else to go by.
+#[derive(Debug, Default)]
+pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<MemberId, UnansweredCalls>>);
+
+/// Calls since the last answer.
+#[derive(Debug)]
+struct UnansweredCalls {
+    first: Instant,
+    last: Instant,
+    reason: Option<String>,
+}
+
+impl UnresponsivePeers {
+    /// Another call begins.
+    pub(super) fn record_request(&self, peer: MemberId, now: Instant) {
+        let mut calls = self.lock();
+        let calls = calls.entry(peer).or_insert(UnansweredCalls {
+            first: now,
+            last: now,
+            reason: None,
+        });
+        calls.last = now;
+    }
+
+    /// The newest call failed at once.
+    pub(super) fn record_failure(&self, peer: MemberId, reason: &str) {
+        if let Some(calls) = self.lock().get_mut(&peer) {
+            calls.reason = Some(reason.to_owned());
+        }
+    }
+
+    pub(super) fn record_response(&self, from: MemberId) {
+        self.lock().remove(&from);
+    }
+
+    /// Why there is no answer, for people; `None` where there is one, or nobody asked lately.
+    pub(crate) fn reason(&self, peer: MemberId, now: Instant) -> Option<String> {
+        let calls = self.lock();
+        let calls = calls.get(&peer).filter(|it| {
+            now.saturating_duration_since(it.first) >= GRACE_PERIOD
+                && now.saturating_duration_since(it.last) <= EXPIRY
+        })?;
+        Some(calls.reason.clone().unwrap_or_else(|| "no answer".into()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, UnansweredCalls>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_error_is_reported_until_the_peer_responds_or_calls_stop() {
+        let (peers, start, peer) = (
+            UnresponsivePeers::default(),
+            Instant::now(),
+            MemberId::from(2),
+        );
+        let reason_at = |at| peers.reason(peer, at);
+        assert_eq!(reason_at(start), None);
+        peers.record_request(peer, start);
+        assert_eq!(reason_at(start), None, "it has just been asked");
+        assert_eq!(
+            reason_at(start + GRACE_PERIOD).as_deref(),
+            Some("no answer")
+        );
+        peers.record_failure(peer, "connection refused");
+        let last = start + EXPIRY;
+        peers.record_request(peer, last);
+        assert_eq!(
+            reason_at(last + EXPIRY).as_deref(),
+            Some("connection refused")
+        );
+        assert_eq!(
+            reason_at(last + EXPIRY + GRACE_PERIOD),
+            None,
+            "nobody asks any more"
+        );
+        peers.record_response(peer);
+        assert_eq!(reason_at(last), None);
+    }
+}

@@ -1,0 +1,322 @@
+//! What must hold at every moment, whatever breaks. Every manager tells what it applies, so the order of writes is
+//! known and nothing has to be searched: a read is right when it shows the state at its own index and that index is
+//! not below anything that was known before it was asked.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use krakend_domain::{Digest, FleetName, VersionRecord};
+use openraft::EntryPayload;
+use uuid::Uuid;
+
+use super::world::world;
+use crate::{
+    codec,
+    group::StateView,
+    store::SharedAppliedState,
+    types::{ApplyResponse, MemberId, RaftEntry},
+};
+
+#[derive(Default)]
+pub(super) struct InvariantChecker(Mutex<ObservedHistory>);
+
+#[derive(Default)]
+struct ObservedHistory {
+    /// Who led each term.
+    leaders: BTreeMap<u64, Uuid>,
+    /// What was applied at each index, and what it came to, by whoever was first.
+    applied: BTreeMap<u64, AppliedEntry>,
+    voters: Vec<BTreeSet<MemberId>>,
+    /// Highest index that a client knows of.
+    observed_index: u64,
+    acknowledged: BTreeMap<u64, AcknowledgedWrite>,
+    /// The version that each publication is to follow; without that one it must not be done.
+    parents: BTreeMap<u64, Option<Digest>>,
+    /// Publications that were refused: they must not be there.
+    rejected: BTreeSet<u64>,
+    /// Every version that ever was, by number: the state forgets old ones.
+    versions: BTreeMap<u64, PublishedVersion>,
+}
+
+struct PublishedVersion {
+    operation: u64,
+    index: u64,
+    digest: Digest,
+    parent: Option<Digest>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct AppliedEntry {
+    term: u64,
+    /// Entry and answer.
+    hash: u64,
+    /// Newest version after it.
+    newest: Option<u64>,
+}
+
+/// A publication that a client was told is done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct AcknowledgedWrite {
+    pub number: u64,
+    pub index: u64,
+}
+
+/// FNV-1a.
+pub(super) fn hash(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
+}
+
+/// What is kept of an entry until it is applied.
+pub(crate) struct EntrySummary {
+    index: u64,
+    term: u64,
+    hash: u64,
+    voters: Option<Vec<BTreeSet<MemberId>>>,
+}
+
+/// Looks at an entry that a state machine is about to apply.
+pub(crate) fn summarize_entry(entry: &RaftEntry) -> EntrySummary {
+    let voters = match &entry.payload {
+        EntryPayload::Membership(membership) => Some(membership.get_joint_config().clone()),
+        _ => None,
+    };
+    EntrySummary {
+        index: entry.log_id.index,
+        term: entry.log_id.leader_id.term,
+        hash: hash(&codec::encode(&entry.payload).unwrap_or_default()),
+        voters,
+    }
+}
+
+/// Compares what a state machine made of an entry with what the others did.
+pub(crate) fn check_applied(
+    entry: EntrySummary,
+    response: &ApplyResponse,
+    shared: &SharedAppliedState,
+) {
+    if super::is_running() {
+        let current = shared.read();
+        let newest = current.state.newest_version(&FleetName::default_fleet());
+        world()
+            .invariants()
+            .record_applied(entry, response, newest.map(Arc::as_ref));
+    }
+}
+
+pub(super) fn newest_version(state: &krakend_domain::ClusterState) -> Option<(u64, Digest)> {
+    let newest_version = state.newest_version(&FleetName::default_fleet())?;
+    Some((newest_version.number, newest_version.digest))
+}
+
+impl ObservedHistory {
+    /// The first time that a version is seen, it must be on the very one that its client has named.
+    fn record_version(&mut self, index: u64, newest: &VersionRecord) {
+        if self.versions.contains_key(&newest.number) {
+            return;
+        }
+        let operation = newest.author.parse().unwrap_or(0);
+        let before = self.versions.get(&(newest.number - 1));
+        let before = before.map(|it| it.digest);
+        let expected = self.parents.get(&operation);
+        if expected != Some(&before) {
+            let number = newest.number;
+            world().fail(format!(
+                "conditional writes: {operation} became version {number} on {before:?}, and had named {expected:?}"
+            ));
+        }
+        let version = PublishedVersion {
+            operation,
+            index,
+            digest: newest.digest,
+            parent: newest.parent,
+        };
+        self.versions.insert(newest.number, version);
+    }
+}
+
+impl InvariantChecker {
+    fn lock(&self) -> MutexGuard<'_, ObservedHistory> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record_applied(
+        &self,
+        entry: EntrySummary,
+        response: &ApplyResponse,
+        newest: Option<&VersionRecord>,
+    ) {
+        let response = hash(&codec::encode(response).unwrap_or_default());
+        let new = AppliedEntry {
+            term: entry.term,
+            hash: entry.hash ^ response.rotate_left(7),
+            newest: newest.map(|it| it.number),
+        };
+        world().record(
+            "applied",
+            &[
+                world().current_process().0,
+                entry.index,
+                entry.term,
+                new.hash,
+            ],
+        );
+        let mut history = self.lock();
+        let first = history
+            .applied
+            .entry(entry.index)
+            .or_insert(new.clone())
+            .clone();
+        if first != new {
+            let index = entry.index;
+            world().fail(format!(
+                "state machine safety: entry {index} was applied as {first:?} and as {new:?}"
+            ));
+        }
+        let is_new = history.applied.last_key_value().map(|(last, _)| *last) == Some(entry.index);
+        if let Some(newest) = newest {
+            history.record_version(entry.index, newest);
+        }
+        if let Some(voters) = entry.voters
+            && is_new
+        {
+            let overlaps = history.voters.is_empty()
+                || history.voters == voters
+                || history.voters.iter().any(|old| voters.contains(old));
+            if !overlaps {
+                world().fail(format!(
+                    "membership: the voters went from {:?} to {voters:?}, whose majorities need not meet",
+                    history.voters
+                ));
+            }
+            history.voters = voters;
+        }
+    }
+
+    /// Whether these managers vote and no others do, by the newest entry that was applied anywhere.
+    pub(super) fn are_voters(&self, ids: BTreeSet<MemberId>) -> bool {
+        self.lock().voters == [ids]
+    }
+
+    pub(super) fn record_leader(&self, term: u64, leader: Uuid) {
+        world().record("leads", &[term, leader.as_u128() as u64]);
+        let first = *self.lock().leaders.entry(term).or_insert(leader);
+        if first != leader {
+            world().fail(format!(
+                "election safety: both {first} and {leader} lead term {term}"
+            ));
+        }
+    }
+
+    /// What everything that is asked from now on must not be older than.
+    pub(super) fn observed_index(&self) -> u64 {
+        self.lock().observed_index
+    }
+
+    pub(super) fn record_read(&self, min_index: u64, view: &StateView) {
+        let mut history = self.lock();
+        let index = view.applied_index;
+        if index < min_index {
+            world().fail(format!(
+                "linearizable reads: a read shows entry {index}, and {min_index} was known before it was asked"
+            ));
+        }
+        let actual = newest_version(&view.state).map(|(number, _)| number);
+        let expected = history.applied.get(&index).and_then(|it| it.newest);
+        if actual != expected {
+            world().fail(format!(
+                "linearizable reads: a read at entry {index} shows version {actual:?}, there it was {expected:?}"
+            ));
+        }
+        history.observed_index = history.observed_index.max(index);
+    }
+
+    /// A client is about to ask for a publication after `parent`.
+    pub(super) fn record_parent(&self, operation: u64, parent: Option<Digest>) {
+        self.lock().parents.insert(operation, parent);
+    }
+
+    /// A client was told that its publication is version `number`, by the entry `index`.
+    pub(super) fn record_acknowledged(
+        &self,
+        operation: u64,
+        min_index: u64,
+        write: AcknowledgedWrite,
+    ) {
+        let mut history = self.lock();
+        if write.index <= min_index {
+            world().fail(format!(
+                "writes: {operation} is entry {}, and {min_index} was known before it was asked",
+                write.index
+            ));
+        }
+        history.observed_index = history.observed_index.max(write.index);
+        let first = history
+            .acknowledged
+            .entry(operation)
+            .or_insert(write.clone())
+            .clone();
+        if first != write {
+            world().fail(format!(
+                "idempotent writes: {operation} was answered with {first:?} and with {write:?}"
+            ));
+        }
+    }
+
+    /// A client was told that its publication is not done and will not be.
+    pub(super) fn record_rejected(&self, operation: u64) {
+        self.lock().rejected.insert(operation);
+    }
+
+    /// Compares the final state, which all managers have, with what the clients were told.
+    pub(super) fn check_final_state(&self, state: &krakend_domain::ClusterState) {
+        let history = self.lock();
+        let mut published = BTreeMap::new();
+        let mut parent = None;
+        for (number, version) in &history.versions {
+            let (operation, index) = (version.operation, version.index);
+            let number = *number;
+            if let Some(duplicate) =
+                published.insert(operation, AcknowledgedWrite { number, index })
+            {
+                world().fail(format!(
+                    "writes: {operation} is both {duplicate:?} and version {number}"
+                ));
+            }
+            if version.parent != parent {
+                world().fail(format!("writes: version {number} has another parent"));
+            }
+            parent = Some(version.digest);
+        }
+        for stored in state.versions(&FleetName::default_fleet()) {
+            if history.versions.get(&stored.number).map(|it| it.digest) != Some(stored.digest) {
+                world().fail(format!("writes: version {} has changed", stored.number));
+            }
+        }
+        for (operation, write) in &history.acknowledged {
+            if published.get(operation) != Some(write) {
+                let actual = published.get(operation);
+                world().fail(format!(
+                    "acknowledged writes: {operation} was acknowledged as {write:?}, and is {actual:?}"
+                ));
+            }
+        }
+        if let Some(actual) = history
+            .rejected
+            .iter()
+            .find(|it| published.contains_key(it))
+        {
+            world().fail(format!(
+                "writes: {actual} was refused, and is there all the same"
+            ));
+        }
+        let count = (history.acknowledged.len(), history.rejected.len());
+        world().record(
+            "compared",
+            &[count.0 as u64, count.1 as u64, published.len() as u64],
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! A leader stands still while answers to its messages are on their way. Meanwhile those who gave them elect another and
+//! a write is acknowledged; then it goes on, is asked for a read, and the old answers arrive.
+
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+
+use krakend_domain::Command;
+
+use super::{
+    machine::SimulatedMachine,
+    nemesis,
+    network::MachineId,
+    run::{SimulationOutcome, three_machines, verify_convergence, wait_until_serving},
+    workload::{PublishRequest, SimulatedClient, read},
+    world::{SimulatedWorld, world},
+};
+use crate::rt::Instant;
+
+/// Right after the entry at which a leader has states compared; the next one comes four seconds later.
+const START_TIME: Duration = Duration::from_millis(4_500);
+/// Longer than a message and its fsync take on a way that is not slow.
+const REPLICATION_WAIT: Duration = Duration::from_millis(80);
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
+/// A leader that has asked for votes waits less long for them.
+const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
+
+pub(super) fn run_with_late_response(seed: u64) -> SimulationOutcome {
+    SimulationOutcome::simulate(seed, |dir| async move {
+        if let Err(reason) = scenario(&dir).await {
+            world().fail(reason.into());
+        }
+    })
+}
+
+async fn scenario(dir: &Path) -> Result<(), &'static str> {
+    let world = world();
+    let machines = three_machines(dir);
+    machines.iter().for_each(SimulatedMachine::start);
+    if !wait_until_serving(&world, &machines).await {
+        return Ok(());
+    }
+    world.sleep_until(START_TIME).await;
+    let old_leader = machines.iter().find(|it| it.is_leader());
+    let old_leader = old_leader.ok_or("a calm group has no leader")?;
+    let others: Vec<&SimulatedMachine> = machines
+        .iter()
+        .filter(|it| it.machine_id() != old_leader.machine_id())
+        .collect();
+    let (inbound, both) = links(old_leader, &others);
+
+    // Two entries get to everybody, in a message each, and the answers are held.
+    world.net().set_cut(inbound);
+    append(&world, old_leader).await?;
+    append(&world, old_leader).await?;
+    let logs: BTreeSet<_> = machines.iter().map(last_log).collect();
+    if logs.len() != 1 {
+        return Err("the entries have not arrived everywhere");
+    }
+    let host = old_leader.process_id().ok_or("the leader has ended")?;
+    world.pause(host, true);
+    world.net().set_cut(both.clone());
+
+    let new_leader = wait_for_leader(&world, &others).await?;
+    let client = SimulatedClient {
+        machines: Arc::new(machines.clone()),
+        stop: Arc::default(),
+        first_operation: 0,
+    };
+    let request = PublishRequest {
+        operation: 1,
+        parent: None,
+        is_idempotent: false,
+    };
+    if !client.write(request, new_leader.clone()).await {
+        return Err("the new leader has acknowledged nothing");
+    }
+    let voter = others
+        .iter()
+        .find(|it| it.machine_id() != new_leader.machine_id());
+    let voter = voter.ok_or("nobody else has voted")?;
+    world.pause(host, false);
+    let deliver_responses = async {
+        world.sleep(CONFIRMATION_WAIT).await;
+        let mut cut = both;
+        cut.remove(&(voter.machine_id(), old_leader.machine_id()));
+        world.net().set_cut(cut);
+        world.sleep(2 * CONFIRMATION_WAIT).await;
+        nemesis::repair(&world, &machines);
+    };
+    futures::join!(read(&world, old_leader), deliver_responses);
+    if wait_until_serving(&world, &machines).await {
+        verify_convergence(&world, &machines).await;
+    }
+    Ok(())
+}
+
+type LinkSet = BTreeSet<(MachineId, MachineId)>;
+
+/// From the others to that machine, and those with the ways there.
+fn links(machine: &SimulatedMachine, others: &[&SimulatedMachine]) -> (LinkSet, LinkSet) {
+    let machine = machine.machine_id();
+    let machine_ids = others.iter().map(|it| it.machine_id());
+    let inbound: LinkSet = machine_ids.clone().map(|other| (other, machine)).collect();
+    let outbound = machine_ids.map(|other| (machine, other));
+    let both = outbound.chain(inbound.iter().copied()).collect();
+    (inbound, both)
+}
+
+/// Has the leader write an entry, and gives it the time to get to the others.
+async fn append(world: &SimulatedWorld, leader: &SimulatedMachine) -> Result<(), &'static str> {
+    let (host, group) = leader.group().ok_or("the leader has ended")?;
+    world.spawn(host, async move {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        // What comes of it does not matter.
+        let _ = group.propose(Command::Tick, deadline).await;
+    });
+    world.sleep(REPLICATION_WAIT).await;
+    Ok(())
+}
+
+fn last_log(machine: &SimulatedMachine) -> Option<u64> {
+    machine.group()?.1.status().last_log_index
+}
+
+async fn wait_for_leader(
+    world: &SimulatedWorld,
+    voters: &[&SimulatedMachine],
+) -> Result<SimulatedMachine, &'static str> {
+    let deadline = world.elapsed() + ELECTION_WAIT;
+    while world.elapsed() < deadline {
+        if let Some(leader) = voters.iter().find(|it| it.is_leader()) {
+            return Ok((*leader).clone());
+        }
+        world.sleep(Duration::from_millis(5)).await;
+    }
+    Err("the others elect nobody")
+}

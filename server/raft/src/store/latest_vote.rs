@@ -1,0 +1,62 @@
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::types::{MemberId, Vote};
+
+/// The newest vote of this manager, known from the moment at which it begins to be saved: no answer that gives it leaves
+/// before it is on disk. So who finds an older one here knows that nobody has been told of a newer one. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LatestVote(Arc<Mutex<Option<Vote>>>);
+
+impl LatestVote {
+    fn lock(&self) -> MutexGuard<'_, Option<Vote>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Before anything else is done with it.
+    pub(crate) fn set(&self, vote: &Vote) {
+        *self.lock() = Some(*vote);
+    }
+
+    /// Whether this manager has told nobody that it votes for another leader than `leader` in `term` or later.
+    pub(crate) fn confirms_leader(&self, leader: MemberId, term: u64) -> bool {
+        #[cfg(any(test, feature = "planted-bugs"))]
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::VotesNotAsked) {
+            return true;
+        }
+        self.lock().is_none_or(|vote| {
+            let leader_id = &vote.leader_id;
+            leader_id.term < term || (leader_id.term == term && leader_id.voted_for == leader)
+        })
+    }
+
+    /// Whether the newest vote is the one by which `leader` leads in `term`.
+    pub(crate) fn is_elected(&self, leader: MemberId, term: u64) -> bool {
+        self.lock().is_some_and(|vote| {
+            let leader_id = &vote.leader_id;
+            vote.committed && leader_id.term == term && leader_id.voted_for == leader
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vote_for_another_candidate_stops_confirming_earlier_leaders() {
+        let (one, other) = (MemberId::from(1), MemberId::from(2));
+        let latest = LatestVote::default();
+        assert!(latest.confirms_leader(one, 3), "no vote was given at all");
+        latest.set(&Vote::new(2, other));
+        assert!(latest.confirms_leader(one, 3), "an older one");
+        latest.set(&Vote::new(3, one));
+        assert!(latest.confirms_leader(one, 3) && !latest.confirms_leader(other, 3));
+        assert!(!latest.is_elected(one, 3), "asked for, not yet elected");
+        latest.set(&Vote::new_committed(3, one));
+        assert!(
+            latest.is_elected(one, 3) && !latest.is_elected(one, 2) && !latest.is_elected(other, 3)
+        );
+        latest.set(&Vote::new(4, other));
+        assert!(!latest.confirms_leader(one, 3) && !latest.is_elected(one, 3));
+    }
+}

@@ -1,0 +1,105 @@
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
+use tokio::sync::{broadcast, watch};
+
+use super::{LastWriteError, StateHashCache, dirty_keys::DirtyKeys};
+use crate::types::{LogId, StoredMembership};
+
+/// Batches of events that a slow subscriber may lag behind.
+const EVENT_QUEUE_CAPACITY: usize = 4096;
+
+/// The applied state, shared by Raft, readers and the writer behind. The lock is held for moments only: readers take
+/// a frozen copy, which shares structure with the living one.
+#[derive(Debug)]
+pub(crate) struct SharedAppliedState {
+    current: RwLock<AppliedState>,
+    applied: watch::Sender<u64>,
+    events: broadcast::Sender<(u64, Arc<Vec<ClusterEvent>>)>,
+    pub(crate) state_hashes: Arc<StateHashCache>,
+    pub(crate) snapshot_error: LastWriteError,
+    pub(crate) state_error: LastWriteError,
+}
+
+/// The state and where it stands, always changed together.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AppliedState {
+    pub state: ClusterState,
+    pub last_applied: Option<LogId>,
+    pub membership: StoredMembership,
+    /// Records that differ from those on disk.
+    pub unwritten: UnwrittenChanges,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnwrittenChanges {
+    pub keys: DirtyKeys,
+    /// Everything differs: a snapshot was installed.
+    pub needs_full_rewrite: bool,
+    /// At least the position differs.
+    pub is_dirty: bool,
+}
+
+impl UnwrittenChanges {
+    /// What is left where nothing on disk can be relied on.
+    pub(super) fn full_rewrite() -> Self {
+        Self {
+            needs_full_rewrite: true,
+            is_dirty: true,
+            ..Self::default()
+        }
+    }
+
+    /// Notes changed records, unless all are written anyway: then their keys would only take memory until that comes to
+    /// pass.
+    pub(crate) fn extend(&mut self, changed: impl IntoIterator<Item = RecordKey>) {
+        if !self.needs_full_rewrite {
+            self.keys.extend(changed);
+        }
+    }
+}
+
+impl SharedAppliedState {
+    pub(crate) fn new(current: AppliedState) -> Arc<Self> {
+        let index = current.last_applied.map_or(0, |it| it.index);
+        Arc::new(Self {
+            current: RwLock::new(current),
+            applied: watch::Sender::new(index),
+            events: broadcast::Sender::new(EVENT_QUEUE_CAPACITY),
+            state_hashes: Arc::default(),
+            snapshot_error: LastWriteError::default(),
+            state_error: LastWriteError::default(),
+        })
+    }
+
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
+        self.current.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn publish_applied(&self, index: u64) {
+        self.applied.send_replace(index);
+    }
+
+    pub(crate) fn publish_events(&self, index: u64, events: Vec<ClusterEvent>) {
+        if !events.is_empty() {
+            // Nobody may be listening, and that is fine.
+            let _ = self.events.send((index, Arc::new(events)));
+        }
+    }
+
+    pub(crate) fn applied_index(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
+    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<ClusterEvent>>)> {
+        self.events.subscribe()
+    }
+}

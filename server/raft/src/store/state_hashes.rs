@@ -1,0 +1,76 @@
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use krakend_domain::ClusterState;
+use sha2::{Digest as _, Sha256};
+
+use crate::rt;
+
+/// SHA-256 over every record of a state, in order.
+pub(crate) type StateHash = [u8; 32];
+
+/// Hashes that are remembered.
+const MAX_HASHES: usize = 8;
+
+/// The hashes of this manager's state at the newest entries where one was asked for.
+#[derive(Debug, Default)]
+pub(crate) struct StateHashCache {
+    cache: Mutex<HashCacheState>,
+}
+
+#[derive(Debug, Default)]
+struct HashCacheState {
+    hashes: VecDeque<(u64, StateHash)>,
+    /// One is being computed; another entry that comes meanwhile is passed over.
+    busy: bool,
+}
+
+impl StateHashCache {
+    /// Begins to compute, on a thread of its own: the frozen state shares structure with the living one, which goes on.
+    pub(crate) fn start_hashing(self: &Arc<Self>, index: u64, state: ClusterState) {
+        {
+            let mut cache = self.lock();
+            if cache.busy {
+                return;
+            }
+            cache.busy = true;
+        }
+        let this = self.clone();
+        let spawned = rt::spawn_thread("state-hash", move || {
+            let hash = hash(&state);
+            let mut cache = this.lock();
+            cache.busy = false;
+            cache.hashes.push_back((index, hash));
+            while cache.hashes.len() > MAX_HASHES {
+                cache.hashes.pop_front();
+            }
+        });
+        if let Err(error) = spawned {
+            self.lock().busy = false;
+            tracing::warn!(%error, "the state is not compared this time");
+        }
+    }
+
+    pub(crate) fn at(&self, index: u64) -> Option<StateHash> {
+        let cache = self.lock();
+        let found = cache.hashes.iter().find(|(at, _)| *at == index);
+        found.map(|(_, hash)| *hash)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashCacheState> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) fn hash(state: &ClusterState) -> StateHash {
+    let mut hasher = Sha256::new();
+    for (key, value) in state.records() {
+        for part in [key, value] {
+            hasher.update((part.len() as u64).to_le_bytes());
+            hasher.update(&part);
+        }
+    }
+    hasher.finalize().into()
+}

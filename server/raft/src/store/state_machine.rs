@@ -1,0 +1,265 @@
+use std::{io, sync::Arc};
+
+use futures::{Stream, StreamExt};
+use krakend_domain::{ClusterState, Command, LogEntry};
+use krakend_storage::{SnapshotFile, SnapshotFiles, SnapshotReader, failpoint};
+use openraft::{
+    EntryPayload, OptionalSend,
+    storage::{ApplyResponder, EntryResponder, RaftStateMachine},
+};
+
+use super::{
+    SharedAppliedState, WriteBehind,
+    shared_state::{AppliedState, UnwrittenChanges},
+    snapshot::{SnapshotBuilder, build as build_snapshot},
+};
+use crate::{
+    codec,
+    feature_level::check_level,
+    rt,
+    types::{
+        ApplyResponse, LogId, RaftEntry, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    },
+};
+
+/// Answers that are kept back until others are ready.
+const MAX_BUFFERED_RESPONSES: usize = 64;
+
+/// Applies entries to the state in memory, and answers from there; the disk follows behind.
+#[derive(Debug)]
+pub(crate) struct StateMachine {
+    shared: Arc<SharedAppliedState>,
+    write_behind: Arc<WriteBehind>,
+    files: SnapshotFiles,
+}
+
+impl StateMachine {
+    pub(crate) fn new(
+        shared: Arc<SharedAppliedState>,
+        write_behind: Arc<WriteBehind>,
+        files: SnapshotFiles,
+    ) -> Self {
+        Self {
+            shared,
+            write_behind,
+            files,
+        }
+    }
+
+    /// Everything up to `last` is applied.
+    fn respond(&self, last: u64, responses: &mut Vec<(ApplyResponder<TypeConfig>, ApplyResponse)>) {
+        self.shared.publish_applied(last);
+        for (responder, response) in responses.drain(..) {
+            responder.send(response);
+        }
+    }
+
+    fn apply_entry(&self, entry: RaftEntry) -> io::Result<ApplyResponse> {
+        let index = entry.log_id.index;
+        let command = match &entry.payload {
+            EntryPayload::Normal(payload) => Some(decode_entry(index, &payload.0)?),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        };
+        failpoint::reach("apply");
+        let mut current = self.shared.write();
+        current.last_applied = Some(entry.log_id);
+        current.unwritten.is_dirty = true;
+        if let EntryPayload::Membership(membership) = entry.payload {
+            let membership = StoredMembership::new(Some(entry.log_id), membership);
+            let previous = std::mem::replace(&mut current.membership, membership);
+            let removed: Vec<_> = previous
+                .nodes()
+                .filter(|(id, _)| current.membership.membership().get_node(id).is_none())
+                .map(|(id, _)| id.0)
+                .collect();
+            let changed = current.state.record_removed_managers(removed);
+            current.unwritten.extend(changed);
+        }
+        let Some(command) = command else {
+            return Ok(ApplyResponse::None);
+        };
+        check_level_supported(index, current.state.meta().feature_level)?;
+        #[cfg(any(test, feature = "planted-bugs"))]
+        let command = crate::planted_bugs::distort_entry(&current.state, command);
+        #[cfg(any(test, feature = "planted-bugs"))]
+        if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::ApplyTwice)
+            && index.is_multiple_of(8)
+        {
+            current.state.apply(index, &command);
+        }
+        let outcome = current.state.apply(index, &command);
+        current.unwritten.extend(outcome.changed);
+        let to_hash = matches!(command.command, Command::CheckState).then(|| current.state.clone());
+        drop(current);
+        if let Some(state) = to_hash {
+            self.shared.state_hashes.start_hashing(index, state);
+        }
+        self.shared.publish_events(index, outcome.events);
+        Ok(ApplyResponse::Command(outcome.result))
+    }
+}
+
+/// Who applies what it does not know has another state than the others.
+pub(crate) fn check_level_supported(index: u64, level: u32) -> io::Result<()> {
+    let checked = check_level(level);
+    checked.map_err(|error| io::Error::other(format!("entry {index}: {error}")))
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+        let current = self.shared.read();
+        Ok((current.last_applied, current.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    where
+        Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
+    {
+        // Answers go out together: one by one, each would wake a thread.
+        let mut responses = Vec::new();
+        let mut last = None;
+        while let Some(next) = entries.next().await {
+            let (entry, responder) = next?;
+            let index = entry.log_id.index;
+            #[cfg(test)]
+            crate::simulation::before_applying().await;
+            #[cfg(test)]
+            let summary = crate::simulation::summarize_entry(&entry);
+            let response = self.apply_entry(entry)?;
+            #[cfg(test)]
+            crate::simulation::check_applied(summary, &response, &self.shared);
+            failpoint::reach("applied");
+            responses.extend(responder.map(|it| (it, response)));
+            if responses.len() >= MAX_BUFFERED_RESPONSES {
+                self.respond(index, &mut responses);
+            }
+            last = Some(index);
+        }
+        if let Some(last) = last {
+            self.respond(last, &mut responses);
+        }
+        self.write_behind.wake();
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        let (shared, files) = (self.shared.clone(), self.files.clone());
+        Some(SnapshotBuilder::new(shared, files, force))
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        SnapshotBuilder::new(self.shared.clone(), self.files.clone(), true)
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> Result<(), io::Error> {
+        let (shared, files, meta) = (self.shared.clone(), self.files.clone(), meta.clone());
+        rt::spawn_blocking(move || install(&shared, &files, &meta, &snapshot))
+            .await
+            .map_err(io::Error::other)??;
+        self.write_behind.wake();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
+        let (state, files) = (self.shared.read().clone(), self.files.clone());
+        rt::spawn_blocking(move || current_snapshot(&state, &files))
+            .await
+            .map_err(io::Error::other)?
+    }
+}
+
+/// Blocks. Readers have the old state until the new one is whole.
+fn install(
+    shared: &SharedAppliedState,
+    files: &SnapshotFiles,
+    meta: &SnapshotMeta,
+    snapshot: &SnapshotFile,
+) -> io::Result<()> {
+    // The file comes first: the log may be purged as soon as this returns.
+    let file = files.adopt(snapshot)?;
+    let previous = shared.read().state.clone();
+    let (file_meta, state) = read_state(&file, &previous)?;
+    if file_meta != *meta {
+        return Err(io::Error::other(format!(
+            "the snapshot file holds {file_meta}, not {meta}"
+        )));
+    }
+    let index = meta.last_log_id.map_or(0, |it| it.index);
+    check_level_supported(index, state.meta().feature_level)?;
+    failpoint::reach("install-adopted");
+    let installed = AppliedState {
+        state,
+        last_applied: meta.last_log_id,
+        membership: meta.last_membership.clone(),
+        unwritten: UnwrittenChanges::full_rewrite(),
+    };
+    let replaced = std::mem::replace(&mut *shared.write(), installed);
+    shared.publish_applied(index);
+    // It takes a while when it is large: here nobody waits for it, and no lock is held.
+    drop((previous, replaced));
+    tracing::info!(index, "installed a snapshot");
+    failpoint::reach("installed");
+    Ok(())
+}
+
+/// A command that this version does not know must stop it: whoever skips one diverges.
+fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
+    codec::decode(bytes).map_err(|error| {
+        let reason = format!(
+            "entry {index} of the log holds a command that this version cannot read ({error}): run the version that wrote it, or a newer one"
+        );
+        io::Error::new(error.kind(), reason)
+    })
+}
+
+/// The newest snapshot, verified before anybody gets it. Where that one turns out damaged the next must not take its
+/// place, since the log may begin behind it: a new one is built from the state.
+fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<Option<Snapshot>> {
+    let Some(newest) = files.newest()? else {
+        return Ok(None);
+    };
+    let verified = files.newest_verified(drop)?;
+    let applied = state.last_applied.map_or(0, |it| it.index);
+    if verified.as_ref() != Some(&newest) && applied >= newest.position.index {
+        return build_snapshot(state, files).map(Some);
+    }
+    let Some(file) = verified else {
+        return Ok(None);
+    };
+    let meta = codec::decode(SnapshotReader::open(&file.path)?.meta())?;
+    Ok(Some(Snapshot {
+        meta,
+        snapshot: file,
+    }))
+}
+
+/// Reads a whole snapshot; nothing of it counts before its last checksum is verified. What `before` has as well is in
+/// memory once.
+pub(crate) fn read_state(
+    file: &SnapshotFile,
+    previous: &ClusterState,
+) -> io::Result<(SnapshotMeta, ClusterState)> {
+    let mut reader = SnapshotReader::open(&file.path)?;
+    let meta = codec::decode(reader.meta())?;
+    let mut failure = None;
+    let records = std::iter::from_fn(|| match reader.next()? {
+        Ok(record) => Some(record),
+        Err(error) => {
+            failure = Some(error);
+            None
+        }
+    });
+    let state = previous.rebuild_from_records(records);
+    if let Some(error) = failure {
+        return Err(error.into());
+    }
+    let state = state.map_err(io::Error::other)?;
+    Ok((meta, state))
+}

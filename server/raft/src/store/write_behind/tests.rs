@@ -1,0 +1,70 @@
+use krakend_domain::LogEntry;
+use krakend_storage::LogPosition;
+
+use super::*;
+use crate::store::{footprint, state_hash};
+
+#[path = "../../../tests/all/support/small_disk.rs"]
+mod small_disk;
+
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Each entry after the first adds a document of 256 KiB.
+fn apply(shared: &SharedAppliedState, write_behind: &WriteBehind, index: u64) {
+    let command = match index {
+        1 => footprint::bootstrap(),
+        index => footprint::publish(index - 1),
+    };
+    let entry = LogEntry {
+        time_ms: 1,
+        command,
+    };
+    let mut current = shared.write();
+    let outcome = current.state.apply(index, &entry);
+    outcome.result.expect("applied");
+    current.last_applied = Some(codec::log_id(LogPosition { term: 1, index }));
+    current.unwritten.extend(outcome.changed);
+    current.unwritten.is_dirty = true;
+    drop(current);
+    write_behind.wake();
+}
+
+fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "{description}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn the_state_is_written_again_once_its_disk_has_room() {
+    let Some(disk) = small_disk::SmallDisk::mount(32) else {
+        eprintln!("skipped: mounting a small disk needs root");
+        return;
+    };
+    let dir = disk.path().join("state");
+    let (store, current) = WriteBehind::load(&dir).expect("opened");
+    let shared = SharedAppliedState::new(current);
+    let write_behind = WriteBehind::start(store, shared.clone()).expect("started");
+    (1..=9).for_each(|index| apply(&shared, &write_behind, index));
+    wait_until("it is written", || write_behind.bytes() > 8 * 256 * 1024);
+    disk.fill();
+    (10..=20).for_each(|index| apply(&shared, &write_behind, index));
+    wait_until("the writer says that it cannot", || {
+        shared.state_error.reason().is_some()
+    });
+    (21..=30).for_each(|index| apply(&shared, &write_behind, index));
+    let dirty_keys = shared.read().unwritten.keys.clone().into_sorted();
+    assert!(dirty_keys.is_empty(), "all is written anew: {dirty_keys:?}");
+    disk.free_space();
+    wait_until("it is written again", || {
+        shared.state_error.reason().is_none()
+    });
+    apply(&shared, &write_behind, 31);
+    write_behind.close();
+    let (_, written) = WriteBehind::load(&dir).expect("opened again");
+    let applied = shared.read();
+    assert_eq!(written.last_applied, applied.last_applied);
+    assert_eq!(state_hash(&written.state), state_hash(&applied.state));
+}

@@ -1,0 +1,234 @@
+//! Versions, fleets and nodes that come and go.
+
+use krakend_domain::{
+    Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, VersionPublication,
+};
+use uuid::Uuid;
+
+use super::{FixtureStep, NODES, audited, join_token, register_node, sample};
+use crate::support::now_ms;
+
+/// A fleet that was removed.
+pub const REMOVED_FLEET: &str = "gone";
+/// One that is there before its nodes.
+pub const EMPTY_FLEET: &str = "empty";
+
+fn version(fleet: &FleetName, digest: u8) -> Command {
+    Command::Publish(VersionPublication {
+        fleet: fleet.clone(),
+        parent: (digest > 1).then(|| Digest([digest - 1; 32])),
+        digest: Digest([digest; 32]),
+        body: vec![digest; 100].into(),
+        size_bytes: 100,
+        author: "admin".into(),
+        message: format!("Version {digest}"),
+    })
+}
+
+/// Versions without their documents, and a node at another address.
+pub(super) fn version_steps() -> Vec<FixtureStep> {
+    let edge: FleetName = "edge".parse().expect("a name");
+    let mut commands: Vec<_> = (1..=4).map(|digest| version(&edge, digest)).collect();
+    commands.push(Command::PruneVersions {
+        fleet: edge,
+        keep: 2,
+    });
+    let mut moved_node = register_node(0);
+    if let Command::RegisterNode(request) = &mut moved_node {
+        request.gateway_address = "192.0.2.99:8080".into();
+    }
+    commands.push(moved_node);
+    commands.into_iter().map(fixed_step).collect()
+}
+
+/// A fleet that came and went with all that it had, a join token that ended long ago, and a node whose goodbye names its lease.
+pub(super) fn fleet_steps() -> Vec<FixtureStep> {
+    let removed: FleetName = REMOVED_FLEET.parse().expect("a name");
+    let token = |id: u128, fleet: &FleetName, expires_ms| match join_token() {
+        Command::CreateJoinToken(template) => Command::CreateJoinToken(JoinTokenRecord {
+            id: Uuid::from_u128(id),
+            fleet: fleet.clone(),
+            expires_ms,
+            ..template
+        }),
+        other => other,
+    };
+    let commands = [
+        Command::CreateFleet {
+            name: removed.clone(),
+            by: "admin".into(),
+        },
+        version(&removed, 1),
+        token(31, &removed, now_ms() + 86_400_000),
+        audited(Command::RemoveFleet {
+            name: removed,
+            by: "admin".into(),
+        }),
+        token(32, &FleetName::default_fleet(), now_ms() - 8 * 86_400_000),
+        Command::Tick,
+        register_node(2),
+    ];
+    let mut steps: Vec<FixtureStep> = commands.into_iter().map(fixed_step).collect();
+    steps.push(Box::new(|state, _| {
+        let node = state.node(NodeId(NODES[2])).expect("it registered");
+        Command::ReturnLease {
+            node_id: node.id,
+            until_ms: node.lease_until_ms,
+            hold_seat: true,
+        }
+    }));
+    steps
+}
+
+/// A node that was removed, and whose figures are still there.
+pub(super) fn former_node_steps() -> Vec<FixtureStep> {
+    let node_id = NodeId(Uuid::from_u128(15));
+    let mut register = register_node(2);
+    if let Command::RegisterNode(request) = &mut register {
+        (request.node_id, request.name) = (node_id, "gateway-4".into());
+    }
+    let mut report = sample(1);
+    if let Command::RecordStatistics {
+        node_id: reporter, ..
+    } = &mut report
+    {
+        *reporter = node_id;
+    }
+    let leave = Command::LeaveNode {
+        node_id,
+        hold_seat: false,
+    };
+    [register, report, leave]
+        .into_iter()
+        .map(fixed_step)
+        .collect()
+}
+
+/// A fleet that has no nodes and is meant for KrakenD, and an alarm.
+pub fn level_11_steps() -> Vec<FixtureStep> {
+    let declare = audited(Command::DeclareFleet {
+        name: EMPTY_FLEET.parse().expect("a name"),
+        gateway: GatewayKind::Krakend,
+        by: "admin".into(),
+    });
+    let alarm = Command::ReportIncident {
+        incident: krakend_domain::ClusterIncident::Alarm {
+            kind: "no-seat".into(),
+            fleet: None,
+        },
+        message: Some("no seat for 1 node".into()),
+    };
+    let edge = || "edge".parse().expect("a name");
+    let bundled = || "bundled".parse().expect("a name");
+    let by = || "admin".to_owned();
+    let commands = [
+        declare,
+        alarm,
+        Command::SetPolicy {
+            fleet: edge(),
+            policy: Some(Default::default()),
+            by: by(),
+        },
+        Command::BeginRollout {
+            fleet: edge(),
+            gateway: None,
+            options: Box::default(),
+            by: by(),
+        },
+        Command::AdvanceRollout {
+            fleet: edge(),
+            id: 1,
+            revision: 1,
+            step: Box::new(krakend_domain::RolloutStep::Pass(None)),
+        },
+        Command::SetFreeze {
+            fleet: edge(),
+            reason: Some("sale".into()),
+            by: by(),
+        },
+        Command::SetLabels {
+            node_id: krakend_domain::NodeId(super::NODES[0]),
+            labels: [("zone".into(), "ams".into())].into(),
+        },
+        Command::DeclareFleet {
+            name: bundled(),
+            gateway: krakend_domain::GatewayKind::Embedded,
+            by: by(),
+        },
+        Command::StoreFile {
+            fleet: bundled(),
+            sha256: Digest([8; 32]),
+            body: "packed".into(),
+            upload: None,
+        },
+        Command::PublishWith {
+            publication: krakend_domain::VersionPublication {
+                fleet: bundled(),
+                parent: None,
+                digest: Digest([9; 32]),
+                body: "packed".into(),
+                size_bytes: 2,
+                author: by(),
+                message: String::new(),
+            },
+            upload: None,
+            options: Box::default(),
+            files: Some(vec![Digest([8; 32])]),
+        },
+    ];
+    commands.into_iter().map(fixed_step).collect()
+}
+
+/// The commands that feature level 12 adds.
+pub fn level_12_steps() -> Vec<FixtureStep> {
+    let profile = krakend_domain::NodeProfile {
+        capabilities: ["syntax-4".into()].into(),
+        overrides: [("KRAKEND_PORT".into(), "9000".into())].into(),
+        ephemeral: false,
+        ejected_hosts: vec![krakend_domain::EjectedHost {
+            host: "http://10.0.0.1:8000".into(),
+            reason: "no connection".into(),
+            since_ms: 1,
+        }],
+    };
+    let node_id = krakend_domain::NodeId(super::NODES[0]);
+    let bundled = || "bundled".parse().expect("a name");
+    let revoked = krakend_domain::NodeId(uuid::Uuid::from_u128(0xbad));
+    vec![
+        fixed_step(Command::SetNodeProfile { node_id, profile }),
+        fixed_step(Command::RevokeNode { node_id: revoked }),
+        fixed_step(Command::SetJudgeSettings {
+            fleet: bundled(),
+            settings: krakend_domain::JudgeSettings {
+                warm_up_s: Some(5),
+                ..Default::default()
+            },
+            by: "admin".into(),
+        }),
+        fixed_step(Command::WithJudgeOptions {
+            options: Box::default(),
+            command: Box::new(Command::BeginRollout {
+                fleet: bundled(),
+                gateway: None,
+                options: Box::default(),
+                by: "admin".into(),
+            }),
+        }),
+    ]
+}
+
+/// Its answer is kept for the key.
+pub fn rejected_command() -> Command {
+    Command::Idempotent {
+        key: "refused".into(),
+        request: Digest([6; 32]),
+        command: Box::new(Command::RemoveFleet {
+            name: FleetName::default_fleet(),
+            by: "admin".into(),
+        }),
+    }
+}
+
+fn fixed_step(command: Command) -> FixtureStep {
+    Box::new(move |_, _| command.clone())
+}
