@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 use futures::executor::block_on;
 
 use crate::FuzzTarget;
-use gob::{GobDecoder, Value, read_value};
+use gob::{GobDecoder, GobEncoder, read_value};
 
 pub const GOB: FuzzTarget = FuzzTarget {
     name: "gob",
@@ -28,7 +28,7 @@ fn check(input: &[u8]) {
     while let Ok(value) = block_on(read_value(&mut stream)) {
         let mut fields = GobDecoder(&value);
         while let (Some(number), Some(bytes)) = (fields.uint(), fields.bytes()) {
-            let message = Value::default().uint(number).bytes(bytes).message(64);
+            let message = GobEncoder::default().uint(number).bytes(bytes).message(64);
             let value = block_on(read_value(&mut &message[..])).expect("our own message");
             let mut decoded = GobDecoder(&value);
             assert_eq!(

@@ -14,41 +14,44 @@ use axum::serve::{IncomingStream, Listener};
 use krakend_proto::connection_limit::{ConnectionLimiter, ConnectionSlot, LimitedStream};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::status::StatusBoard;
+use crate::status::StatusReporter;
 
-type Board = State<Arc<StatusBoard>>;
+type StatusBoardState = State<Arc<StatusReporter>>;
 
 /// The port could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {listen} for the node's own API: {source}; set `api_listen`")]
-pub struct ApiError {
+pub struct ApiBindError {
     listen: SocketAddr,
     source: std::io::Error,
 }
 
 /// Opens the port and serves it for as long as the program runs.
-pub async fn start(listen: SocketAddr, board: Arc<StatusBoard>) -> Result<SocketAddr, ApiError> {
-    let failed = |source| ApiError { listen, source };
-    let listener = TcpListener::bind(listen).await.map_err(failed)?;
-    let address = listener.local_addr().map_err(failed)?;
+pub async fn start(
+    listen: SocketAddr,
+    board: Arc<StatusReporter>,
+) -> Result<SocketAddr, ApiBindError> {
+    let bind_error = |source| ApiBindError { listen, source };
+    let listener = TcpListener::bind(listen).await.map_err(bind_error)?;
+    let address = listener.local_addr().map_err(bind_error)?;
     let router = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(readiness))
         .route("/metrics", get(metrics))
         .route(
             "/v1/status",
-            get(|State(board): Board| async move { Json(board.json()) }),
+            get(|State(board): StatusBoardState| async move { Json(board.json()) }),
         )
         .route(
             "/v1/members",
-            get(|State(board): Board| async move { Json(board.members()) }),
+            get(|State(board): StatusBoardState| async move { Json(board.members()) }),
         )
-        .layer(middleware::from_fn(attend))
+        .layer(middleware::from_fn(track_request))
         .with_state(board);
-    let door = Door(listener, ConnectionLimiter::from_open_file_limit());
-    let service = router.into_make_service_with_connect_info::<Peer>();
+    let limited_listener = LimitedListener(listener, ConnectionLimiter::from_open_file_limit());
+    let service = router.into_make_service_with_connect_info::<ClientConnectionInfo>();
     tokio::spawn(async move {
-        if let Err(error) = axum::serve(door, service).await {
+        if let Err(error) = axum::serve(limited_listener, service).await {
             tracing::error!("the node's API stopped: {error}");
         }
     });
@@ -56,9 +59,9 @@ pub async fn start(listen: SocketAddr, board: Arc<StatusBoard>) -> Result<Socket
 }
 
 /// Connections that ask for nothing end, and give way to others before.
-struct Door(TcpListener, ConnectionLimiter);
+struct LimitedListener(TcpListener, ConnectionLimiter);
 
-impl Listener for Door {
+impl Listener for LimitedListener {
     type Io = LimitedStream<TcpStream>;
     type Addr = SocketAddr;
 
@@ -73,20 +76,24 @@ impl Listener for Door {
 }
 
 #[derive(Clone)]
-struct Peer(Arc<ConnectionSlot>);
+struct ClientConnectionInfo(Arc<ConnectionSlot>);
 
-impl Connected<IncomingStream<'_, Door>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
+impl Connected<IncomingStream<'_, LimitedListener>> for ClientConnectionInfo {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
         Self(stream.io().slot().clone())
     }
 }
 
-async fn attend(ConnectInfo(peer): ConnectInfo<Peer>, request: Request, next: Next) -> Response {
-    let _asking = peer.0.begin_request();
+async fn track_request(
+    ConnectInfo(peer): ConnectInfo<ClientConnectionInfo>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let _request_guard = peer.0.begin_request();
     next.run(request).await
 }
 
-async fn ready(State(board): Board) -> impl IntoResponse {
+async fn readiness(State(board): StatusBoardState) -> impl IntoResponse {
     if board.runtime.is_draining() {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is draining\n");
     }
@@ -99,7 +106,10 @@ async fn ready(State(board): Board) -> impl IntoResponse {
     }
 }
 
-async fn metrics(State(board): Board) -> impl IntoResponse {
-    let kind = "text/plain; version=0.0.4";
-    ([(header::CONTENT_TYPE, kind)], crate::metrics::page(&board))
+async fn metrics(State(board): StatusBoardState) -> impl IntoResponse {
+    let content_type = "text/plain; version=0.0.4";
+    (
+        [(header::CONTENT_TYPE, content_type)],
+        crate::metrics::page(&board),
+    )
 }

@@ -15,61 +15,61 @@ use krakend_proto::node::node_service_client::NodeServiceClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use crate::bundles::{Bundles, Ready};
-use crate::conceal;
-use crate::orders::{Decision, Order, Standing, Wanted, decide};
-use crate::runtime::{Applied, ApplyError, EngineKind, Runtime};
-use crate::store::{LastGood, Store, StoreError};
-use prepare::Prepared;
+use crate::bundles::{BundleResolver, ResolvedVersion};
+use crate::keyed_digest;
+use crate::orders::{DesiredVersion, NodeOrder, OrderAction, OrderState, decide};
+use crate::runtime::{AppliedConfig, ApplyError, EngineKind, GatewayRuntime};
+use crate::store::{LastGoodVersion, NodeStore, StoreError};
+use prepare::PreparedDocument;
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An order and the manager that holds its document.
 #[derive(Clone)]
-struct Task {
-    order: Order,
+struct PendingOrder {
+    order: NodeOrder,
     manager: NodeServiceClient<Channel>,
 }
 
 /// See the module.
-pub struct Applier {
-    store: Arc<Store>,
-    runtime: Arc<dyn Runtime>,
-    standing: Mutex<Standing>,
-    tasks: watch::Sender<Option<Task>>,
-    answers: watch::Sender<Option<Acknowledgement>>,
-    bundles: Bundles,
-    served: Mutex<Option<Served>>,
+pub struct OrderApplier {
+    store: Arc<NodeStore>,
+    runtime: Arc<dyn GatewayRuntime>,
+    state: Mutex<OrderState>,
+    pending: watch::Sender<Option<PendingOrder>>,
+    acknowledgements: watch::Sender<Option<Acknowledgement>>,
+    bundles: BundleResolver,
+    served: Mutex<Option<ServedVersion>>,
     /// So that an operator's restart does not put back what an order has just replaced.
-    changing: tokio::sync::Mutex<()>,
-    prepared: Mutex<Option<Prepared>>,
+    change_lock: tokio::sync::Mutex<()>,
+    prepared: Mutex<Option<PreparedDocument>>,
     /// Grows when work on an order begins and when it ends: odd while it lasts.
-    turn: AtomicU64,
+    work_seq: AtomicU64,
     /// Becomes true when a manager says that the fleet has no version.
     fleet_is_empty: watch::Sender<bool>,
     /// Why the engine of the newest order is not followed, as it was told.
-    unfollowed: Mutex<Option<String>>,
-    incomplete: Mutex<Option<retry::Incomplete>>,
+    engine_warning: Mutex<Option<String>>,
+    incomplete: Mutex<Option<retry::IncompleteVersion>>,
 }
 
 /// The document that serves.
 #[derive(Clone)]
-struct Served {
+struct ServedVersion {
     published: Arc<Vec<u8>>,
-    ready: Ready,
+    resolved: ResolvedVersion,
 }
 
 /// A time in which one order serves and no other is being carried out. Two are equal when nothing came between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Calm {
+pub struct StableGeneration {
     /// Of the order.
     pub generation: u64,
-    turn: u64,
+    work_seq: u64,
 }
 
 /// Why an order was not carried out; it is tried again.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum OrderError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -78,14 +78,14 @@ enum Obstacle {
     Gateway(ApplyError),
 }
 
-impl Applier {
+impl OrderApplier {
     pub fn new(
-        store: Arc<Store>,
-        runtime: Arc<dyn Runtime>,
-        bundles: Bundles,
+        store: Arc<NodeStore>,
+        runtime: Arc<dyn GatewayRuntime>,
+        bundles: BundleResolver,
     ) -> Result<Self, StoreError> {
-        let standing = Standing {
-            seen: store.seen()?,
+        let state = OrderState {
+            newest: store.newest_order()?,
             last_good: store.last_good()?,
             serving: false,
             refused: None,
@@ -95,23 +95,23 @@ impl Applier {
         Ok(Self {
             store,
             runtime,
-            standing: Mutex::new(standing),
-            tasks: watch::Sender::new(None),
-            answers: watch::Sender::new(None),
+            state: Mutex::new(state),
+            pending: watch::Sender::new(None),
+            acknowledgements: watch::Sender::new(None),
             bundles,
             served: Mutex::new(None),
-            changing: tokio::sync::Mutex::new(()),
+            change_lock: tokio::sync::Mutex::new(()),
             prepared: Mutex::new(None),
-            turn: AtomicU64::new(0),
+            work_seq: AtomicU64::new(0),
             fleet_is_empty: watch::Sender::new(false),
-            unfollowed: Mutex::new(None),
+            engine_warning: Mutex::new(None),
             incomplete: Mutex::new(None),
         })
     }
 
     /// Serves the last good version from disk, before any manager is asked. False: there is none that works.
     pub async fn serve_last_good(&self) -> bool {
-        let Some(good) = self.standing().last_good else {
+        let Some(good) = self.state().last_good else {
             return false;
         };
         let number = good.number;
@@ -123,15 +123,18 @@ impl Applier {
         };
         let published = Arc::new(document);
         let serving = async {
-            let ready = self.bundles.ready(&published)?;
-            Ok::<_, ApplyError>((self.runtime.apply(ready.document()).await?, ready))
+            let resolved = self.bundles.resolved_version(&published)?;
+            Ok::<_, ApplyError>((self.runtime.apply(resolved.document()).await?, resolved))
         };
         match serving.await {
-            Ok((applied, ready)) => {
-                let mut standing = self.standing();
-                *self.served() = Some(Served { published, ready });
-                standing.serving = true;
-                if let Some(good) = &mut standing.last_good {
+            Ok((applied, resolved)) => {
+                let mut state = self.state();
+                *self.served() = Some(ServedVersion {
+                    published,
+                    resolved,
+                });
+                state.serving = true;
+                if let Some(good) = &mut state.last_good {
                     good.rendered = Digest(applied.rendered_digest);
                 }
                 tracing::info!("serving version {number} from the local store");
@@ -139,79 +142,85 @@ impl Applier {
             }
             Err(error) => {
                 tracing::error!("cannot start the last good version {number}: {error}");
-                self.note_failure(number, &published);
+                self.record_failure(number, &published);
                 false
             }
         }
     }
 
     /// What serves now, when that came from a version.
-    pub fn applied(&self) -> Option<LastGood> {
-        let standing = self.standing();
-        let mut good = standing.last_good.filter(|_| standing.serving)?;
+    pub fn applied(&self) -> Option<LastGoodVersion> {
+        let state = self.state();
+        let mut good = state.last_good.filter(|_| state.serving)?;
         // It changes when a gateway that died came back on other ports.
         if let Some(rendered) = self.runtime.rendered_digest() {
             good.rendered = Digest(rendered);
         }
-        good.rendered = Digest(conceal::digest(&good.rendered.0));
+        good.rendered = Digest(keyed_digest::digest(&good.rendered.0));
         Some(good)
     }
 
     /// `None` while no version serves, or an order is being carried out.
-    pub fn calm(&self) -> Option<Calm> {
-        let standing = self.standing();
-        let turn = self.turn.load(Ordering::SeqCst);
-        let is_calm = standing.serving && turn.is_multiple_of(2);
-        let generation = standing.last_good.filter(|_| is_calm)?.generation;
-        Some(Calm { generation, turn })
+    pub fn stable_generation(&self) -> Option<StableGeneration> {
+        let state = self.state();
+        let work_seq = self.work_seq.load(Ordering::SeqCst);
+        let is_stable = state.serving && work_seq.is_multiple_of(2);
+        let generation = state.last_good.filter(|_| is_stable)?.generation;
+        Some(StableGeneration {
+            generation,
+            work_seq,
+        })
     }
 
     /// The newest answer, a refusal included.
-    pub fn last_answer(&self) -> Option<Acknowledgement> {
-        self.answers.borrow().clone()
+    pub fn last_acknowledgement(&self) -> Option<Acknowledgement> {
+        self.acknowledgements.borrow().clone()
     }
 
     /// Takes an order from an authenticated session; a newer one replaces one that waits.
-    pub fn order(&self, order: Order, manager: NodeServiceClient<Channel>) {
-        self.tasks.send_replace(Some(Task { order, manager }));
+    pub fn new_order(&self, new_order: NodeOrder, manager: NodeServiceClient<Channel>) {
+        self.pending.send_replace(Some(PendingOrder {
+            order: new_order,
+            manager,
+        }));
     }
 
     /// Drops an order that waits: the free version obeys none.
-    pub fn forget_order(&self) {
-        self.tasks.send_replace(None);
+    pub fn clear_pending_order(&self) {
+        self.pending.send_replace(None);
     }
 
     /// The newest order that was taken: epoch and generation.
-    pub fn desired(&self) -> crate::store::Seen {
-        self.standing().seen
+    pub fn desired(&self) -> crate::store::OrderId {
+        self.state().newest
     }
 
     /// What became of the orders.
-    pub fn answers(&self) -> watch::Receiver<Option<Acknowledgement>> {
-        self.answers.subscribe()
+    pub fn acknowledgements(&self) -> watch::Receiver<Option<Acknowledgement>> {
+        self.acknowledgements.subscribe()
     }
 
     /// Works until it is dropped between two orders.
     pub async fn run(&self) {
-        let mut tasks = self.tasks.subscribe();
+        let mut pending = self.pending.subscribe();
         loop {
-            let task = tasks.borrow_and_update().clone();
+            let task = pending.borrow_and_update().clone();
             if let Some(task) = task
-                && let Err(obstacle) = self.carry_out(&task).await
+                && let Err(error) = self.execute(&task).await
             {
                 let number = task
                     .order
                     .version
                     .as_ref()
-                    .map_or(0, |wanted| wanted.number);
-                tracing::warn!("version {number} is not serving yet: {obstacle}; trying again");
-                let _ = tokio::time::timeout(RETRY, tasks.changed()).await;
+                    .map_or(0, |version| version.number);
+                tracing::warn!("version {number} is not serving yet: {error}; trying again");
+                let _ = tokio::time::timeout(RETRY_INTERVAL, pending.changed()).await;
                 continue;
             }
             tokio::select! {
-                changed = tasks.changed() => if changed.is_err() { return },
-                () = self.inputs_arrived() => {
-                    if tasks.borrow().is_none() {
+                changed = pending.changed() => if changed.is_err() { return },
+                () = self.wait_for_inputs() => {
+                    if pending.borrow().is_none() {
                         self.serve_last_good().await;
                     }
                 }
@@ -219,76 +228,85 @@ impl Applier {
         }
     }
 
-    async fn carry_out(&self, task: &Task) -> Result<(), Obstacle> {
-        let order = &self.as_far_as_followed(&task.order).await;
-        let decision = decide(order, &self.standing());
-        if decision != Decision::Ignore && order.at > self.standing().seen {
+    async fn execute(&self, task: &PendingOrder) -> Result<(), OrderError> {
+        let order = &self.without_unavailable_engine(&task.order).await;
+        let decision = decide(order, &self.state());
+        if decision != OrderAction::Ignore && order.id > self.state().newest {
             // Before anything else: after a crash an older order must not win.
-            self.store.set_seen(order.at)?;
-            self.standing().seen = order.at;
+            self.store.set_newest_order(order.id)?;
+            self.state().newest = order.id;
         }
-        let Some(wanted) = &order.version else {
+        let Some(version) = &order.version else {
             self.fleet_is_empty.send_replace(true);
             return Ok(());
         };
         match decision {
-            Decision::Ignore => {
-                let seen = self.standing().seen;
+            OrderAction::Ignore => {
+                let seen = self.state().newest;
                 tracing::warn!(
                     "ignoring an order of {}: already accepted one of {seen}",
-                    order.at
+                    order.id
                 );
             }
-            Decision::Note => {}
-            Decision::RefuseAgain => self.answers.send_modify(|_| {}),
-            Decision::Acknowledge => self.acknowledge(),
-            Decision::Renumber => {
-                let _working = Working::on(&self.turn);
-                let rendered = self.standing().last_good.map(|good| good.rendered);
-                self.keep(order, wanted, rendered.unwrap_or(Digest([0; 32])))?;
+            OrderAction::RecordOnly => {}
+            OrderAction::RepeatRefusal => self.acknowledgements.send_modify(|_| {}),
+            OrderAction::Acknowledge => self.acknowledge(),
+            OrderAction::Renumber => {
+                let _guard = WorkGuard::begin(&self.work_seq);
+                let rendered = self.state().last_good.map(|good| good.rendered);
+                self.save_last_good(order, version, rendered.unwrap_or(Digest([0; 32])))?;
             }
-            Decision::Restart => self.restart_for(order, wanted).await?,
-            Decision::Apply => self.apply(order, wanted, &task.manager, None).await?,
-            Decision::ChangeEngine(to) => {
-                self.apply(order, wanted, &task.manager, Some(to)).await?
+            OrderAction::Restart => self.restart_for(order, version).await?,
+            OrderAction::Apply => self.apply(order, version, &task.manager, None).await?,
+            OrderAction::ChangeEngine(to) => {
+                self.apply(order, version, &task.manager, Some(to)).await?
             }
         }
         Ok(())
     }
 
     /// Without an engine that this node cannot have: the version matters more.
-    async fn as_far_as_followed(&self, order: &Order) -> Order {
+    async fn without_unavailable_engine(&self, order: &NodeOrder) -> NodeOrder {
         let mut order = order.clone();
         let Some(engine) = order.engine else {
             return order;
         };
-        let reason = self.runtime.offers(engine).await.err().map(|it| it.text);
-        let mut told = self
-            .unfollowed
+        let reason = self
+            .runtime
+            .check_engine(engine)
+            .await
+            .err()
+            .map(|it| it.text);
+        let mut logged = self
+            .engine_warning
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         if let Some(reason) = &reason {
             order.engine = None;
-            if told.as_ref() != Some(reason) {
+            if logged.as_ref() != Some(reason) {
                 tracing::warn!(
                     "the fleet runs on {engine}, but this node keeps its engine: {reason}"
                 );
             }
         }
-        *told = reason;
+        *logged = reason;
         order
     }
 
-    async fn restart_for(&self, order: &Order, wanted: &Wanted) -> Result<(), Obstacle> {
-        let _working = Working::on(&self.turn);
+    async fn restart_for(
+        &self,
+        order: &NodeOrder,
+        version: &DesiredVersion,
+    ) -> Result<(), OrderError> {
+        let _guard = WorkGuard::begin(&self.work_seq);
         match self.restart().await {
             Ok(applied) => {
                 tracing::info!("a rollout restarted the gateway");
-                self.standing().restarted = Some(order.restart());
-                self.keep(order, wanted, Digest(applied.rendered_digest))?;
+                self.state().restarted = Some(order.restart_id());
+                self.save_last_good(order, version, Digest(applied.rendered_digest))?;
             }
-            Err(error @ ApplyError::Stopping) => return Err(Obstacle::Gateway(error)),
-            Err(error) => self.refuse(order, wanted, format!("the restart failed: {error}")),
+            Err(error @ ApplyError::Stopping) => return Err(OrderError::Gateway(error)),
+            Err(error) => self.refuse(order, version, format!("the restart failed: {error}")),
         }
         Ok(())
     }
@@ -296,39 +314,39 @@ impl Applier {
     /// With the engine that runs, unless another one is named.
     async fn apply(
         &self,
-        order: &Order,
-        wanted: &Wanted,
+        order: &NodeOrder,
+        version: &DesiredVersion,
         manager: &NodeServiceClient<Channel>,
-        other: Option<EngineKind>,
-    ) -> Result<(), Obstacle> {
-        let _working = Working::on(&self.turn);
-        let number = wanted.number;
-        let document = self.fetch(manager.clone(), wanted).await?;
+        new_engine: Option<EngineKind>,
+    ) -> Result<(), OrderError> {
+        let _guard = WorkGuard::begin(&self.work_seq);
+        let number = version.number;
+        let document = self.fetch(manager.clone(), version).await?;
         self.bundles.fetch(manager, &document).await?;
-        self.store.set_document(&wanted.digest, &document)?;
-        self.forget_prepared(wanted);
+        self.store.set_document(&version.digest, &document)?;
+        self.clear_prepared(version);
         // The dashboard shows these lines as steps (web/src/pure/steps.rs).
         let bytes = document.len();
         tracing::info!("version {number} is received, {bytes} bytes");
-        let refusal = match self.check_and_serve(number, &document, other).await {
+        let refusal = match self.check_and_serve(number, &document, new_engine).await {
             Ok(applied) => {
-                if let Some(engine) = other {
-                    let mut standing = self.standing();
-                    standing.engine = engine;
-                    standing.restarted = Some(order.restart());
+                if let Some(engine) = new_engine {
+                    let mut state = self.state();
+                    state.engine = engine;
+                    state.restarted = Some(order.restart_id());
                 }
-                self.keep(order, wanted, Digest(applied.rendered_digest))?;
-                self.store.forget_documents(&wanted.digest);
+                self.save_last_good(order, version, Digest(applied.rendered_digest))?;
+                self.store.prune_documents(&version.digest);
                 tracing::info!("serving version {number}");
                 return Ok(());
             }
             Err(ApplyError::Refused(refusal)) => refusal.text,
             Err(error @ ApplyError::NotHealthy { .. }) => error.to_string(),
-            Err(error @ ApplyError::Io { .. }) if other.is_some() => error.to_string(),
-            Err(error) => return Err(Obstacle::Gateway(error)),
+            Err(error @ ApplyError::Io { .. }) if new_engine.is_some() => error.to_string(),
+            Err(error) => return Err(OrderError::Gateway(error)),
         };
-        self.refuse(order, wanted, refusal);
-        self.note_failure(number, &document);
+        self.refuse(order, version, refusal);
+        self.record_failure(number, &document);
         Ok(())
     }
 
@@ -336,50 +354,58 @@ impl Applier {
         &self,
         number: u64,
         document: &Arc<Vec<u8>>,
-        other: Option<EngineKind>,
-    ) -> Result<Applied, ApplyError> {
-        let _alone = self.changing.lock().await;
-        let ready = self.bundles.ready(document)?;
-        let engine = other.unwrap_or_else(|| self.runtime.kind().engine());
-        self.runtime.check_files(engine, ready.document())?;
-        let applied = match other {
-            Some(engine) => self.runtime.change_engine(engine, ready.document()).await?,
+        new_engine: Option<EngineKind>,
+    ) -> Result<AppliedConfig, ApplyError> {
+        let _guard = self.change_lock.lock().await;
+        let resolved = self.bundles.resolved_version(document)?;
+        let engine = new_engine.unwrap_or_else(|| self.runtime.kind().engine());
+        self.runtime.check_files(engine, resolved.document())?;
+        let applied = match new_engine {
+            Some(engine) => {
+                self.runtime
+                    .change_engine(engine, resolved.document())
+                    .await?
+            }
             None => {
-                self.runtime.check(ready.document()).await?;
+                self.runtime.check(resolved.document()).await?;
                 tracing::info!("the gateway has checked version {number}");
-                self.runtime.apply(ready.document()).await?
+                self.runtime.apply(resolved.document()).await?
             }
         };
         let published = document.clone();
-        let before = self.served().replace(Served { published, ready });
+        let previous = self.served().replace(ServedVersion {
+            published,
+            resolved,
+        });
         // The gateway before may still be ending its requests.
-        let others = [before.map(|it| it.published), self.prepared_document()];
-        self.bundles.tidy(others.iter().flatten().chain([document]));
+        let others = [previous.map(|it| it.published), self.prepared_document()];
+        self.bundles
+            .remove_unused_files(others.iter().flatten().chain([document]));
         Ok(applied)
     }
 
-    fn served(&self) -> MutexGuard<'_, Option<Served>> {
+    fn served(&self) -> MutexGuard<'_, Option<ServedVersion>> {
         self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The version that serves, as its gateway got it.
-    pub fn served_document(&self) -> Option<Ready> {
+    pub fn served_document(&self) -> Option<ResolvedVersion> {
         self.applied()?;
-        self.served().as_ref().map(|it| it.ready.clone())
+        self.served().as_ref().map(|it| it.resolved.clone())
     }
 
     /// Starts the gateway anew from what it serves, with variables and secrets as they are at this moment.
     ///
     /// # Errors
     /// The gateway before serves on.
-    pub async fn restart(&self) -> Result<Applied, ApplyError> {
-        let _alone = self.changing.lock().await;
+    pub async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
+        let _guard = self.change_lock.lock().await;
         let served = self.served().clone();
         let Some((
             good,
-            Served {
+            ServedVersion {
                 published,
-                ready: before,
+                resolved: previous,
             },
         )) = self.applied().zip(served)
         else {
@@ -389,31 +415,39 @@ impl Applier {
         if let Err(error) = self.store.set_document(&good.digest, &published) {
             tracing::error!("cannot rewrite the stored configuration: {error}");
         }
-        let ready = self.bundles.ready(&published)?;
-        if ready.document() == before.document() {
+        let resolved = self.bundles.resolved_version(&published)?;
+        if resolved.document() == previous.document() {
             return self.runtime.restart().await;
         }
-        let applied = self.runtime.apply(ready.document()).await?;
-        *self.served() = Some(Served { published, ready });
+        let applied = self.runtime.apply(resolved.document()).await?;
+        *self.served() = Some(ServedVersion {
+            published,
+            resolved,
+        });
         Ok(applied)
     }
 
-    fn keep(&self, order: &Order, wanted: &Wanted, rendered: Digest) -> Result<(), StoreError> {
-        let chosen = self.standing().last_good.and_then(|good| good.engine);
-        let good = LastGood {
-            epoch: order.at.epoch,
-            generation: order.at.generation,
-            number: wanted.number,
-            digest: wanted.digest,
-            body_sha256: wanted.body_sha256,
+    fn save_last_good(
+        &self,
+        order: &NodeOrder,
+        version: &DesiredVersion,
+        rendered: Digest,
+    ) -> Result<(), StoreError> {
+        let chosen = self.state().last_good.and_then(|good| good.engine);
+        let good = LastGoodVersion {
+            epoch: order.id.epoch,
+            generation: order.id.generation,
+            number: version.number,
+            digest: version.digest,
+            body_sha256: version.body_sha256,
             rendered,
             engine: order.engine.or(chosen),
         };
         self.store.set_last_good(&good)?;
         {
-            let mut standing = self.standing();
-            standing.last_good = Some(good);
-            standing.serving = true;
+            let mut state = self.state();
+            state.last_good = Some(good);
+            state.serving = true;
         }
         self.acknowledge();
         Ok(())
@@ -421,46 +455,46 @@ impl Applier {
 
     fn acknowledge(&self) {
         let applied = self.applied();
-        self.answers
+        self.acknowledgements
             .send_replace(applied.map(|good| acknowledgement(&good)));
     }
 
-    fn refuse(&self, order: &Order, wanted: &Wanted, text: String) {
-        tracing::error!("the gateway refuses version {}: {text}", wanted.number);
-        self.standing().refused = Some(order.at);
-        self.answers.send_replace(Some(Acknowledgement {
-            epoch: order.at.epoch,
-            generation: order.at.generation,
-            number: wanted.number,
-            digest: wanted.digest.0.to_vec().into(),
+    fn refuse(&self, order: &NodeOrder, version: &DesiredVersion, text: String) {
+        tracing::error!("the gateway refuses version {}: {text}", version.number);
+        self.state().refused = Some(order.id);
+        self.acknowledgements.send_replace(Some(Acknowledgement {
+            epoch: order.id.epoch,
+            generation: order.id.generation,
+            number: version.number,
+            digest: version.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
             refusal: krakend_log::redact(&text).into_owned(),
         }));
     }
 
-    fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, OrderState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Work on an order, until it is dropped.
-struct Working<'a>(&'a AtomicU64);
+struct WorkGuard<'a>(&'a AtomicU64);
 
-impl<'a> Working<'a> {
-    fn on(turn: &'a AtomicU64) -> Self {
-        turn.fetch_add(1, Ordering::SeqCst);
-        Self(turn)
+impl<'a> WorkGuard<'a> {
+    fn begin(work_seq: &'a AtomicU64) -> Self {
+        work_seq.fetch_add(1, Ordering::SeqCst);
+        Self(work_seq)
     }
 }
 
-impl Drop for Working<'_> {
+impl Drop for WorkGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 /// The words in which a manager hears what serves.
-pub fn acknowledgement(good: &LastGood) -> Acknowledgement {
+pub fn acknowledgement(good: &LastGoodVersion) -> Acknowledgement {
     Acknowledgement {
         epoch: good.epoch,
         generation: good.generation,

@@ -15,36 +15,36 @@ use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
 
 use crate::applier::download::{self, DownloadError};
-use crate::orders::Wanted;
-use crate::runtime::{Overrides, Refusal};
-use crate::settings::Settings;
-use crate::{conceal, disk, flexible, ineffective};
+use crate::orders::DesiredVersion;
+use crate::runtime::{ConfigOverrides, ConfigRefusedError};
+use crate::settings::NodeSettings;
+use crate::{disk, flexible, ineffective, keyed_digest};
 
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
-pub struct Bundles {
+pub struct BundleResolver {
     directory: PathBuf,
     variables: BTreeMap<String, String>,
     secrets_dir: Option<PathBuf>,
     krakend_bin: Option<PathBuf>,
-    overrides: Overrides,
+    overrides: ConfigOverrides,
 }
 
 /// A version as its gateway gets it.
 #[derive(Clone)]
-pub struct Ready {
+pub struct ResolvedVersion {
     published: Arc<Vec<u8>>,
     /// Of a version that this node rendered because `FC_ENABLE` is set.
-    flexible: Option<Arc<flexible::Output>>,
+    flexible: Option<Arc<flexible::TemplateOutput>>,
     /// Of a bundle.
     resolved: Option<Arc<ResolvedDocument>>,
     /// Protections that this node's values leave without effect, and that the publisher has not accepted.
     ineffective: Arc<[Finding]>,
 }
 
-impl Ready {
+impl ResolvedVersion {
     pub fn document(&self) -> &[u8] {
         match (&self.resolved, &self.flexible) {
             (Some(resolved), _) => &resolved.document,
@@ -54,7 +54,7 @@ impl Ready {
     }
 
     /// Refuses ineffective protections that the `served` version does not have.
-    pub fn require_protection(&self, served: Option<&Self>) -> Result<(), Refusal> {
+    pub fn require_protection(&self, served: Option<&Self>) -> Result<(), ConfigRefusedError> {
         let served = served.map(|it| &it.ineffective[..]).unwrap_or_default();
         let is_new = |finding: &&Finding| served.iter().all(|it| it.subject != finding.subject);
         match ineffective::describe(self.ineffective.iter().filter(is_new)) {
@@ -86,12 +86,12 @@ impl Ready {
     }
 }
 
-fn refusal(text: String) -> Refusal {
-    Refusal { text }
+fn refusal(text: String) -> ConfigRefusedError {
+    ConfigRefusedError { text }
 }
 
-impl Bundles {
-    pub fn new(settings: &Settings, overrides: Overrides) -> Self {
+impl BundleResolver {
+    pub fn new(settings: &NodeSettings, overrides: ConfigOverrides) -> Self {
         let directory = settings.data_dir.join("files");
         Self {
             // KrakenD may run in another directory.
@@ -103,12 +103,12 @@ impl Bundles {
         }
     }
 
-    pub fn overrides(&self) -> &Overrides {
+    pub fn overrides(&self) -> &ConfigOverrides {
         &self.overrides
     }
 
     /// By content, so versions share what is the same. The name's end stays, for those who read errors.
-    fn place(&self, name: &str, file: &FileRef) -> PathBuf {
+    fn file_path(&self, name: &str, file: &FileRef) -> PathBuf {
         let name = name.rsplit('/').next().unwrap_or_default().chars();
         let name = name.filter(|it| it.is_ascii_alphanumeric() || "._-".contains(*it));
         let name: String = name.take(100).collect();
@@ -116,7 +116,7 @@ impl Bundles {
     }
 
     fn read(&self, name: &str, file: &FileRef) -> Option<Vec<u8>> {
-        let content = disk::read(&self.place(name, file)).ok()??;
+        let content = disk::read(&self.file_path(name, file)).ok()??;
         (FileRef::from_content(&content) == *file).then_some(content)
     }
 
@@ -139,26 +139,29 @@ impl Bundles {
             else {
                 continue;
             };
-            let wanted = Wanted {
+            let download_target = DesiredVersion {
                 number: 0,
                 digest,
                 body_sha256: digest,
                 size_bytes: file.bytes,
             };
-            let content = download::document(manager.clone(), &wanted).await?;
-            disk::make_directory(&self.directory)?;
-            disk::write(&self.place(name, file), &content)?;
+            let content = download::document(manager.clone(), &download_target).await?;
+            disk::create_private_dir(&self.directory)?;
+            disk::write(&self.file_path(name, file), &content)?;
         }
         Ok(())
     }
 
     /// Fills the document in with the values as they are at this moment.
-    pub fn ready(&self, document: &Arc<Vec<u8>>) -> Result<Ready, Refusal> {
+    pub fn resolved_version(
+        &self,
+        document: &Arc<Vec<u8>>,
+    ) -> Result<ResolvedVersion, ConfigRefusedError> {
         let manifest = BundleManifest::from_document(document).map_err(refusal)?;
         let record = manifest.as_ref().and_then(|it| self.template_record(it));
         // The text of a rendered template is final, as it is for KrakenD.
         let is_rendered = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
-        let mut ready = Ready {
+        let mut resolved_version = ResolvedVersion {
             published: document.clone(),
             flexible: if is_rendered {
                 None
@@ -171,43 +174,45 @@ impl Bundles {
         if let Some(manifest) = &manifest {
             // Without its script or its keys a gateway may start, and let everybody in.
             for (name, file) in &manifest.files {
-                self.require(name, file)?;
+                self.require_file(name, file)?;
             }
             let resolved = match (&manifest.render, &record) {
                 (Some(rendering), _) => self.render_sources(document, manifest, rendering)?,
                 (None, Some(record)) if manifest.variables.is_some() => {
-                    let resolved = disk::aside(|| record.resolve(document, manifest, self));
+                    let resolved = disk::run_blocking(|| record.resolve(document, manifest, self));
                     hide_secrets(resolved.map_err(refusal)?, manifest)
                 }
-                (None, _) => match ready
+                (None, _) => match resolved_version
                     .flexible
                     .as_ref()
                     .filter(|_| manifest.variables.is_some())
                 {
-                    Some(output) => self.fill(&output.with_escaped_values(), manifest)?,
-                    None => self.fill(ready.document(), manifest)?,
+                    Some(output) => {
+                        self.fill_references(&output.with_escaped_values(), manifest)?
+                    }
+                    None => self.fill_references(resolved_version.document(), manifest)?,
                 },
             };
-            ready.resolved = Some(Arc::new(resolved));
+            resolved_version.resolved = Some(Arc::new(resolved));
         }
-        let has_own_values = ready.flexible.is_some()
+        let has_own_values = resolved_version.flexible.is_some()
             || !self.overrides.is_empty()
             || manifest.is_some_and(|it| it.variables.is_some());
         if has_own_values {
-            let served = self.overrides.apply(ready.document());
-            let found = disk::aside(|| ineffective::protections(document, &served));
-            for line in ineffective::describe(&found).lines() {
+            let served = self.overrides.apply(resolved_version.document());
+            let findings = disk::run_blocking(|| ineffective::protections(document, &served));
+            for line in ineffective::describe(&findings).lines() {
                 tracing::error!("NOT PROTECTED: {line}");
             }
             if !record.as_ref().is_some_and(|it| it.allow_warnings) {
-                ready.ineffective = found.into();
+                resolved_version.ineffective = findings.into();
             }
         }
         // Versions without a record may have been served before this check existed, so only rollouts refuse them.
         if record.is_some() {
-            ready.require_protection(None)?;
+            resolved_version.require_protection(None)?;
         }
-        Ok(ready)
+        Ok(resolved_version)
     }
 
     /// `None` for a version that is no template, and for one that release 0.1 published or fetched.
@@ -216,19 +221,23 @@ impl Bundles {
         serde_json::from_slice(&self.read(TemplateRecord::FILE, file)?).ok()
     }
 
-    fn require(&self, name: &str, file: &FileRef) -> Result<Vec<u8>, Refusal> {
+    fn require_file(&self, name: &str, file: &FileRef) -> Result<Vec<u8>, ConfigRefusedError> {
         let missing = || refusal(format!("this node's copy of {name} is missing or damaged"));
         self.read(name, file).ok_or_else(missing)
     }
 
     /// With `FC_ENABLE` in its environment, KrakenD renders whatever file it is given. The node does that for both gateways.
-    fn render_plain(&self, document: &[u8]) -> Result<Option<Arc<flexible::Output>>, Refusal> {
+    fn render_plain(
+        &self,
+        document: &[u8],
+    ) -> Result<Option<Arc<flexible::TemplateOutput>>, ConfigRefusedError> {
         let text = std::str::from_utf8(document).unwrap_or_default();
         if !TemplateLayout::is_enabled() || !text.contains("{{") {
             return Ok(None);
         }
         let layout = TemplateLayout::from_environment("krakend.json");
-        let output = disk::aside(|| flexible::render(&layout, text, self.krakend_bin.as_deref()));
+        let output =
+            disk::run_blocking(|| flexible::render(&layout, text, self.krakend_bin.as_deref()));
         let output =
             output.map_err(|error| refusal(format!("FC_ENABLE is set on this node: {error}")))?;
         let gaps = output.gaps.iter().map(ToString::to_string);
@@ -243,57 +252,64 @@ impl Bundles {
         preview: &[u8],
         manifest: &BundleManifest,
         rendering: &NodeRendering,
-    ) -> Result<ResolvedDocument, Refusal> {
+    ) -> Result<ResolvedDocument, ConfigRefusedError> {
         let sources = manifest.sources.iter();
-        let sources = sources.map(|(name, file)| Ok((name.clone(), self.require(name, file)?)));
-        let sources = StoredSources(sources.collect::<Result<_, Refusal>>()?);
-        let resolved = disk::aside(|| rendering.render(preview, manifest, &sources, self));
+        let sources =
+            sources.map(|(name, file)| Ok((name.clone(), self.require_file(name, file)?)));
+        let sources = StoredSources(sources.collect::<Result<_, ConfigRefusedError>>()?);
+        let resolved = disk::run_blocking(|| rendering.render(preview, manifest, &sources, self));
         Ok(hide_secrets(resolved.map_err(refusal)?, manifest))
     }
 
-    fn fill(&self, text: &[u8], manifest: &BundleManifest) -> Result<ResolvedDocument, Refusal> {
-        let resolved = disk::aside(|| resolve(text, manifest, self)).map_err(refusal)?;
+    fn fill_references(
+        &self,
+        text: &[u8],
+        manifest: &BundleManifest,
+    ) -> Result<ResolvedDocument, ConfigRefusedError> {
+        let resolved = disk::run_blocking(|| resolve(text, manifest, self)).map_err(refusal)?;
         Ok(hide_secrets(resolved, manifest))
     }
 
     /// The version's specs, by name. They may name variables and secrets as its document does.
-    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, TestSpec)>, Refusal> {
+    pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, TestSpec)>, ConfigRefusedError> {
         let manifest = BundleManifest::from_document(document)
             .map_err(refusal)?
             .unwrap_or_default();
         let specs = manifest.specs.iter().map(|(name, file)| {
-            let named = |why: String| refusal(format!("{name}: {why}"));
+            let spec_refusal = |reason: String| refusal(format!("{name}: {reason}"));
             let text = self
                 .read(name, file)
-                .ok_or_else(|| named("this node's copy is damaged".into()))?;
-            let filled = self.fill(&text, &manifest).map_err(|it| named(it.text))?;
+                .ok_or_else(|| spec_refusal("this node's copy is damaged".into()))?;
+            let filled = self
+                .fill_references(&text, &manifest)
+                .map_err(|it| spec_refusal(it.text))?;
             Ok((
                 name.clone(),
-                TestSpec::parse(&filled.document).map_err(named)?,
+                TestSpec::parse(&filled.document).map_err(spec_refusal)?,
             ))
         });
         specs.collect()
     }
 
     /// Removes the files that none of these documents names.
-    pub fn tidy<'d>(&self, documents: impl IntoIterator<Item = &'d Arc<Vec<u8>>>) {
-        let mut kept = BTreeSet::new();
+    pub fn remove_unused_files<'d>(&self, documents: impl IntoIterator<Item = &'d Arc<Vec<u8>>>) {
+        let mut needed_paths = BTreeSet::new();
         for manifest in documents
             .into_iter()
             .filter_map(|it| BundleManifest::from_document(it).ok()?)
         {
-            kept.extend(
+            needed_paths.extend(
                 manifest
                     .files_for_nodes()
-                    .map(|(name, file)| self.place(name, file)),
+                    .map(|(name, file)| self.file_path(name, file)),
             );
         }
-        let entries = disk::aside(|| std::fs::read_dir(&self.directory).map(Vec::from_iter));
+        let entries = disk::run_blocking(|| std::fs::read_dir(&self.directory).map(Vec::from_iter));
         for entry in entries
             .into_iter()
             .flatten()
             .flatten()
-            .filter(|it| !kept.contains(&it.path()))
+            .filter(|it| !needed_paths.contains(&it.path()))
         {
             // One that stays behind costs only its space.
             let _ = disk::remove(&entry.path());
@@ -304,7 +320,7 @@ impl Bundles {
 /// Keeps the filled-in values out of log lines, refusals and digests.
 fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> ResolvedDocument {
     if manifest.variables.is_some() || manifest.render.is_some() {
-        conceal::enable();
+        keyed_digest::enable();
     }
     for (secret, reference) in &resolved.secrets {
         krakend_log::register_secret(secret, reference);
@@ -313,23 +329,23 @@ fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> Resolv
 }
 
 /// `None` where there is no such file. Editors and `echo` end it with a line break that nobody means.
-fn value_in(file: &Path) -> Result<Option<String>, String> {
-    let failed = |why: String| format!("{}: {why}", file.display());
+fn read_value_file(file: &Path) -> Result<Option<String>, String> {
+    let file_error = |reason: String| format!("{}: {reason}", file.display());
     match std::fs::metadata(file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Ok(found) if found.len() > MAX_VALUE_BYTES => {
-            return Err(failed(format!("it has over {MAX_VALUE_BYTES} bytes")));
+        Ok(metadata) if metadata.len() > MAX_VALUE_BYTES => {
+            return Err(file_error(format!("it has over {MAX_VALUE_BYTES} bytes")));
         }
         _ => {}
     }
-    let text = krakend_settings::read_text(file).map_err(|error| failed(error.to_string()))?;
+    let text = krakend_settings::read_text(file).map_err(|error| file_error(error.to_string()))?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(failed("the file is empty".into())),
+        "" => Err(file_error("the file is empty".into())),
         text => Ok(Some(text.into())),
     }
 }
 
-impl NodeEnvironment for Bundles {
+impl NodeEnvironment for BundleResolver {
     /// `service.yml`, which is no place for secrets; then the directory, whose files all count as secrets; then the environment.
     fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
         let (name, is_secret) = (reference.name, reference.kind == ReferenceKind::Secret);
@@ -342,7 +358,7 @@ impl NodeEnvironment for Bundles {
         let in_file = self
             .secrets_dir
             .as_ref()
-            .map(|dir| value_in(&dir.join(name)));
+            .map(|dir| read_value_file(&dir.join(name)));
         if let Some(value) = in_file.transpose()?.flatten() {
             return Ok(Some(VariableValue {
                 is_secret: !is_trivial_value(&value),
@@ -363,6 +379,6 @@ impl NodeEnvironment for Bundles {
     }
 
     fn path(&self, name: &str, file: &FileRef) -> String {
-        self.place(name, file).to_string_lossy().into_owned()
+        self.file_path(name, file).to_string_lossy().into_owned()
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use krakend_domain::Millis;
 use uuid::Uuid;
 
-use crate::lease::Reading;
+use crate::lease::ClockReading;
 
 /// UTC milliseconds of the wall clock.
 pub fn wall_ms() -> Millis {
@@ -24,24 +24,25 @@ pub fn rfc3339(ms: Millis) -> String {
 
 /// All clocks at one moment. Of `/proc/uptime` (CLOCK_BOOTTIME: it goes on while the machine sleeps, and nobody can set it).
 /// Without it each run of the program counts as a boot of its own.
-pub fn reading() -> Reading {
-    match boot() {
-        Some((boot_id, boot_ms)) => Reading {
+pub fn reading() -> ClockReading {
+    match read_boot_clock() {
+        Some((boot_id, boot_ms)) => ClockReading {
             boot_id,
             boot_ms,
             wall_ms: wall_ms(),
         },
-        None => Reading {
-            boot_id: RUN.0.to_string(),
-            boot_ms: u64::try_from(RUN.1.elapsed().as_millis()).unwrap_or(u64::MAX),
+        None => ClockReading {
+            boot_id: FALLBACK_BOOT.0.to_string(),
+            boot_ms: u64::try_from(FALLBACK_BOOT.1.elapsed().as_millis()).unwrap_or(u64::MAX),
             wall_ms: wall_ms(),
         },
     }
 }
 
-static RUN: LazyLock<(Uuid, Instant)> = LazyLock::new(|| (Uuid::new_v4(), Instant::now()));
+static FALLBACK_BOOT: LazyLock<(Uuid, Instant)> =
+    LazyLock::new(|| (Uuid::new_v4(), Instant::now()));
 
-fn boot() -> Option<(String, Millis)> {
+fn read_boot_clock() -> Option<(String, Millis)> {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let text = std::fs::read_to_string("/proc/uptime").ok()?;
     let seconds: f64 = text.split_whitespace().next()?.parse().ok()?;

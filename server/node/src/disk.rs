@@ -29,7 +29,7 @@ impl DiskError {
 
 /// Does what may wait for the disk. Another thread takes this one's other tasks over meanwhile; there are no more of them
 /// than tasks that use the disk.
-pub fn aside<T>(work: impl FnOnce() -> T) -> T {
+pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|tokio| tokio.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         // Threads without tasks, and tests that have one thread.
@@ -39,9 +39,9 @@ pub fn aside<T>(work: impl FnOnce() -> T) -> T {
 
 /// Guards what is held while the disk works. Whoever waits for it does so aside.
 #[derive(Default)]
-pub struct SlowMutex<T>(Mutex<T>);
+pub struct DiskMutex<T>(Mutex<T>);
 
-impl<T> SlowMutex<T> {
+impl<T> DiskMutex<T> {
     pub fn new(value: T) -> Self {
         Self(Mutex::new(value))
     }
@@ -51,7 +51,7 @@ impl<T> SlowMutex<T> {
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => {
-                aside(|| self.0.lock().unwrap_or_else(PoisonError::into_inner))
+                run_blocking(|| self.0.lock().unwrap_or_else(PoisonError::into_inner))
             }
         }
     }
@@ -59,18 +59,18 @@ impl<T> SlowMutex<T> {
 
 /// Replaces the file as a whole or not at all. Returns after the data and the name are on disk. Nobody else may read it.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-    aside(|| replace(path, bytes)).map_err(DiskError::at(path))
+    run_blocking(|| replace(path, bytes)).map_err(DiskError::at(path))
 }
 
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     #[cfg(test)]
     hanging::wait(path);
     // Beside `node.json` there may be a `node.pem`: each has its own.
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    let beside = Path::new(&beside);
+    let mut temp_path = path.as_os_str().to_owned();
+    temp_path.push(".new");
+    let temp_path = Path::new(&temp_path);
     // One left by a crash may have other permissions.
-    match fs::remove_file(beside) {
+    match fs::remove_file(temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
@@ -78,10 +78,10 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(beside)?;
+        .open(temp_path)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(beside, path)?;
+    fs::rename(temp_path, path)?;
     match path.parent() {
         Some(directory) => File::open(directory)?.sync_all(),
         None => Ok(()),
@@ -90,7 +90,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// The file's bytes; `None` when there is none.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
-    match aside(|| fs::read(path)) {
+    match run_blocking(|| fs::read(path)) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(DiskError::at(path)(error)),
@@ -104,19 +104,19 @@ pub fn remove(path: &Path) -> Result<(), DiskError> {
         hanging::wait(path);
         fs::remove_file(path)
     };
-    match aside(removing) {
+    match run_blocking(removing) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(DiskError::at(path)(error)),
         _ => Ok(()),
     }
 }
 
 /// Makes the directory, which nobody else may read, and those above it.
-pub fn make_directory(path: &Path) -> Result<(), DiskError> {
+pub fn create_private_dir(path: &Path) -> Result<(), DiskError> {
     // On a file system that stands still even one that exists would be waited for.
     if path.is_dir() {
         return Ok(());
     }
-    aside(|| private_files::create_dir(path)).map_err(DiskError::at(path))
+    run_blocking(|| private_files::create_dir(path)).map_err(DiskError::at(path))
 }
 
 /// Disks that hang, for tests: each is a directory, and nothing is written below it before it is let go.
@@ -127,30 +127,30 @@ pub(crate) mod hanging {
     use std::time::Duration;
 
     /// No test needs one for that long: somebody waits for it who must not.
-    const LIMIT: Duration = Duration::from_secs(60);
+    const MAX_HANG: Duration = Duration::from_secs(60);
 
     /// Directory, and who has tried to write below it.
     static HANGING: Mutex<Vec<(PathBuf, Vec<PathBuf>)>> = Mutex::new(Vec::new());
     static CHANGED: Condvar = Condvar::new();
 
     /// Works again when it is dropped.
-    pub(crate) struct Hanging(PathBuf);
+    pub(crate) struct HangingDisk(PathBuf);
 
-    pub(crate) fn hang(directory: &Path) -> Hanging {
+    pub(crate) fn hang(directory: &Path) -> HangingDisk {
         HANGING.lock().unwrap().push((directory.into(), Vec::new()));
-        Hanging(directory.into())
+        HangingDisk(directory.into())
     }
 
-    impl Hanging {
+    impl HangingDisk {
         /// The files that are waited for.
-        pub(crate) fn waiting(&self) -> Vec<PathBuf> {
+        pub(crate) fn blocked_files(&self) -> Vec<PathBuf> {
             let hanging = HANGING.lock().unwrap();
-            let own = hanging.iter().find(|(directory, _)| *directory == self.0);
-            own.map(|(_, files)| files.clone()).unwrap_or_default()
+            let entry = hanging.iter().find(|(directory, _)| *directory == self.0);
+            entry.map(|(_, files)| files.clone()).unwrap_or_default()
         }
     }
 
-    impl Drop for Hanging {
+    impl Drop for HangingDisk {
         fn drop(&mut self) {
             let mut hanging = HANGING.lock().unwrap();
             hanging.retain(|(directory, _)| *directory != self.0);
@@ -160,14 +160,17 @@ pub(crate) mod hanging {
 
     pub(super) fn wait(path: &Path) {
         let mut hanging = HANGING.lock().unwrap();
-        let mut told = false;
-        while let Some((_, files)) = hanging.iter_mut().find(|(on, _)| path.starts_with(on)) {
-            if !std::mem::replace(&mut told, true) {
+        let mut is_recorded = false;
+        while let Some((_, files)) = hanging
+            .iter_mut()
+            .find(|(directory, _)| path.starts_with(directory))
+        {
+            if !std::mem::replace(&mut is_recorded, true) {
                 files.push(path.into());
             }
-            let (now, late) = CHANGED.wait_timeout(hanging, LIMIT).unwrap();
-            hanging = now;
-            if late.timed_out() {
+            let (guard, wait_result) = CHANGED.wait_timeout(hanging, MAX_HANG).unwrap();
+            hanging = guard;
+            if wait_result.timed_out() {
                 drop(hanging);
                 panic!("{}: the disk hangs for too long", path.display());
             }

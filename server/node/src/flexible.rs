@@ -12,12 +12,12 @@ use krakend_bundle::{
     TemplateVariable, VariableUse, is_secret_variable, is_trivial_value,
 };
 
-use crate::conceal;
+use crate::keyed_digest;
 
-pub(crate) use substitutions::Substitutions;
+pub(crate) use substitutions::TemplateSubstitutions;
 
 /// The programs' own credentials, which no configuration may read.
-pub(crate) const CREDENTIALS: [&str; 7] = [
+pub(crate) const CREDENTIAL_VARIABLES: [&str; 7] = [
     "KRAKEND_NODE_JOIN_TOKEN",
     "KRAKEND_NODE_JOIN_SECRET",
     "KRAKEND_CM_JOIN_SECRET",
@@ -38,7 +38,7 @@ pub(crate) enum TemplateError {
 
 /// It has no `Debug`, because it may hold secrets.
 #[derive(Default)]
-pub(crate) struct Output {
+pub(crate) struct TemplateOutput {
     pub text: String,
     /// The template failed, and `text` is the input, which KrakenD goes on with as well.
     pub is_raw: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Output {
     pub values: Vec<String>,
 }
 
-impl Output {
+impl TemplateOutput {
     /// The text for filling in references, none of which may come from a variable's value.
     pub fn with_escaped_values(&self) -> Vec<u8> {
         let Ok(mut document) = serde_json::from_str(&self.text) else {
@@ -62,9 +62,9 @@ impl Output {
     }
 
     /// The values that rendering changed in `template`.
-    pub fn substitutions(&self, template: &str) -> Substitutions {
+    pub fn substitutions(&self, template: &str) -> TemplateSubstitutions {
         let environment = krakend_settings::variables().map(|(_, value)| value);
-        Substitutions::new(
+        TemplateSubstitutions::new(
             template,
             &self.text,
             self.secrets.keys().cloned(),
@@ -78,51 +78,56 @@ pub(crate) fn render(
     layout: &TemplateLayout,
     text: &str,
     krakend: Option<&Path>,
-) -> Result<Output, TemplateError> {
-    let output = match render_here(layout, text) {
+) -> Result<TemplateOutput, TemplateError> {
+    let output = match render_in_process(layout, text) {
         Ok(output) => output,
         Err(error) if error.is_unsupported_function() => {
             let krakend = find_krakend(krakend).ok_or(error)?;
-            let text = render_in_place(&krakend, layout, text, &CREDENTIALS)?;
+            let text = render_in_place(&krakend, layout, text, &CREDENTIAL_VARIABLES)?;
             let variables = krakend_settings::variables();
             let secrets = variables.filter(|(name, value)| {
                 is_secret_variable(name) && !is_trivial_value(value) && text.contains(value)
             });
-            Output {
+            TemplateOutput {
                 secrets: secrets
-                    .map(|(name, value)| (value, action(&name)))
+                    .map(|(name, value)| (value, env_action(&name)))
                     .collect(),
                 text,
-                ..Output::default()
+                ..TemplateOutput::default()
             }
         }
         // Lua's `{{1, 2}}` in a plain file is such a case.
-        Err(error) if error.falls_back_to_raw_file() && is_document(layout, text) => Output {
-            text: text.to_owned(),
-            is_raw: true,
-            warnings: vec![format!(
-                "{error}; like KrakenD, the gateway uses the file without rendering it, so every {{{{ … }}}} in it is served as text"
-            )],
-            ..Output::default()
-        },
+        Err(error) if error.falls_back_to_raw_file() && is_document(layout, text) => {
+            TemplateOutput {
+                text: text.to_owned(),
+                is_raw: true,
+                warnings: vec![format!(
+                    "{error}; like KrakenD, the gateway uses the file without rendering it, so every {{{{ … }}}} in it is served as text"
+                )],
+                ..TemplateOutput::default()
+            }
+        }
         Err(error) => return Err(error.into()),
     };
     if output.text != text {
-        conceal::enable();
+        keyed_digest::enable();
     }
-    for (secret, stand_in) in &output.secrets {
-        krakend_log::register_secret(secret, stand_in);
+    for (secret, placeholder) in &output.secrets {
+        krakend_log::register_secret(secret, placeholder);
     }
     Ok(output)
 }
 
-fn render_here(layout: &TemplateLayout, text: &str) -> Result<Output, FlexibleConfigError> {
+fn render_in_process(
+    layout: &TemplateLayout,
+    text: &str,
+) -> Result<TemplateOutput, FlexibleConfigError> {
     let flexible = FlexibleConfig::load(layout, text, &WorkingDirectory)?;
     let uses = flexible.variable_uses();
     let (mut unset, mut values) = (Vec::new(), Vec::new());
     let mut variables = |name: &str| {
         let value = std::env::var(name).ok();
-        let value = value.filter(|_| !CREDENTIALS.contains(&name));
+        let value = value.filter(|_| !CREDENTIAL_VARIABLES.contains(&name));
         let needs_value = uses.named.get(name) == Some(&VariableUse::Printed { default: None });
         if value.is_none() && needs_value && !unset.iter().any(|it| it == name) {
             unset.push(name.to_owned());
@@ -138,7 +143,7 @@ fn render_here(layout: &TemplateLayout, text: &str) -> Result<Output, FlexibleCo
     let rendered = flexible.render(&WorkingDirectory, &mut variables, &RenderOptions::default())?;
     let unset = unset.iter();
     let secrets = rendered.secrets.into_iter();
-    Ok(Output {
+    Ok(TemplateOutput {
         text: rendered.text,
         is_raw: false,
         values,
@@ -149,7 +154,7 @@ fn render_here(layout: &TemplateLayout, text: &str) -> Result<Output, FlexibleCo
             })
             .collect(),
         secrets: secrets
-            .map(|(value, name)| (value, action(&name)))
+            .map(|(value, name)| (value, env_action(&name)))
             .collect(),
     })
 }
@@ -162,6 +167,6 @@ fn is_document(layout: &TemplateLayout, text: &str) -> bool {
 }
 
 /// Backticks need no escaping in JSON.
-fn action(variable: &str) -> String {
+fn env_action(variable: &str) -> String {
     format!("{{{{ env `{variable}` }}}}")
 }

@@ -7,17 +7,17 @@ use krakend_gateway::{CheckStrictness, Finding, check_new_before_krakend};
 
 /// The ineffective protections of `document` that were not yet known when `published` was checked.
 pub fn protections(published: &[u8], document: &[u8]) -> Vec<Finding> {
-    let mut found = dropped(document, &|_| false);
-    if !found.is_empty() {
+    let mut findings = dropped_protections(document, &|_| false);
+    if !findings.is_empty() {
         let is_filled_in = |text: &str| has_reference(text) || text.contains("{{");
-        let known = dropped(published, &is_filled_in).into_iter();
+        let known = dropped_protections(published, &is_filled_in).into_iter();
         let known: BTreeSet<String> = known.map(|finding| finding.message).collect();
-        found.retain(|finding| !known.contains(&finding.message));
+        findings.retain(|finding| !known.contains(&finding.message));
     }
-    found
+    findings
 }
 
-fn dropped(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding> {
+fn dropped_protections(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> Vec<Finding> {
     let (report, root) = check_new_before_krakend(document, CheckStrictness::Lenient);
     let root = root.unwrap_or_default();
     let findings = report.summary.into_iter().map(|kind| kind.first);

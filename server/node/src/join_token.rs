@@ -4,19 +4,19 @@ use krakend_proto::join::{JoinRole, JoinSecret, JoinToken, ShortSecretError};
 use krakend_settings::{SecretError, read_secret, read_token, split_secrets, strip_whitespace};
 
 use crate::disk;
-use crate::settings::Settings;
+use crate::settings::NodeSettings;
 
 const ADVICE: &str =
     "create one with `krakend-cluster-manager token create-join > /etc/krakend/join-token`";
 
 /// It has no `Debug`, because it holds secrets.
-pub enum Credential {
+pub enum JoinCredential {
     Token(JoinToken),
     /// Several during a rotation.
     Secrets(Vec<JoinSecret>),
 }
 
-impl Credential {
+impl JoinCredential {
     /// The managers that it names.
     pub fn managers(&self) -> &[String] {
         match self {
@@ -44,7 +44,7 @@ pub enum JoinTokenError {
 }
 
 /// Whether a credential was given at all. A node that has enrolled needs none.
-pub fn is_given(settings: &Settings) -> bool {
+pub fn is_configured(settings: &NodeSettings) -> bool {
     settings.join_secret.is_some()
         || settings.join_secret_file.is_some()
         || settings.join_token.is_some()
@@ -52,15 +52,15 @@ pub fn is_given(settings: &Settings) -> bool {
 }
 
 /// A join secret wins over a token, and the environment over a file.
-pub fn find(settings: &Settings) -> Result<Credential, JoinTokenError> {
+pub fn find(settings: &NodeSettings) -> Result<JoinCredential, JoinTokenError> {
     let text = match (&settings.join_secret, &settings.join_secret_file) {
         (Some(text), _) => text.clone(),
         (None, Some(path)) => {
-            disk::aside(|| read_secret(path))
+            disk::run_blocking(|| read_secret(path))
                 .map_err(JoinTokenError::SecretFile)?
                 .text
         }
-        (None, None) => return find_token(settings).map(Credential::Token),
+        (None, None) => return find_token(settings).map(JoinCredential::Token),
     };
     let secrets = split_secrets(&text)
         .into_iter()
@@ -69,14 +69,14 @@ pub fn find(settings: &Settings) -> Result<Credential, JoinTokenError> {
     if secrets.is_empty() {
         return Err(ShortSecretError(0).into());
     }
-    Ok(Credential::Secrets(secrets))
+    Ok(JoinCredential::Secrets(secrets))
 }
 
-fn find_token(settings: &Settings) -> Result<JoinToken, JoinTokenError> {
+fn find_token(settings: &NodeSettings) -> Result<JoinToken, JoinTokenError> {
     if let Some(text) = &settings.join_token {
         return parse(text);
     }
-    let secret = disk::aside(|| read_token(&settings.join_token_file));
+    let secret = disk::run_blocking(|| read_token(&settings.join_token_file));
     let secret = secret.map_err(|error| match error.is_missing() {
         true => JoinTokenError::Missing(error),
         false => JoinTokenError::File(error),

@@ -9,7 +9,7 @@ use serde_json::Value;
 const DEFAULT_PORT: u16 = 8080;
 
 /// The address in the document's `listen_ip` and `port`. The default is port 8080 on every IPv4 and IPv6 address.
-pub fn address_of(document: Option<&[u8]>) -> SocketAddr {
+pub fn listen_address(document: Option<&[u8]>) -> SocketAddr {
     let document = document.and_then(|bytes| serde_json::from_slice::<Value>(bytes).ok());
     let document = document.unwrap_or_default();
     let document = coerce_like_krakend(&document);
@@ -29,20 +29,20 @@ mod tests {
 
     #[test]
     fn the_document_names_the_address_and_8080_stands_in() {
-        let every = |port| dual_stack(SocketAddr::new(wildcard_address(), port));
+        let wildcard = |port| dual_stack(SocketAddr::new(wildcard_address(), port));
         let table: [(Option<&[u8]>, SocketAddr); 6] = [
-            (None, every(8080)),
-            (Some(b"no json"), every(8080)),
-            (Some(br#"{"port": 9000}"#), every(9000)),
-            (Some(br#"{"port": "9000"}"#), every(9000)),
-            (Some(br#"{"port": 70000}"#), every(8080)),
+            (None, wildcard(8080)),
+            (Some(b"no json"), wildcard(8080)),
+            (Some(br#"{"port": 9000}"#), wildcard(9000)),
+            (Some(br#"{"port": "9000"}"#), wildcard(9000)),
+            (Some(br#"{"port": 70000}"#), wildcard(8080)),
             (
                 Some(br#"{"port": 9000, "listen_ip": "127.0.0.1"}"#),
                 SocketAddr::from(([127, 0, 0, 1], 9000)),
             ),
         ];
         for (document, expected) in table {
-            assert_eq!(address_of(document), expected);
+            assert_eq!(listen_address(document), expected);
         }
     }
 
@@ -51,7 +51,7 @@ mod tests {
         use std::net::{TcpListener, TcpStream};
 
         for document in ["{}", r#"{"listen_ip": ""}"#, r#"{"listen_ip": "0.0.0.0"}"#] {
-            let ip = address_of(Some(document.as_bytes())).ip();
+            let ip = listen_address(Some(document.as_bytes())).ip();
             let listener = krakend_gateway::listen((ip, 0).into()).expect("a free port");
             let port = listener.local_addr().expect("bound").port();
             // A machine may lack IPv6, or only its loopback address.

@@ -12,14 +12,14 @@ use krakend_document::{ConfigFormat, FormatError};
 use krakend_gateway::{ConfigReport, FindingGroup, FindingSeverity};
 use krakend_settings::TextEncodingError;
 
-use crate::flexible::{self, Substitutions, TemplateError};
+use crate::flexible::{self, TemplateError, TemplateSubstitutions};
 
-pub use reload::LocalFile;
-pub(crate) use reload::naming;
+pub use reload::LocalConfigFile;
+pub(crate) use reload::replace_candidate_path;
 
 /// A configuration file cannot be turned into a document.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
+pub(crate) enum ConfigLoadError {
     #[error(transparent)]
     Read(io::Error),
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub(crate) struct LocalConfig {
     pub publishable: Option<Vec<u8>>,
     pub gaps: Vec<MissingInput>,
     /// Present if rendering changed the file.
-    pub substitutions: Option<Substitutions>,
+    pub substitutions: Option<TemplateSubstitutions>,
     /// The error of a template that failed, so that the file is used as it is.
     template_error: Option<String>,
     warnings: Vec<String>,
@@ -50,17 +50,19 @@ pub(crate) struct LocalConfig {
 
 impl LocalConfig {
     /// Reads the file as KrakenD does: rendered if `FC_ENABLE` is set, and as YAML or TOML if its name says so. Blocks.
-    pub fn load(path: &Path, krakend: Option<&Path>) -> Result<Self, LoadError> {
-        let bytes = krakend_settings::read(path).map_err(LoadError::Read)?;
+    pub fn load(path: &Path, krakend: Option<&Path>) -> Result<Self, ConfigLoadError> {
+        let bytes = krakend_settings::read(path).map_err(ConfigLoadError::Read)?;
         let text = krakend_settings::decode(&bytes)?;
         let layout = TemplateLayout::from_environment(path.to_string_lossy());
         let output =
             TemplateLayout::is_enabled().then(|| flexible::render(&layout, &text, krakend));
-        let output = output.transpose()?.unwrap_or_else(|| flexible::Output {
-            text: text.clone(),
-            is_raw: true,
-            ..flexible::Output::default()
-        });
+        let output = output
+            .transpose()?
+            .unwrap_or_else(|| flexible::TemplateOutput {
+                text: text.clone(),
+                is_raw: true,
+                ..flexible::TemplateOutput::default()
+            });
         let mut format = ConfigFormat::from_path(path);
         if !output.is_raw {
             format = layout.format();
@@ -98,12 +100,12 @@ impl LocalConfig {
     }
 
     /// One finding. Where the document was rendered or converted, its JSON pointer says more than its line.
-    pub fn describe(&self, kind: &FindingGroup) -> String {
-        let pointer = &kind.first.pointer;
+    pub fn describe(&self, summary: &FindingGroup) -> String {
+        let pointer = &summary.first.pointer;
         match (self.is_verbatim, pointer.is_empty()) {
-            (true, _) => kind.to_string(),
-            (false, true) => format!("in the rendered text (FC_OUT=FILE saves it), {kind}"),
-            (false, false) => format!("at {pointer} of the resulting JSON, {kind}"),
+            (true, _) => summary.to_string(),
+            (false, true) => format!("in the rendered text (FC_OUT=FILE saves it), {summary}"),
+            (false, false) => format!("at {pointer} of the resulting JSON, {summary}"),
         }
     }
 
@@ -112,7 +114,7 @@ impl LocalConfig {
         let lines: Vec<_> = report
             .summary
             .iter()
-            .map(|kind| self.describe(kind))
+            .map(|summary| self.describe(summary))
             .collect();
         lines.join("\n")
     }
@@ -122,10 +124,12 @@ impl LocalConfig {
         for warning in self.template_warnings() {
             tracing::warn!("{warning}");
         }
-        let kinds = report.summary.iter();
-        for kind in kinds.filter(|kind| kind.first.severity == FindingSeverity::Warning) {
-            let (path, text) = (path.display(), self.describe(kind));
-            if kind.first.drops_protection {
+        let summaries = report.summary.iter();
+        for summary in
+            summaries.filter(|summary| summary.first.severity == FindingSeverity::Warning)
+        {
+            let (path, text) = (path.display(), self.describe(summary));
+            if summary.first.drops_protection {
                 tracing::error!("NOT PROTECTED: {path}, {text}");
             } else {
                 tracing::warn!("{path}, {text}");
@@ -135,7 +139,7 @@ impl LocalConfig {
 }
 
 /// Only the owner may read it, as with KrakenD: it holds the template's secrets.
-fn write_output(path: &Path, text: &str) -> Result<(), LoadError> {
+fn write_output(path: &Path, text: &str) -> Result<(), ConfigLoadError> {
     let write = || {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
@@ -146,7 +150,7 @@ fn write_output(path: &Path, text: &str) -> Result<(), LoadError> {
         }
         file.write_all(text.as_bytes())
     };
-    write().map_err(|source| LoadError::Output {
+    write().map_err(|source| ConfigLoadError::Output {
         path: path.to_owned(),
         source,
     })

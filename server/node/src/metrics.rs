@@ -6,14 +6,14 @@ use krakend_domain::MergedSeries;
 use krakend_gossip::{MemberRole, MemberState};
 use serde_json::Value;
 
-use crate::runtime::RuntimeKind;
-use crate::runtime::process::read_use;
-use crate::status::StatusBoard;
+use crate::runtime::ActiveEngine;
+use crate::runtime::process::read_usage;
+use crate::status::StatusReporter;
 
 #[derive(Default)]
-struct Page(String);
+struct MetricsPage(String);
 
-impl Page {
+impl MetricsPage {
     /// One family: its name without prefix, its type, what it is, and its series as label sets with a value.
     fn family<L: AsRef<str>>(
         &mut self,
@@ -22,13 +22,13 @@ impl Page {
         help: &str,
         series: impl IntoIterator<Item = (L, u64)>,
     ) {
-        self.head(name, kind, help);
+        self.header(name, kind, help);
         for (labels, value) in series {
             let _ = writeln!(self.0, "krakend_node_{name}{} {value}", labels.as_ref());
         }
     }
 
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
+    fn header(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.0, "# HELP krakend_node_{name} {help}");
         let _ = writeln!(self.0, "# TYPE krakend_node_{name} {kind}");
@@ -36,7 +36,7 @@ impl Page {
 
     /// Latencies in seconds.
     fn histogram(&mut self, name: &str, help: &str, latency: &MergedSeries) {
-        self.head(name, "histogram", help);
+        self.header(name, "histogram", help);
         for (bound, count) in latency.histogram() {
             let _ = writeln!(
                 self.0,
@@ -65,10 +65,10 @@ const STATES: [&str; 5] = ["standalone", "enrolling", "joining", "joined", "refu
 const MODES: [&str; 3] = ["standalone", "cluster", "free"];
 
 /// `/metrics`.
-pub fn page(board: &StatusBoard) -> String {
+pub fn page(board: &StatusReporter) -> String {
     let status = board.json();
     let number = |value: &Value| value.as_u64().unwrap_or(0);
-    let mut page = Page::default();
+    let mut page = MetricsPage::default();
     let build = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
     page.family("build_info", "gauge", "This program.", [(build, 1)]);
     page.gauge(
@@ -105,10 +105,10 @@ pub fn page(board: &StatusBoard) -> String {
         "1 for each backend host that gets no requests because it fails.",
         ejected,
     );
-    let one_of = |label: &'static str, all: &'static [&'static str], is: &Value| {
-        let is = is.as_str().unwrap_or_default().to_owned();
+    let one_of = |label: &'static str, all: &'static [&'static str], current: &Value| {
+        let current = current.as_str().unwrap_or_default().to_owned();
         all.iter()
-            .map(move |it| (format!("{{{label}=\"{it}\"}}"), u64::from(*it == is)))
+            .map(move |it| (format!("{{{label}=\"{it}\"}}"), u64::from(*it == current)))
     };
     let states = one_of("state", &STATES, &status["state"]);
     page.family(
@@ -130,11 +130,11 @@ pub fn page(board: &StatusBoard) -> String {
         "Until the lease ends; 0 without one.",
         lease,
     );
-    let length = number(&status["lease"]["duration_ms"]) / 1000;
+    let duration = number(&status["lease"]["duration_ms"]) / 1000;
     page.gauge(
         "lease_duration_seconds",
         "What the lease was given for.",
-        length,
+        duration,
     );
     let desired = board.applier.desired();
     page.gauge("desired_epoch", "Epoch of the newest order.", desired.epoch);
@@ -196,8 +196,8 @@ pub fn page(board: &StatusBoard) -> String {
         "How often a gateway that died was started again.",
         u64::from(board.runtime.restarts()),
     );
-    processes(&mut page, board);
-    members(&mut page, board);
+    add_process_metrics(&mut page, board);
+    add_gossip_metrics(&mut page, board);
     page.gauge(
         "spool_samples",
         "Samples that wait for a manager.",
@@ -216,12 +216,12 @@ pub fn page(board: &StatusBoard) -> String {
     page.0
 }
 
-fn processes(page: &mut Page, board: &StatusBoard) {
-    let used = read_use(board.runtime.process_id());
+fn add_process_metrics(page: &mut MetricsPage, board: &StatusReporter) {
+    let usage = read_usage(board.runtime.process_id());
     // The embedded gateway is part of this program.
     let all = match board.runtime.kind() {
-        RuntimeKind::Embedded => vec![("node", used.own)],
-        RuntimeKind::Krakend { .. } => vec![("node", used.own), ("gateway", used.started)],
+        ActiveEngine::Embedded => vec![("node", usage.own)],
+        ActiveEngine::Krakend { .. } => vec![("node", usage.own), ("gateway", usage.descendants)],
     };
     let label = |name: &str| format!("{{process=\"{name}\"}}");
     page.family(
@@ -238,8 +238,8 @@ fn processes(page: &mut Page, board: &StatusBoard) {
     );
 }
 
-fn members(page: &mut Page, board: &StatusBoard) {
-    let pool = board.pool();
+fn add_gossip_metrics(page: &mut MetricsPage, board: &StatusReporter) {
+    let pool = board.gossip_members();
     let mut series = Vec::new();
     for (role, role_name) in [(MemberRole::Manager, "manager"), (MemberRole::Node, "node")] {
         for (state, name) in [

@@ -6,8 +6,8 @@ mod signals;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use reload::renew_certificates;
-pub(crate) use signals::{Signals, shutdown_delay};
+pub(crate) use reload::reload_certificates;
+pub(crate) use signals::{ShutdownSignals, shutdown_delay};
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,72 +17,75 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::api;
-use crate::applier::Applier;
-use crate::bundles::{Bundles, Ready};
+use crate::applier::OrderApplier;
+use crate::bundles::{BundleResolver, ResolvedVersion};
 use crate::clock;
-use crate::comparing::Comparing;
-use crate::control::{self, Requests};
-use crate::desk::{self, Desk};
+use crate::comparison_service::ComparisonService;
+use crate::control::{self, ControlReceivers};
 use crate::disk;
-use crate::lease::LeaseKeeper;
-use crate::listen::address_of;
-use crate::notify::Notifier;
-use crate::runtime::{self, Moves, Overrides, Runtime, RuntimeOptions};
-use crate::session::{Farewell, Follower, Phase};
-use crate::settings::Settings;
-use crate::statistics::{Sampler, Spool, Totals};
-use crate::status::StatusBoard;
-use crate::store::{Identity, Store};
+use crate::lease::LeaseTracker;
+use crate::listen::listen_address;
+use crate::notify::SystemdNotifier;
+use crate::operations::{self, NodeOperations};
+use crate::runtime::{self, ConfigOverrides, GatewayRuntime, RebindPolicy, RuntimeOptions};
+use crate::session::{LeaderConnector, LeaveOutcome, NodePhase};
+use crate::settings::NodeSettings;
+use crate::statistics::{SampleSpool, StatisticsSampler, TrafficTotals};
+use crate::status::StatusReporter;
+use crate::store::{NodeIdentity, NodeStore};
 use local::{local_file, serve_local};
-use reload::Reload;
+use reload::SighupHandler;
 
 /// How long a start waits for a disk that takes no writes. Then the gateway serves: for that the disk is read only.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
+const STARTUP_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a hanging disk may cost of the end.
-const LAST_SAMPLE_WITHIN: Duration = Duration::from_secs(3);
+const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a leader is looked for to say goodbye to.
-const GOODBYE_WITHIN: Duration = Duration::from_secs(3);
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Statistics, farewell and a last attempt.
-const FOLLOWER_WITHIN: Duration = Duration::from_secs(8);
-const GOSSIP_LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const SESSION_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
+const GOSSIP_LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// For the answer to `krakend-node leave` to be written.
-const ANSWER_WITHIN: Duration = Duration::from_millis(200);
+const REPLY_FLUSH_DELAY: Duration = Duration::from_millis(200);
 /// How often the line for `systemctl status` is looked at.
-const STATUS_EVERY: Duration = Duration::from_secs(5);
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs a node until a signal or `krakend-node leave` ends it.
-pub async fn run(settings: Settings) -> anyhow::Result<()> {
-    run_watched(settings, Notifier::from_environment()).await
+pub async fn run(settings: NodeSettings) -> anyhow::Result<()> {
+    run_with_notifier(settings, SystemdNotifier::from_environment()).await
 }
 
-async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<()> {
+async fn run_with_notifier(
+    settings: NodeSettings,
+    notifier: SystemdNotifier,
+) -> anyhow::Result<()> {
     krakend_proto::connection_limit::raise_open_file_limit();
-    let mut signals = Signals::new()?;
+    let mut signals = ShutdownSignals::new()?;
     let hangups = signal(SignalKind::hangup())?;
     let notifier = Arc::new(notifier);
-    let store = Arc::new(Store::open(&settings.data_dir)?);
-    let lease = Arc::new(LeaseKeeper::new(store.clone(), clock::reading));
-    let spool = Arc::new(Spool::new(&store.path("statistics")));
-    let mut taking_up = tokio::spawn({
+    let store = Arc::new(NodeStore::open(&settings.data_dir)?);
+    let lease = Arc::new(LeaseTracker::new(store.clone(), clock::reading));
+    let spool = Arc::new(SampleSpool::new(&store.path("statistics")));
+    let mut loading = tokio::spawn({
         let directory = settings.data_dir.clone();
         let (store, lease, spool) = (store.clone(), lease.clone(), spool.clone());
-        async move { disk::aside(|| take_up(&directory, &store, &lease, &spool)) }
+        async move { disk::run_blocking(|| load_startup_state(&directory, &store, &lease, &spool)) }
     });
-    let taken_up = tokio::time::timeout(WRITTEN_WITHIN, &mut taking_up).await;
-    let taken_up = taken_up.ok().transpose()?.transpose()?;
+    let loaded = tokio::time::timeout(STARTUP_WRITE_TIMEOUT, &mut loading).await;
+    let loaded = loaded.ok().transpose()?.transpose()?;
     let local = local_file(&settings)?;
     let local_config = local.as_ref().and_then(|file| file.current());
     let local_document = local_config.as_ref().map(|it| it.document.as_slice());
-    let mut overrides = Overrides::from_environment()?;
+    let mut overrides = ConfigOverrides::from_environment()?;
     if settings.opens_debug_endpoint {
         overrides.open_debug_endpoint();
     }
-    let bundles = Bundles::new(&settings, overrides);
+    let bundles = BundleResolver::new(&settings, overrides);
     let runtime = start_gateway(&settings, (&store, &bundles), local_document).await?;
     let work_dir = store.path("gateway");
-    let applier = Arc::new(Applier::new(store.clone(), runtime.clone(), bundles)?);
-    let totals = Arc::new(Totals::default());
-    let board = Arc::new(StatusBoard::new(
+    let applier = Arc::new(OrderApplier::new(store.clone(), runtime.clone(), bundles)?);
+    let totals = Arc::new(TrafficTotals::default());
+    let board = Arc::new(StatusReporter::new(
         settings.clone(),
         runtime.clone(),
         applier.clone(),
@@ -90,54 +93,54 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         lease.clone(),
         totals.clone(),
     ));
-    let joined = !settings.seeds.is_empty();
+    let has_managers = !settings.seeds.is_empty();
     // Whoever asks is told from the first answer on whose lease this is.
-    let known = taken_up.as_ref().filter(|_| joined);
-    if let Some(enrolled) = known.and_then(|it| it.identity.enrolled.as_ref()) {
-        board.enrolled(enrolled);
+    let cluster_state = loaded.as_ref().filter(|_| has_managers);
+    if let Some(enrollment) = cluster_state.and_then(|it| it.identity.enrolled.as_ref()) {
+        board.new_enrollment(enrollment);
     }
     api::start(settings.api_listen, board.clone()).await?;
-    let desk = Arc::new(Desk::open(
+    let operations = Arc::new(NodeOperations::open(
         &store,
         runtime.clone(),
         applier.clone(),
         local.clone(),
     )?);
     if let Some(listen) = settings.agent_check {
-        desk::answer_agent_checks(listen, runtime.clone()).await?;
+        operations::serve_agent_checks(listen, runtime.clone()).await?;
     }
     tokio::spawn({
-        let desk = desk.clone();
-        async move { desk.watch_files().await }
+        let operations = operations.clone();
+        async move { operations.watch_files().await }
     });
-    if !applier.serve_last_good().await && applier.may_serve_local(joined) {
+    if !applier.serve_last_good().await && applier.may_serve_local(has_managers) {
         local
             .iter()
             .for_each(|file| file.log_warnings(runtime.as_ref()));
         serve_local(runtime.as_ref(), &applier, local_document, &settings).await?;
     }
     let session = watch::Sender::new(());
-    let again = session.subscribe();
-    let reload = Reload {
-        has_managers: joined,
+    let reconnect = session.subscribe();
+    let reload = SighupHandler {
+        has_managers,
         local: local.clone(),
         notifier: notifier.clone(),
         runtime: runtime.clone(),
         applier: applier.clone(),
-        session,
+        reconnect: session,
     };
     tokio::spawn(reload.run(hangups));
-    notifier.status(&board.line());
+    notifier.status(&board.status_line());
     notifier.ready();
-    let telling = tokio::spawn(tell_systemd(notifier.clone(), board.clone()));
-    let TakenUp { identity, requests } = match taken_up {
-        Some(taken_up) => taken_up,
+    let systemd_task = tokio::spawn(notify_systemd(notifier.clone(), board.clone()));
+    let StartupState { identity, requests } = match loaded {
+        Some(loaded) => loaded,
         None => {
             tracing::error!(
                 "the data directory is not writable: the gateway is serving, and the rest of this node starts once it is"
             );
             tokio::select! {
-                taken_up = taking_up => taken_up??,
+                loaded = loading => loaded??,
                 name = signals.next() => {
                     notifier.stopping();
                     tracing::info!("{name}: ending");
@@ -147,7 +150,7 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
             }
         }
     };
-    let sampler = Arc::new(Sampler::new(
+    let sampler = Arc::new(StatisticsSampler::new(
         runtime.clone(),
         applier.clone(),
         spool.clone(),
@@ -155,11 +158,11 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         totals,
         {
             let lease = lease.clone();
-            move || joined && !lease.has_ended()
+            move || has_managers && !lease.has_expired()
         },
     ));
-    let (phase, phases) = watch::channel(Phase::Running);
-    let follower = Follower {
+    let (phase, phases) = watch::channel(NodePhase::Running);
+    let connector = LeaderConnector {
         store_id: identity.store_id,
         settings: settings.clone(),
         store,
@@ -169,16 +172,16 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         status: board.clone(),
         lease: lease.clone(),
         phase: phases,
-        again,
-        said_goodbye: Default::default(),
-        desk: desk.clone(),
-        said: Default::default(),
+        reconnect,
+        sent_goodbye: Default::default(),
+        operations: operations.clone(),
+        log_throttle: Default::default(),
         time: Default::default(),
     };
-    let following = tokio::spawn(async move {
-        match joined {
-            true => follower.run().await,
-            false => Farewell::NeverJoined,
+    let connector_task = tokio::spawn(async move {
+        match has_managers {
+            true => connector.run().await,
+            false => LeaveOutcome::NeverJoined,
         }
     });
     let sampling = tokio::spawn({
@@ -192,26 +195,26 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     let applying = tokio::spawn(async move { applier.run().await });
     tokio::spawn({
         let lease = lease.clone();
-        async move { lease.keep_written().await }
+        async move { lease.run_writer().await }
     });
     tokio::spawn(async move { lease.run().await });
-    let Requests {
+    let ControlReceivers {
         mut leaves,
         comparisons,
     } = requests;
-    let comparing = Comparing {
+    let comparison_service = ComparisonService {
         runtime: runtime.clone(),
         served,
         local,
     };
-    tokio::spawn(comparing.run(comparisons));
+    tokio::spawn(comparison_service.run(comparisons));
     let (name, request) = tokio::select! {
         name = signals.next() => (name, None),
         Some(request) = leaves.recv() => ("leave", Some(request)),
     };
     notifier.stopping();
     tokio::spawn(async move {
-        signals.again().await;
+        signals.next_distinct().await;
         tracing::warn!("a second signal: stopping immediately");
         runtime::kill_gateways(&work_dir);
         krakend_log::flush();
@@ -220,14 +223,14 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
     if runtime.is_ready()
         && let Some(delay) = shutdown_delay(name, settings.shutdown_delay)
     {
-        desk.drain_for_shutdown();
+        operations.drain_for_shutdown();
         tokio::time::sleep(delay).await;
     }
     tracing::info!(
         "{name}: stopping; open requests have {:?} to finish",
         settings.shutdown_grace
     );
-    let for_good = request.is_some() || settings.ephemeral;
+    let is_permanent = request.is_some() || settings.ephemeral;
     // The gateway first: only then its counters are final.
     runtime.shutdown(settings.shutdown_grace).await;
     applying.abort();
@@ -236,128 +239,138 @@ async fn run_watched(settings: Settings, notifier: Notifier) -> anyhow::Result<(
         let _ = sampling.await;
         sampler.sample().await;
     });
-    if (tokio::time::timeout(LAST_SAMPLE_WITHIN, last_sample).await).is_err() {
+    if (tokio::time::timeout(LAST_SAMPLE_TIMEOUT, last_sample).await).is_err() {
         tracing::error!("the disk is not writable: the last statistics are lost");
     }
-    phase.send_replace(Phase::Leaving {
-        until: Instant::now() + GOODBYE_WITHIN,
-        for_good,
+    phase.send_replace(NodePhase::Leaving {
+        deadline: Instant::now() + GOODBYE_TIMEOUT,
+        is_permanent,
     });
-    let farewell = tokio::time::timeout(FOLLOWER_WITHIN, following).await;
-    let farewell = match farewell {
-        Ok(Ok(farewell)) => farewell,
-        _ => Farewell::Unconfirmed,
+    let leave_outcome = tokio::time::timeout(SESSION_SHUTDOWN_TIMEOUT, connector_task).await;
+    let leave_outcome = match leave_outcome {
+        Ok(Ok(leave_outcome)) => leave_outcome,
+        _ => LeaveOutcome::Unconfirmed,
     };
     // Whether or not a leader has heard it: members need not find out by themselves, and without a leader this is
     // how the next one hears of it.
-    let told = match board.gossip() {
-        Some(gossip) if for_good => gossip.leave_permanently(GOSSIP_LEAVE_WITHIN).await,
-        Some(gossip) => gossip.leave(GOSSIP_LEAVE_WITHIN).await,
+    let gossip_confirmed = match board.gossip() {
+        Some(gossip) if is_permanent => gossip.leave_permanently(GOSSIP_LEAVE_TIMEOUT).await,
+        Some(gossip) => gossip.leave(GOSSIP_LEAVE_TIMEOUT).await,
         None => false,
     };
-    let outcome = outcome(farewell, told, for_good);
+    let outcome = describe_shutdown(leave_outcome, gossip_confirmed, is_permanent);
     tracing::info!("{outcome}");
-    telling.abort();
+    systemd_task.abort();
     if let Some(request) = request {
-        let _ = request.answer.send(format!("{outcome}\n"));
+        let _ = request.reply.send(format!("{outcome}\n"));
         // The answer is written by a task of its own.
-        tokio::time::sleep(ANSWER_WITHIN).await;
+        tokio::time::sleep(REPLY_FLUSH_DELAY).await;
     }
     Ok(())
 }
 
 /// What a node needs its disk for, beside the version that it serves.
-struct TakenUp {
-    identity: Identity,
-    requests: Requests,
+struct StartupState {
+    identity: NodeIdentity,
+    requests: ControlReceivers,
 }
 
 /// All that may write before a node runs.
-fn take_up(
+fn load_startup_state(
     directory: &Path,
-    store: &Store,
-    lease: &LeaseKeeper,
-    spool: &Spool,
-) -> anyhow::Result<TakenUp> {
-    let identity = store.take_up_identity()?;
+    store: &NodeStore,
+    lease: &LeaseTracker,
+    spool: &SampleSpool,
+) -> anyhow::Result<StartupState> {
+    let identity = store.load_identity()?;
     let requests = control::listen(directory).unwrap_or_else(|error| {
         // A disk that can only be read any more is no reason not to serve.
         tracing::error!(
             "cannot open the socket for `krakend-node leave` and `compare` in {}: {error}",
             directory.display()
         );
-        Requests::none()
+        ControlReceivers::closed()
     });
-    spool.take_up()?;
-    if let Some(enrolled) = &identity.enrolled {
-        lease.take_up(enrolled);
+    spool.load()?;
+    if let Some(enrollment) = &identity.enrolled {
+        lease.load(enrollment);
     }
-    Ok(TakenUp { identity, requests })
+    Ok(StartupState { identity, requests })
 }
 
 /// What became of the end, in words.
-fn outcome(farewell: Farewell, told: bool, for_good: bool) -> &'static str {
-    match (farewell, for_good, told) {
-        (Farewell::Confirmed, true, _) => "left the cluster for good: the seat is free",
-        (Farewell::Confirmed, false, _) => {
+fn describe_shutdown(
+    leave_outcome: LeaveOutcome,
+    gossip_confirmed: bool,
+    is_permanent: bool,
+) -> &'static str {
+    match (leave_outcome, is_permanent, gossip_confirmed) {
+        (LeaveOutcome::Confirmed, true, _) => "left the cluster for good: the seat is free",
+        (LeaveOutcome::Confirmed, false, _) => {
             "stopped: the seat is held for five minutes, then it is free"
         }
-        (Farewell::Unconfirmed, true, true) => {
+        (LeaveOutcome::Unconfirmed, true, true) => {
             "no leader has answered: the other members know through gossip, and the next leader writes it. The seat is \
              free then"
         }
-        (Farewell::Unconfirmed, false, true) => {
+        (LeaveOutcome::Unconfirmed, false, true) => {
             "no leader has answered: the other members know through gossip, and the next leader writes it. The seat is \
              free five minutes after that"
         }
-        (Farewell::Unconfirmed, _, false) => {
+        (LeaveOutcome::Unconfirmed, _, false) => {
             "neither a leader nor a member has answered: this node is unreachable to them, and its seat is free after \
              the grace period"
         }
-        (Farewell::NeverJoined, ..) => "stopped: this node held no seat",
+        (LeaveOutcome::NeverJoined, ..) => "stopped: this node held no seat",
     }
 }
 
 /// Signs of life, and the status line where it changed.
-async fn tell_systemd(notifier: Arc<Notifier>, board: Arc<StatusBoard>) {
-    let every = notifier.sign_of_life_every();
-    let mut ticks = tokio::time::interval(every.unwrap_or(STATUS_EVERY).min(STATUS_EVERY));
-    let mut told = String::new();
+async fn notify_systemd(notifier: Arc<SystemdNotifier>, board: Arc<StatusReporter>) {
+    let watchdog_interval = notifier.watchdog_interval();
+    let mut ticks = tokio::time::interval(
+        watchdog_interval
+            .unwrap_or(STATUS_INTERVAL)
+            .min(STATUS_INTERVAL),
+    );
+    let mut last_line = String::new();
     loop {
         ticks.tick().await;
-        if every.is_some() && board.is_alive() {
-            notifier.alive();
+        if watchdog_interval.is_some() && board.is_alive() {
+            notifier.ping_watchdog();
         }
-        let line = board.line();
-        if line != told {
+        let line = board.status_line();
+        if line != last_line {
             notifier.status(&line);
-            told = line;
+            last_line = line;
         }
     }
 }
 
 async fn start_gateway(
-    settings: &Settings,
-    (store, bundles): (&Store, &Bundles),
+    settings: &NodeSettings,
+    (store, bundles): (&NodeStore, &BundleResolver),
     local: Option<&[u8]>,
-) -> anyhow::Result<Arc<dyn Runtime>> {
+) -> anyhow::Result<Arc<dyn GatewayRuntime>> {
     let last = store.last_good()?;
-    let chosen = last.and_then(|good| good.engine);
+    let preferred_engine = last.and_then(|good| good.engine);
     let last = last.and_then(|good| store.document(&good.digest, &good.body_sha256));
-    let last = last.and_then(|document| bundles.ready(&Arc::new(document)).ok());
+    let last = last.and_then(|document| bundles.resolved_version(&Arc::new(document)).ok());
     let overrides = bundles.overrides().clone();
     let first = last
         .as_ref()
-        .map(Ready::document)
+        .map(ResolvedVersion::document)
         .or(local)
         .unwrap_or(b"{}");
     let listen = settings
         .listen
-        .unwrap_or_else(|| address_of(Some(&overrides.apply(first))));
-    let kind = settings.gateway.with(settings.krakend_bin.as_deref());
+        .unwrap_or_else(|| listen_address(Some(&overrides.apply(first))));
+    let kind = settings
+        .gateway
+        .with_binary(settings.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, store.path("gateway"));
     options.overrides = overrides;
-    options.chosen = chosen;
+    options.preferred_engine = preferred_engine;
     options.krakend_path.clone_from(&settings.krakend_bin);
     options.revocations = Some(store.path("revoked-tokens"));
     options.drain_timeout = settings.shutdown_grace;
@@ -368,7 +381,7 @@ async fn start_gateway(
     // Without seeds, the node exits if its file does not come to serve.
     options.queues_until_configured = local.is_some() && settings.seeds.is_empty();
     if settings.listen.is_none() {
-        options.moves = Moves::Everything;
+        options.rebind = RebindPolicy::IpAndPort;
     }
     Ok(runtime::start(options).await?)
 }

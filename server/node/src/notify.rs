@@ -9,18 +9,18 @@ use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 
 /// The service manager's socket, where there is one.
-pub struct Notifier {
-    to: Option<(UnixDatagram, SocketAddr)>,
+pub struct SystemdNotifier {
+    target: Option<(UnixDatagram, SocketAddr)>,
     watchdog: Option<Duration>,
 }
 
-impl Notifier {
+impl SystemdNotifier {
     /// From the environment as systemd sets it.
     pub fn from_environment() -> Self {
         let variable = |name: &str| std::env::var(name).ok();
-        let own = std::process::id().to_string();
-        let ours = variable("WATCHDOG_PID").is_none_or(|pid| pid == own);
-        let watchdog = variable("WATCHDOG_USEC").filter(|_| ours);
+        let own_pid = std::process::id().to_string();
+        let is_for_this_process = variable("WATCHDOG_PID").is_none_or(|pid| pid == own_pid);
+        let watchdog = variable("WATCHDOG_USEC").filter(|_| is_for_this_process);
         Self::new(variable("NOTIFY_SOCKET").as_deref(), watchdog.as_deref())
     }
 
@@ -29,7 +29,7 @@ impl Notifier {
             Some(name) => SocketAddr::from_abstract_name(name).ok(),
             None => SocketAddr::from_pathname(path).ok(),
         });
-        let to = address.and_then(|address| {
+        let target = address.and_then(|address| {
             let socket = UnixDatagram::unbound().ok()?;
             // A service manager that does not read must not hold the gateway up.
             socket.set_nonblocking(true).ok()?;
@@ -38,8 +38,8 @@ impl Notifier {
         let period = watchdog_usec.and_then(|text| text.parse().ok());
         let period = period.filter(|usec| *usec > 0).map(Duration::from_micros);
         Self {
-            watchdog: period.filter(|_| to.is_some()),
-            to,
+            watchdog: period.filter(|_| target.is_some()),
+            target,
         }
     }
 
@@ -66,17 +66,17 @@ impl Notifier {
     }
 
     /// A sign of life.
-    pub fn alive(&self) {
+    pub fn ping_watchdog(&self) {
         self.send("WATCHDOG=1");
     }
 
     /// How often a sign of life is due: half of what systemd waits for.
-    pub fn sign_of_life_every(&self) -> Option<Duration> {
+    pub fn watchdog_interval(&self) -> Option<Duration> {
         self.watchdog.map(|limit| limit / 2)
     }
 
     fn send(&self, text: &str) {
-        if let Some((socket, address)) = &self.to
+        if let Some((socket, address)) = &self.target
             && let Err(error) = socket.send_to_addr(text.as_bytes(), address)
         {
             tracing::debug!("the service manager was not told {text}: {error}");
@@ -89,22 +89,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_hears_each_word_at_a_path_and_at_an_abstract_name() {
+    fn systemd_receives_each_notification_at_a_path_and_at_an_abstract_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("notify");
         let name = format!("krakend-node-test-{}", std::process::id());
         let at_path = UnixDatagram::bind(&path).expect("bound");
         let address = SocketAddr::from_abstract_name(&name).expect("an address");
         let at_name = UnixDatagram::bind_addr(&address).expect("bound");
-        let spoken = [
+        let cases = [
             (path.display().to_string(), at_path),
             (format!("@{name}"), at_name),
         ];
-        for (socket, listener) in spoken {
-            let notifier = Notifier::new(Some(&socket), Some("4000000"));
+        for (socket, listener) in cases {
+            let notifier = SystemdNotifier::new(Some(&socket), Some("4000000"));
             notifier.ready();
             notifier.status("joined,\nall well");
-            notifier.alive();
+            notifier.ping_watchdog();
             notifier.stopping();
             notifier.reloading();
             let mut buffer = [0; 64];
@@ -118,21 +118,21 @@ mod tests {
                 assert_eq!(&buffer[..length], expected.as_bytes());
             }
             let length = listener.recv(&mut buffer).expect("heard");
-            let told = String::from_utf8_lossy(&buffer[..length]);
-            let usec = told.strip_prefix("RELOADING=1\nMONOTONIC_USEC=");
+            let message = String::from_utf8_lossy(&buffer[..length]);
+            let usec = message.strip_prefix("RELOADING=1\nMONOTONIC_USEC=");
             assert!(usec.and_then(|usec| usec.parse::<u64>().ok()) > Some(0));
-            let every = notifier.sign_of_life_every();
-            assert_eq!(every, Some(Duration::from_secs(2)));
+            let interval = notifier.watchdog_interval();
+            assert_eq!(interval, Some(Duration::from_secs(2)));
         }
     }
 
     #[test]
-    fn without_systemd_nothing_is_said_and_no_watchdog_waits() {
-        let notifier = Notifier::new(None, Some("4000000"));
+    fn without_systemd_nothing_is_sent_and_the_watchdog_is_off() {
+        let notifier = SystemdNotifier::new(None, Some("4000000"));
         notifier.ready();
-        assert_eq!(notifier.sign_of_life_every(), None);
+        assert_eq!(notifier.watchdog_interval(), None);
         assert_eq!(
-            Notifier::new(Some("@x"), Some("0")).sign_of_life_every(),
+            SystemdNotifier::new(Some("@x"), Some("0")).watchdog_interval(),
             None
         );
     }

@@ -5,58 +5,58 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use krakend_gossip::{GossipHandle, GossipMember, MemberRole, MemberState};
 use serde_json::{Value, json};
 
-use crate::applier::Applier;
+use crate::applier::OrderApplier;
 use crate::clock;
-use crate::lease::{Cause, LeaseKeeper, LeaseView, Standing};
-use crate::runtime::{Runtime, RuntimeKind};
-use crate::settings::Settings;
-use crate::statistics::{Spool, Totals};
-use crate::store::Enrolled;
+use crate::lease::{LeaseExpiryCause, LeaseStatus, LeaseTracker, LeaseView};
+use crate::runtime::{ActiveEngine, GatewayRuntime};
+use crate::settings::NodeSettings;
+use crate::statistics::{SampleSpool, TrafficTotals};
+use crate::store::NodeEnrollment;
 
 /// Where the node stands with the managers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Connection {
+pub enum ConnectionStatus {
     Standalone,
     Enrolling,
     Joining,
     Joined { address: String, term: u64 },
-    Refused { message: String },
+    Rejected { message: String },
 }
 
 /// What the tasks report.
 #[derive(Clone)]
-pub struct Status {
-    pub connection: Connection,
+pub struct NodeStatus {
+    pub connection: ConnectionStatus,
     pub node: Option<(krakend_domain::NodeId, String)>,
     pub gossip: Option<GossipHandle>,
-    pub trouble: Option<String>,
+    pub last_error: Option<String>,
 }
 
 /// The newest of it, and the parts that are asked directly.
-pub struct StatusBoard {
-    status: Mutex<Status>,
-    pub settings: Settings,
-    pub runtime: Arc<dyn Runtime>,
-    pub applier: Arc<Applier>,
-    pub spool: Arc<Spool>,
-    pub lease: Arc<LeaseKeeper>,
-    pub totals: Arc<Totals>,
+pub struct StatusReporter {
+    status: Mutex<NodeStatus>,
+    pub settings: NodeSettings,
+    pub runtime: Arc<dyn GatewayRuntime>,
+    pub applier: Arc<OrderApplier>,
+    pub spool: Arc<SampleSpool>,
+    pub lease: Arc<LeaseTracker>,
+    pub totals: Arc<TrafficTotals>,
 }
 
-impl StatusBoard {
+impl StatusReporter {
     pub fn new(
-        settings: Settings,
-        runtime: Arc<dyn Runtime>,
-        applier: Arc<Applier>,
-        spool: Arc<Spool>,
-        lease: Arc<LeaseKeeper>,
-        totals: Arc<Totals>,
+        settings: NodeSettings,
+        runtime: Arc<dyn GatewayRuntime>,
+        applier: Arc<OrderApplier>,
+        spool: Arc<SampleSpool>,
+        lease: Arc<LeaseTracker>,
+        totals: Arc<TrafficTotals>,
     ) -> Self {
-        let status = Status {
-            connection: Connection::Standalone,
+        let status = NodeStatus {
+            connection: ConnectionStatus::Standalone,
             node: None,
             gossip: None,
-            trouble: None,
+            last_error: None,
         };
         Self {
             status: Mutex::new(status),
@@ -69,43 +69,43 @@ impl StatusBoard {
         }
     }
 
-    pub fn update(&self, change: impl FnOnce(&mut Status)) {
+    pub fn update(&self, change: impl FnOnce(&mut NodeStatus)) {
         change(&mut self.lock());
     }
 
-    pub fn enrolled(&self, enrolled: &Enrolled) {
+    pub fn new_enrollment(&self, new_enrollment: &NodeEnrollment) {
         self.update(|status| {
-            status.node = Some((enrolled.node_id, enrolled.fleet.to_string()));
-            status.connection = Connection::Joining;
+            status.node = Some((new_enrollment.node_id, new_enrollment.fleet.to_string()));
+            status.connection = ConnectionStatus::Joining;
         });
     }
 
     /// A session is over. True when the manager had welcomed the node.
-    pub fn leave_manager(&self) -> bool {
+    pub fn end_session(&self) -> bool {
         let mut status = self.lock();
-        let joined = matches!(status.connection, Connection::Joined { .. });
+        let joined = matches!(status.connection, ConnectionStatus::Joined { .. });
         if joined {
-            status.connection = Connection::Joining;
+            status.connection = ConnectionStatus::Joining;
         }
         joined
     }
 
     /// The leader refuses the node. True when it did so before.
-    pub fn refuse(&self, message: &str) -> bool {
-        let refused = Connection::Refused {
+    pub fn set_rejected(&self, message: &str) -> bool {
+        let rejected = ConnectionStatus::Rejected {
             message: message.to_owned(),
         };
         let mut status = self.lock();
-        let again = status.connection == refused;
-        status.connection = refused;
-        again
+        let is_repeated = status.connection == rejected;
+        status.connection = rejected;
+        is_repeated
     }
 
-    pub fn trouble(&self, text: &str) {
-        self.update(|status| status.trouble = Some(text.to_owned()));
+    pub fn set_error(&self, text: &str) {
+        self.update(|status| status.last_error = Some(text.to_owned()));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Status> {
+    fn lock(&self) -> MutexGuard<'_, NodeStatus> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,21 +114,23 @@ impl StatusBoard {
         let lease = self.lease.view();
         let status = self.lock().clone();
         let (state, manager, term, message) = match status.connection {
-            Connection::Standalone => ("standalone", None, None, None),
-            Connection::Enrolling => ("enrolling", None, None, status.trouble),
-            Connection::Joining => ("joining", None, None, status.trouble),
-            Connection::Joined { address, term } => ("joined", Some(address), Some(term), None),
-            Connection::Refused { message } => ("refused", None, None, Some(message)),
+            ConnectionStatus::Standalone => ("standalone", None, None, None),
+            ConnectionStatus::Enrolling => ("enrolling", None, None, status.last_error),
+            ConnectionStatus::Joining => ("joining", None, None, status.last_error),
+            ConnectionStatus::Joined { address, term } => {
+                ("joined", Some(address), Some(term), None)
+            }
+            ConnectionStatus::Rejected { message } => ("refused", None, None, Some(message)),
         };
         let (kind, version) = match self.runtime.kind() {
-            RuntimeKind::Krakend { version } => ("krakend", version),
-            RuntimeKind::Embedded => ("embedded", krakend_gateway::GATEWAY_VERSION.to_owned()),
+            ActiveEngine::Krakend { version } => ("krakend", version),
+            ActiveEngine::Embedded => ("embedded", krakend_gateway::GATEWAY_VERSION.to_owned()),
         };
         let refusal = self
             .applier
-            .last_answer()
-            .filter(|answer| !answer.refusal.is_empty())
-            .map(|answer| (answer.number, answer.refusal))
+            .last_acknowledgement()
+            .filter(|ack| !ack.refusal.is_empty())
+            .map(|ack| (ack.number, ack.refusal))
             .or_else(|| self.applier.missing_input());
         json!({
             "node_id": status.node.as_ref().map(|(id, _)| id.to_string()),
@@ -164,15 +166,15 @@ impl StatusBoard {
                 "remaining_ms": claims.duration_ms.saturating_sub(lease.charged_ms),
                 "clock_moved_ms": lease.clock_moved_ms,
             })),
-            "samples_waiting": *self.spool.waiting().borrow(),
+            "samples_waiting": *self.spool.pending().borrow(),
         })
     }
 
     /// `standalone`, `cluster` (with a valid lease) or `free`.
     fn mode(&self, lease: &LeaseView) -> &'static str {
-        match lease.standing {
+        match lease.status {
             _ if self.settings.seeds.is_empty() => "standalone",
-            Standing::Valid { .. } => "cluster",
+            LeaseStatus::Valid { .. } => "cluster",
             _ => "free",
         }
     }
@@ -182,23 +184,23 @@ impl StatusBoard {
         if self.mode(lease) != "free" {
             return None;
         }
-        let (reason, since) = match (lease.standing, &lease.problem) {
+        let (reason, since) = match (lease.status, &lease.error) {
             (
-                Standing::Ended {
+                LeaseStatus::Expired {
                     cause,
                     since_wall_ms,
                 },
                 _,
             ) => {
                 let reason = match cause {
-                    Cause::Time => "the lease has ended, and no manager has renewed it",
-                    Cause::WallClock => {
+                    LeaseExpiryCause::Time => "the lease has ended, and no manager has renewed it",
+                    LeaseExpiryCause::WallClock => {
                         "the lease has ended, going by how long this machine's clock says that it was off"
                     }
                 };
                 (reason.to_owned(), Some(clock::rfc3339(since_wall_ms)))
             }
-            (_, Some(problem)) => (problem.clone(), None),
+            (_, Some(error)) => (error.clone(), None),
             _ => ("no manager has given a lease yet".to_owned(), None),
         };
         Some(json!({ "reason": reason, "since": since }))
@@ -211,29 +213,31 @@ impl StatusBoard {
     }
 
     /// One line for `systemctl status`.
-    pub fn line(&self) -> String {
+    pub fn status_line(&self) -> String {
         let status = self.json();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let mut line = match text(&status["mode"]).as_str() {
+        let mut status_line = match text(&status["mode"]).as_str() {
             "standalone" => "standalone".to_owned(),
             "cluster" => format!("{}, licensed", text(&status["state"])),
             _ => format!("free version: {}", text(&status["free_version"]["reason"])),
         };
         match status["applied"]["number"].as_u64() {
-            Some(number) => line.push_str(&format!("; serving version {number}")),
-            None if self.runtime.is_ready() => line.push_str("; serving the local configuration"),
+            Some(number) => status_line.push_str(&format!("; serving version {number}")),
+            None if self.runtime.is_ready() => {
+                status_line.push_str("; serving the local configuration")
+            }
             None => match status["refusal"]["text"].as_str() {
                 Some(text) => {
                     let (number, cause) = (&status["refusal"]["number"], text.replace('\n', "; "));
-                    line.push_str(&format!("; cannot serve version {number}: {cause}"));
+                    status_line.push_str(&format!("; cannot serve version {number}: {cause}"));
                 }
-                None => line.push_str("; no configuration yet"),
+                None => status_line.push_str("; no configuration yet"),
             },
         }
         if self.runtime.is_draining() {
-            line.push_str("; draining: no new traffic");
+            status_line.push_str("; draining: no new traffic");
         }
-        line
+        status_line
     }
 
     /// Its place in the pool, while it has one.
@@ -242,14 +246,14 @@ impl StatusBoard {
     }
 
     /// Everybody that gossip knows.
-    pub fn pool(&self) -> Vec<GossipMember> {
+    pub fn gossip_members(&self) -> Vec<GossipMember> {
         let gossip = self.gossip();
         gossip.map(|gossip| gossip.members()).unwrap_or_default()
     }
 
     /// `/v1/members`.
     pub fn members(&self) -> Value {
-        let mut members = self.pool();
+        let mut members = self.gossip_members();
         members.sort_by_key(|member| (member.role, member.id));
         let members = members.into_iter().map(|member| {
             let state = match member.state {
@@ -265,13 +269,13 @@ impl StatusBoard {
             };
             json!({"id": member.id, "role": role, "address": member.addr, "state": state})
         });
-        let own = self.gossip().map(|gossip| gossip.identity());
-        let own = own.map(|own| {
-            json!({"id": own.id, "role": "node", "address": own.addr, "state": "alive", "self": true})
+        let this_node = self.gossip().map(|gossip| gossip.identity());
+        let this_node = this_node.map(|this_node| {
+            json!({"id": this_node.id, "role": "node", "address": this_node.addr, "state": "alive", "self": true})
         });
         let free_version = self.free_version(&self.lease.view());
         json!({
-            "members": own.into_iter().chain(members).collect::<Vec<_>>(),
+            "members": this_node.into_iter().chain(members).collect::<Vec<_>>(),
             "free_version": free_version,
         })
     }

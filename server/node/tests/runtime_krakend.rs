@@ -7,19 +7,19 @@ use std::time::Duration;
 use http::{Request, StatusCode};
 use http_body_util::Full;
 use krakend_node::runtime::{
-    self, ApplyError, RuntimeChoice, RuntimeKind, RuntimeOptions, StartError,
+    self, ActiveEngine, ApplyError, EngineSelection, RuntimeOptions, RuntimeStartError,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use runtime_support::{Backend, Running, client, eventually, krakend_program};
+use runtime_support::{MockBackend, TestRuntime, client, eventually, krakend_binary};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_gateway_is_started_again_and_counts_on() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     running
         .runtime
         .apply(&backend.document("v0"))
@@ -53,11 +53,11 @@ async fn a_killed_gateway_is_started_again_and_counts_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_hangs_is_replaced() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let document = backend.document("v0");
     running.runtime.apply(&document).await.expect("applied");
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGSTOP).expect("stopped");
@@ -73,23 +73,23 @@ async fn a_gateway_that_hangs_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     running
         .runtime
         .apply(&backend.document("v0"))
         .await
         .expect("applied");
     // The same endpoint twice passes KrakenD's check and ends its router.
-    let twice = format!(
+    let duplicate = format!(
         r#"{{"version":3,"host":["http://{}"],"endpoints":[
             {{"endpoint":"/x","backend":[{{"url_pattern":"/1"}}]}},{{"endpoint":"/x","backend":[{{"url_pattern":"/2"}}]}}]}}"#,
         backend.address
     );
-    let failed = running.runtime.apply(twice.as_bytes()).await;
+    let failed = running.runtime.apply(duplicate.as_bytes()).await;
     let Err(ApplyError::NotHealthy { last_lines, .. }) = failed else {
         panic!("{failed:?}")
     };
@@ -106,23 +106,23 @@ async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_version_is_the_program_s_own_and_a_wrong_program_is_named() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     assert!(
-        matches!(running.runtime.kind(), RuntimeKind::Krakend { version } if !version.is_empty())
+        matches!(running.runtime.kind(), ActiveEngine::Krakend { version } if !version.is_empty())
     );
-    let taken = running.runtime.local_addr();
+    let occupied = running.runtime.local_addr();
     let options = RuntimeOptions::new(
-        RuntimeChoice::Embedded,
-        taken,
+        EngineSelection::Embedded,
+        occupied,
         running.directory.path().join("other"),
     );
     let refused = runtime::start(options.clone()).await.map(|_| ());
-    assert!(matches!(refused, Err(StartError::Listen { listen, .. }) if listen == taken));
+    assert!(matches!(refused, Err(RuntimeStartError::Listen { listen, .. }) if listen == occupied));
     let wrong = RuntimeOptions {
-        kind: RuntimeChoice::Krakend("/bin/true".into()),
+        kind: EngineSelection::Krakend("/bin/true".into()),
         ..options
     };
     let refused = runtime::start(wrong)
@@ -135,18 +135,18 @@ async fn the_version_is_the_program_s_own_and_a_wrong_program_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_ends_under_the_configuration_it_began_with() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     running
         .runtime
         .apply(&backend.document("v0"))
         .await
         .expect("applied");
     let url = running.url("/held");
-    let held = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
+    let in_flight = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
     eventually("the held request is in flight", async || {
         backend.calls("/held") == 1
     })
@@ -161,7 +161,7 @@ async fn a_request_ends_under_the_configuration_it_began_with() {
     assert_eq!(running.gateway_pids().len(), 2, "the old gateway drains");
     backend.release();
     assert_eq!(
-        held.await.expect("a task").expect("answered").0,
+        in_flight.await.expect("a task").expect("answered").0,
         StatusCode::OK
     );
     eventually("the old gateway has ended", async || {
@@ -173,11 +173,11 @@ async fn a_request_ends_under_the_configuration_it_began_with() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     running
         .runtime
         .apply(&backend.document("v0"))
@@ -186,21 +186,21 @@ async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
     let request = Request::get(running.url("/held"))
         .body(Full::default())
         .expect("a request");
-    let asked = tokio::spawn(client().request(request));
+    let pending = tokio::spawn(client().request(request));
     eventually("the held request is in flight", async || {
         backend.calls("/held") == 1
     })
     .await;
-    asked.abort();
-    let mut gone = 0;
+    pending.abort();
+    let mut aborted = 0;
     eventually("the request is counted", async || {
-        let taken = running.runtime.take_statistics().await;
-        gone += taken
+        let snapshot = running.runtime.take_statistics().await;
+        aborted += snapshot
             .endpoints
             .iter()
             .filter_map(|e| e.status.get(&499))
             .sum::<u64>();
-        gone == 1
+        aborted == 1
     })
     .await;
     running.runtime.shutdown(Duration::from_secs(10)).await;
@@ -209,11 +209,11 @@ async fn a_client_that_goes_away_is_counted_and_holds_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apply_that_is_given_up_leaves_no_process() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     running
         .runtime
         .apply(&backend.document("v0"))
@@ -237,11 +237,11 @@ async fn an_apply_that_is_given_up_leaves_no_process() {
 /// KrakenD's own page of counters would take half a minute for its first answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let endpoint = |n: u32| {
         let pattern = format!("/b/{n}/{{id}}");
         serde_json::json!({"endpoint": format!("/e/{n}/{{id}}"), "backend": [{"url_pattern": pattern}]})
@@ -261,25 +261,25 @@ async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
         running.get(&client, "/e/0/7").await.0 == StatusCode::OK && running.runtime.restarts() == 1
     })
     .await;
-    let gone = killed.elapsed();
-    eprintln!("served again {gone:?} after the kill");
+    let downtime = killed.elapsed();
+    eprintln!("served again {downtime:?} after the kill");
     // One second on a quiet machine with a release build.
-    assert!(gone < Duration::from_secs(5), "{gone:?}");
-    let taken = running.runtime.take_statistics().await;
-    let called = taken
+    assert!(downtime < Duration::from_secs(5), "{downtime:?}");
+    let snapshot = running.runtime.take_statistics().await;
+    let called = snapshot
         .backends
         .iter()
         .map(|b| (b.url_pattern.as_str(), b.calls));
     assert!(
         called.into_iter().any(|it| it == ("/b/0/{id}", 1)),
         "{:?}",
-        taken.backends
+        snapshot.backends
     );
     running.runtime.shutdown(Duration::from_secs(2)).await;
 }
 
 /// An endpoint called like the version, and what `extra` opens beside the gateway.
-fn with_listeners(backend: &Backend, version: &str, extra: &serde_json::Value) -> Vec<u8> {
+fn with_listeners(backend: &MockBackend, version: &str, extra: &serde_json::Value) -> Vec<u8> {
     let document = serde_json::json!({
         "version": 3, "host": [format!("http://{}", backend.address)], "extra_config": extra,
         "endpoints": [{"endpoint": format!("/{version}"), "backend": [{"url_pattern": "/a"}]}],
@@ -289,11 +289,11 @@ fn with_listeners(backend: &Backend, version: &str, extra: &serde_json::Value) -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deaths() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let ports = [
         krakend_test_ports::reserve(),
         krakend_test_ports::reserve(),
@@ -337,11 +337,14 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     .await;
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGKILL).expect("killed");
     eventually("all answer again", async || {
-        let asked = pages.iter().map(|page| async move {
-            let answer = runtime_support::get(&client(), page).await;
-            answer.is_ok_and(|(status, _)| status == StatusCode::OK)
+        let pending = pages.iter().map(|page| async move {
+            let response = runtime_support::get(&client(), page).await;
+            response.is_ok_and(|(status, _)| status == StatusCode::OK)
         });
-        futures::future::join_all(asked).await.iter().all(|it| *it)
+        futures::future::join_all(pending)
+            .await
+            .iter()
+            .all(|it| *it)
     })
     .await;
     let without = with_listeners(&backend, "four", &serde_json::json!({}));
@@ -354,7 +357,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
 }
 
 /// A client of Go's `net/rpc` as its bytes go over the wire; each call on a connection of its own.
-async fn ask_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
+async fn call_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port))
         .await
@@ -366,28 +369,31 @@ async fn ask_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
     call.push(0);
     call.extend(input);
     stream.write_all(&call).await.expect("written");
-    let mut answer = vec![0; 4096];
+    let mut response = vec![0; 4096];
     let mut length = 0;
     // The definitions come first; the answer ends with a struct that names its call.
-    while !answer[..length]
+    while !response[..length]
         .windows(method.len())
         .any(|it| it == method.as_bytes())
     {
-        let read = stream.read(&mut answer[length..]).await.expect("an answer");
+        let read = stream
+            .read(&mut response[length..])
+            .await
+            .expect("an answer");
         assert!(read > 0, "closed");
         length += read;
     }
-    answer.truncate(length);
-    answer
+    response.truncate(length);
+    response
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let port = krakend_test_ports::reserve();
     let extra = serde_json::json!({
         "auth/revoker": {"N": 1000, "P": 0.0001, "hash_name": "optimal", "TTL": 60, "port": port, "token_keys": ["jti"]},
@@ -402,11 +408,11 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
         input
     };
     let is_revoked = async |token: &str| {
-        let answer = ask_revoker(port, "BloomfilterRPC.Check", &check(token)).await;
-        match answer.last_chunk::<5>() {
+        let response = call_revoker(port, "BloomfilterRPC.Check", &check(token)).await;
+        match response.last_chunk::<5>() {
             Some([0x9e, 1, 1, 1, 0]) => true,
             Some([0x9e, 1, 1, 0, 0]) => false,
-            _ => panic!("{answer:?}"),
+            _ => panic!("{response:?}"),
         }
     };
     let apply = async |version: &str| {
@@ -415,7 +421,7 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
     };
     apply("one").await;
     assert!(!is_revoked("jti-a").await);
-    let added = ask_revoker(port, "BloomfilterRPC.Add", add).await;
+    let added = call_revoker(port, "BloomfilterRPC.Add", add).await;
     assert!(added.ends_with(&[0x9c, 1, 2, 0]), "{added:?}");
     assert!(is_revoked("jti-a").await && !is_revoked("jti-b").await);
     apply("two").await;
@@ -435,11 +441,11 @@ async fn a_revoked_token_stays_revoked_with_the_next_version_and_after_a_death()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = Running::start(RuntimeChoice::Krakend(program)).await;
+    let backend = MockBackend::start().await;
+    let running = TestRuntime::start(EngineSelection::Krakend(binary)).await;
     let plugins = running.directory.path().join("plugins");
     std::fs::create_dir(&plugins).expect("a directory");
     std::fs::write(plugins.join("gate.so"), "no program").expect("written");
@@ -463,17 +469,17 @@ async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_krakend_that_a_script_starts_ends_with_its_node() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     let directory = tempfile::tempdir().expect("a directory");
     let script = directory.path().join("krakend");
-    let text = format!("#!/bin/sh\n{} \"$@\"\n", program.display());
+    let text = format!("#!/bin/sh\n{} \"$@\"\n", binary.display());
     std::fs::write(&script, text).expect("written");
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&script, executable).expect("set");
-    let running = Running::start(RuntimeChoice::Krakend(script)).await;
+    let running = TestRuntime::start(EngineSelection::Krakend(script)).await;
     running
         .runtime
         .apply(&backend.document("v0"))

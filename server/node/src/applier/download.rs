@@ -5,22 +5,22 @@ use krakend_proto::node::node_service_client::NodeServiceClient;
 use sha2::{Digest as _, Sha256};
 use tonic::transport::Channel;
 
-use crate::orders::Wanted;
+use crate::orders::DesiredVersion;
 
 /// The largest document that a manager takes.
-const MAX_BYTES: u64 = 16 << 20;
-const WITHIN: Duration = Duration::from_secs(30);
+const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A document that did not arrive as it must. Nothing of it is kept.
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
     #[error("the download failed: {0}")]
     Manager(String),
-    #[error("the document is larger than announced, or than {MAX_BYTES} bytes")]
+    #[error("the document is larger than announced, or than {MAX_DOCUMENT_BYTES} bytes")]
     TooLong,
     #[error("the document's SHA-256 does not match the order")]
     Digest,
-    #[error("the download took longer than {WITHIN:?}")]
+    #[error("the download took longer than {DOWNLOAD_TIMEOUT:?}")]
     Timeout,
     #[error(transparent)]
     Disk(#[from] crate::disk::DiskError),
@@ -29,35 +29,35 @@ pub enum DownloadError {
 /// Downloads the version's document and proves its digest.
 pub async fn document(
     manager: NodeServiceClient<Channel>,
-    wanted: &Wanted,
+    version: &DesiredVersion,
 ) -> Result<Vec<u8>, DownloadError> {
-    tokio::time::timeout(WITHIN, fetch(manager, wanted))
+    tokio::time::timeout(DOWNLOAD_TIMEOUT, fetch(manager, version))
         .await
         .unwrap_or(Err(DownloadError::Timeout))
 }
 
 async fn fetch(
     mut manager: NodeServiceClient<Channel>,
-    wanted: &Wanted,
+    version: &DesiredVersion,
 ) -> Result<Vec<u8>, DownloadError> {
-    let failed = |status: tonic::Status| DownloadError::Manager(status.message().to_owned());
+    let manager_error = |status: tonic::Status| DownloadError::Manager(status.message().to_owned());
     let request = DownloadRequest {
-        digest: wanted.digest.0.to_vec().into(),
+        digest: version.digest.0.to_vec().into(),
     };
     let mut chunks = manager
         .download(request)
         .await
-        .map_err(failed)?
+        .map_err(manager_error)?
         .into_inner();
     let mut document = Vec::new();
-    while let Some(chunk) = chunks.message().await.map_err(failed)? {
-        if (document.len() + chunk.data.len()) as u64 > wanted.size_bytes.min(MAX_BYTES) {
+    while let Some(chunk) = chunks.message().await.map_err(manager_error)? {
+        if (document.len() + chunk.data.len()) as u64 > version.size_bytes.min(MAX_DOCUMENT_BYTES) {
             return Err(DownloadError::TooLong);
         }
         document.extend_from_slice(&chunk.data);
     }
-    let found: [u8; 32] = Sha256::digest(&document).into();
-    if found != wanted.body_sha256.0 {
+    let actual_digest: [u8; 32] = Sha256::digest(&document).into();
+    if actual_digest != version.body_sha256.0 {
         return Err(DownloadError::Digest);
     }
     Ok(document)

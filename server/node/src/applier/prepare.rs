@@ -7,18 +7,18 @@ use krakend_proto::node::Desired;
 use krakend_proto::node::node_service_client::NodeServiceClient;
 use tonic::transport::Channel;
 
-use super::Applier;
+use super::OrderApplier;
 use super::download::{self, DownloadError};
-use crate::orders::{Order, Wanted};
+use crate::orders::{DesiredVersion, NodeOrder};
 use crate::runtime::ApplyError;
 
 /// The document that was prepared last. It waits in memory: on disk only a version that was ordered has a place.
-pub(super) struct Prepared {
+pub(super) struct PreparedDocument {
     body_sha256: Digest,
     document: Arc<Vec<u8>>,
 }
 
-impl Applier {
+impl OrderApplier {
     /// Why the order would not come to serve, in the gateway's words; `None` when it would. Nothing that serves is touched.
     ///
     /// # Errors
@@ -28,7 +28,7 @@ impl Applier {
         desired: &Desired,
         manager: NodeServiceClient<Channel>,
     ) -> Result<Option<String>, String> {
-        let order = Order::from_wire(desired).map_err(|error| error.to_string())?;
+        let order = NodeOrder::from_wire(desired).map_err(|error| error.to_string())?;
         if order.engine.is_none() && !desired.gateway_kind.is_empty() {
             let kind = &desired.gateway_kind;
             return Ok(Some(format!(
@@ -36,31 +36,31 @@ impl Applier {
             )));
         }
         let engine = order.engine.unwrap_or(self.runtime.kind().engine());
-        if let Err(refusal) = self.runtime.offers(engine).await {
+        if let Err(refusal) = self.runtime.check_engine(engine).await {
             return Ok(Some(refusal.text));
         }
-        let Some(wanted) = &order.version else {
+        let Some(version) = &order.version else {
             return Ok(None);
         };
-        let document = self.fetch(manager.clone(), wanted).await;
+        let document = self.fetch(manager.clone(), version).await;
         let document = document.map_err(|error| error.to_string())?;
-        *self.prepared() = Some(Prepared {
-            body_sha256: wanted.body_sha256,
+        *self.prepared() = Some(PreparedDocument {
+            body_sha256: version.body_sha256,
             document: document.clone(),
         });
         let files = self.bundles.fetch(&manager, &document).await;
         files.map_err(|error| error.to_string())?;
-        let number = wanted.number;
-        let trying = async {
-            let ready = self.bundles.ready(&document)?;
-            ready.require_protection(self.served_document().as_ref())?;
+        let number = version.number;
+        let dry_run = async {
+            let resolved = self.bundles.resolved_version(&document)?;
+            resolved.require_protection(self.served_document().as_ref())?;
             let specs = self.bundles.specs(&document)?;
-            self.runtime.rehearse(engine, ready.document()).await?;
+            self.runtime.dry_run(engine, resolved.document()).await?;
             self.runtime
-                .try_specs(engine, ready.document(), &specs)
+                .run_specs(engine, resolved.document(), &specs)
                 .await
         };
-        let refusal = match trying.await {
+        let refusal = match dry_run.await {
             Ok(()) => {
                 tracing::info!("version {number} is prepared");
                 return Ok(None);
@@ -79,7 +79,7 @@ impl Applier {
     /// As [`Runtime::check`](crate::runtime::Runtime::check).
     pub async fn check(&self, document: Arc<Vec<u8>>) -> Result<(), ApplyError> {
         self.runtime
-            .check(self.bundles.ready(&document)?.document())
+            .check(self.bundles.resolved_version(&document)?.document())
             .await
     }
 
@@ -87,29 +87,29 @@ impl Applier {
     pub(super) async fn fetch(
         &self,
         manager: NodeServiceClient<Channel>,
-        wanted: &Wanted,
+        version: &DesiredVersion,
     ) -> Result<Arc<Vec<u8>>, DownloadError> {
         let prepared = (self.prepared().as_ref())
-            .filter(|it| it.body_sha256 == wanted.body_sha256)
+            .filter(|it| it.body_sha256 == version.body_sha256)
             .map(|it| it.document.clone());
-        let stored = || self.store.document(&wanted.digest, &wanted.body_sha256);
+        let stored = || self.store.document(&version.digest, &version.body_sha256);
         match prepared.or_else(|| stored().map(Arc::new)) {
             Some(document) => Ok(document),
-            None => download::document(manager, wanted).await.map(Arc::new),
+            None => download::document(manager, version).await.map(Arc::new),
         }
     }
 
     /// Once it is stored.
-    pub(super) fn forget_prepared(&self, wanted: &Wanted) {
+    pub(super) fn clear_prepared(&self, version: &DesiredVersion) {
         self.prepared()
-            .take_if(|it| it.body_sha256 == wanted.body_sha256);
+            .take_if(|it| it.body_sha256 == version.body_sha256);
     }
 
     pub(super) fn prepared_document(&self) -> Option<Arc<Vec<u8>>> {
         self.prepared().as_ref().map(|it| it.document.clone())
     }
 
-    fn prepared(&self) -> MutexGuard<'_, Option<Prepared>> {
+    fn prepared(&self) -> MutexGuard<'_, Option<PreparedDocument>> {
         self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,17 +3,17 @@
 
 use std::sync::{Arc, PoisonError};
 
-use super::{Applier, RETRY};
+use super::{OrderApplier, RETRY_INTERVAL};
 
 /// A version that this machine could not complete.
 #[derive(Clone)]
-pub(super) struct Incomplete {
+pub(super) struct IncompleteVersion {
     document: Arc<Vec<u8>>,
     number: u64,
     error: String,
 }
 
-impl Applier {
+impl OrderApplier {
     /// The version that the node waits to complete, and what is missing.
     pub fn missing_input(&self) -> Option<(u64, String)> {
         let incomplete = self.incomplete()?;
@@ -21,15 +21,15 @@ impl Applier {
     }
 
     /// After a version failed to start. A node that serves another keeps its refusal, which the publisher has been told.
-    pub(super) fn note_failure(&self, number: u64, document: &Arc<Vec<u8>>) {
-        let is_serving = self.standing().serving;
+    pub(super) fn record_failure(&self, number: u64, document: &Arc<Vec<u8>>) {
+        let is_serving = self.state().serving;
         let error = (!is_serving).then(|| self.input_error(document)).flatten();
         if error.is_some() {
             tracing::info!(
                 "version {number} is tried again as soon as its secrets and files are there"
             );
         }
-        self.set_incomplete(error.map(|error| Incomplete {
+        self.set_incomplete(error.map(|error| IncompleteVersion {
             document: document.clone(),
             number,
             error,
@@ -37,14 +37,14 @@ impl Applier {
     }
 
     /// Returns when the inputs of an incomplete version have arrived, and never if there is none.
-    pub(super) async fn inputs_arrived(&self) {
+    pub(super) async fn wait_for_inputs(&self) {
         loop {
             let Some(incomplete) = self.incomplete() else {
                 return std::future::pending().await;
             };
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             if self.input_error(&incomplete.document).is_none() {
-                self.standing().refused = None;
+                self.state().refused = None;
                 return self.set_incomplete(None);
             }
         }
@@ -52,10 +52,10 @@ impl Applier {
 
     fn input_error(&self, document: &Arc<Vec<u8>>) -> Option<String> {
         let engine = self.runtime.kind().engine();
-        let error = match self.bundles.ready(document) {
-            Ok(ready) => self
+        let error = match self.bundles.resolved_version(document) {
+            Ok(resolved) => self
                 .runtime
-                .check_files(engine, ready.document())
+                .check_files(engine, resolved.document())
                 .err()?
                 .to_string(),
             Err(refusal) => refusal.to_string(),
@@ -63,16 +63,16 @@ impl Applier {
         Some(krakend_log::redact(&error).into_owned())
     }
 
-    fn incomplete(&self) -> Option<Incomplete> {
+    fn incomplete(&self) -> Option<IncompleteVersion> {
         let incomplete = self
             .incomplete
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        incomplete.filter(|_| !self.standing().serving)
+        incomplete.filter(|_| !self.state().serving)
     }
 
-    fn set_incomplete(&self, incomplete: Option<Incomplete>) {
+    fn set_incomplete(&self, incomplete: Option<IncompleteVersion>) {
         *self
             .incomplete
             .lock()

@@ -10,10 +10,10 @@ use krakend_bundle::files::{FileSource, WorkingDirectory};
 use krakend_gateway::{CheckStrictness, ConfigReport, FindingGroup, check_files, parse};
 use krakend_log::{print_stderr, redact};
 
-use super::FAILED;
-use crate::listen::address_of;
-use crate::local_config::{LocalConfig, naming};
-use crate::runtime::{ApplyError, Binary, Overrides};
+use super::EXIT_FAILURE;
+use crate::listen::listen_address;
+use crate::local_config::{LocalConfig, replace_candidate_path};
+use crate::runtime::{ApplyError, ConfigOverrides, KrakendBinary};
 use crate::settings::GatewayChoice;
 
 /// Warnings about things that KrakenD's schema allows. They do not fail a lint, so a Dockerfile that lints with KrakenD keeps building.
@@ -41,7 +41,7 @@ const MAX_VIOLATIONS: usize = 50;
 
 #[derive(clap::Args)]
 #[command(args_override_self = true)]
-pub struct Arguments {
+pub struct CheckArgs {
     /// The configuration file: JSON, YAML or TOML, or a template with FC_ENABLE=1
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -83,7 +83,7 @@ struct CheckError {
     reason: String,
 }
 
-fn failed<E: ToString>(stage: &'static str) -> impl FnOnce(E) -> CheckError {
+fn stage_error<E: ToString>(stage: &'static str) -> impl FnOnce(E) -> CheckError {
     move |reason| CheckError {
         stage,
         reason: reason.to_string(),
@@ -94,20 +94,20 @@ fn fail_on(stage: &'static str, reasons: Vec<String>) -> Result<(), CheckError> 
     if reasons.is_empty() {
         Ok(())
     } else {
-        Err(failed(stage)(reasons.join("\n")))
+        Err(stage_error(stage)(reasons.join("\n")))
     }
 }
 
 /// As `krakend check`: everything on standard error, 0 or 1.
-pub async fn check(arguments: &Arguments) -> ExitCode {
+pub async fn check(arguments: &CheckArgs) -> ExitCode {
     let Some(path) = &arguments.config else {
         print_stderr!(
             "Please, provide the path to the configuration file with --config or see all the options with --help"
         );
-        return ExitCode::from(FAILED);
+        return ExitCode::from(EXIT_FAILURE);
     };
     print_stderr!("Parsing configuration file: {}", path.display());
-    match judge(path, arguments).await {
+    match check_file(path, arguments).await {
         Ok(warnings) => {
             for warning in warnings {
                 print_stderr!("{}", redact(&warning));
@@ -118,19 +118,19 @@ pub async fn check(arguments: &Arguments) -> ExitCode {
         Err(CheckError { stage, reason }) => {
             let (path, reason) = (path.display(), redact(&reason));
             print_stderr!("ERROR {stage} the configuration file:\t'{path}': {reason}");
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_FAILURE)
         }
     }
 }
 
 /// Returns the warnings of a file that passes.
-async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckError> {
-    let overrides = Overrides::from_environment().map_err(failed("parsing"))?;
+async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, CheckError> {
+    let overrides = ConfigOverrides::from_environment().map_err(stage_error("parsing"))?;
     let program = arguments.krakend_bin.as_deref();
-    let local = LocalConfig::load(path, program).map_err(failed("parsing"))?;
+    let local = LocalConfig::load(path, program).map_err(stage_error("parsing"))?;
     let document = overrides.apply(&local.document);
-    let krakend = Binary::choose(&arguments.gateway.with(program), program).await;
-    let strictness = match krakend.map_err(failed("validating"))? {
+    let krakend = KrakendBinary::choose(&arguments.gateway.with_binary(program), program).await;
+    let strictness = match krakend.map_err(stage_error("validating"))? {
         Some(krakend) => {
             check_with_krakend(&krakend, path, &document).await?;
             CheckStrictness::Lenient
@@ -153,17 +153,17 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
         } else {
             "validating"
         };
-        failed(stage)(lines.collect::<Vec<_>>().join("\n"))
+        stage_error(stage)(lines.collect::<Vec<_>>().join("\n"))
     };
     let (config, report) = parse(&document, strictness).map_err(|it| rejected(&it))?;
     let files = check_files(&document, strictness, &|path| WorkingDirectory.read(path));
     if files.has_errors() {
         return Err(rejected(&files));
     }
-    let findings = |wanted: &dyn Fn(&FindingGroup) -> bool| -> Vec<String> {
+    let findings = |is_selected: &dyn Fn(&FindingGroup) -> bool| -> Vec<String> {
         let kinds = report.summary.iter().chain(&files.summary);
         kinds
-            .filter(|kind| wanted(kind))
+            .filter(|kind| is_selected(kind))
             .map(|kind| local.describe(kind))
             .collect()
     };
@@ -174,7 +174,7 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
     if let Some(schema) = schema_file {
         fail_on(
             "linting",
-            violations(schema, &local.document).map_err(failed("linting"))?,
+            schema_violations(schema, &local.document).map_err(stage_error("linting"))?,
         )?;
     } else if arguments.lint || arguments.lint_no_network || arguments.lint_schema.is_some() {
         fail_on(
@@ -194,7 +194,7 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
             "testing",
             findings(&|kind| ROUTE_CONFLICTS.contains(&kind.first.code)),
         )?;
-        let address = address_of(Some(&document));
+        let address = listen_address(Some(&document));
         if let Err(error) = TcpListener::bind(address) {
             warnings.push(format!("warning: cannot listen on {address}: {error}"));
         }
@@ -206,15 +206,17 @@ async fn judge(path: &Path, arguments: &Arguments) -> Result<Vec<String>, CheckE
 }
 
 async fn check_with_krakend(
-    krakend: &Binary,
+    krakend: &KrakendBinary,
     path: &Path,
     document: &[u8],
 ) -> Result<(), CheckError> {
-    let work_dir = tempfile::tempdir().map_err(failed("validating"))?;
+    let work_dir = tempfile::tempdir().map_err(stage_error("validating"))?;
     let checked = krakend.check_source(document, work_dir.path()).await;
     checked.map_err(|error| match error {
-        ApplyError::Refused(refusal) => failed("validating")(naming(path, &refusal.text)),
-        error => failed("validating")(error),
+        ApplyError::Refused(refusal) => {
+            stage_error("validating")(replace_candidate_path(path, &refusal.text))
+        }
+        error => stage_error("validating")(error),
     })
 }
 
@@ -227,7 +229,7 @@ fn real_krakend_hint(document: &[u8], strictness: CheckStrictness) -> Option<Str
 }
 
 /// Where the document violates the schema in the file `path`.
-fn violations(path: &str, document: &[u8]) -> anyhow::Result<Vec<String>> {
+fn schema_violations(path: &str, document: &[u8]) -> anyhow::Result<Vec<String>> {
     let path = path.strip_prefix("file://").unwrap_or(path);
     let unusable = |reason: &dyn std::fmt::Display| {
         anyhow::anyhow!("the schema {path} cannot be used: {reason}")

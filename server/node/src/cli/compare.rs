@@ -10,14 +10,14 @@ use serde_json::Value;
 use tokio::io::AsyncBufReadExt;
 use tokio::signal::ctrl_c;
 
-use super::{answer, fail, refuse};
+use super::{fail, print_output, report_invalid_settings};
 use crate::control;
-use crate::runtime::Compared;
-use crate::settings::{Partial, Settings};
+use crate::runtime::ComparisonResult;
+use crate::settings::{NodeSettings, PartialSettings};
 use krakend_settings::variables;
 
 #[derive(clap::Args)]
-pub struct Arguments {
+pub struct CompareArgs {
     /// Percentage of GET requests to compare
     #[arg(long, value_name = "PERCENT", default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=100))]
     share: u8,
@@ -34,26 +34,26 @@ pub struct Arguments {
 
 /// Of one endpoint.
 #[derive(Default)]
-struct Row {
+struct EndpointComparison {
     compared: u64,
     /// With the number of answers.
     differences: BTreeMap<String, u64>,
 }
 
-pub async fn run(arguments: Arguments) -> ExitCode {
-    let flags = Partial {
+pub async fn run(arguments: CompareArgs) -> ExitCode {
+    let flags = PartialSettings {
         data_dir: arguments.data_dir,
-        ..Partial::default()
+        ..PartialSettings::default()
     };
-    let settings = match Settings::load(flags, variables(), arguments.settings.as_deref()) {
+    let settings = match NodeSettings::load(flags, variables(), arguments.settings.as_deref()) {
         Ok(settings) => settings,
-        Err(error) => return refuse(&error.to_string()),
+        Err(error) => return report_invalid_settings(&error.to_string()),
     };
-    let lines = match control::ask_to_compare(&settings.data_dir, arguments.share).await {
+    let lines = match control::request_compare(&settings.data_dir, arguments.share).await {
         Ok(lines) => lines,
         Err(error) => return fail(&error.into()),
     };
-    let over = async {
+    let deadline = async {
         match arguments.for_s {
             Some(seconds) => tokio::time::sleep(Duration::from_secs(seconds)).await,
             None => std::future::pending().await,
@@ -64,12 +64,12 @@ pub async fn run(arguments: Arguments) -> ExitCode {
         arguments.share
     );
     let mut lines = lines.lines();
-    let mut rows: BTreeMap<String, Row> = BTreeMap::new();
-    tokio::pin!(over);
+    let mut rows: BTreeMap<String, EndpointComparison> = BTreeMap::new();
+    tokio::pin!(deadline);
     loop {
         let line = tokio::select! {
             line = lines.next_line() => line.ok().flatten(),
-            () = &mut over => break,
+            () = &mut deadline => break,
             _ = ctrl_c() => break,
         };
         let Some(line) = line else {
@@ -78,19 +78,19 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             );
             break;
         };
-        if let Ok(compared) = serde_json::from_str::<Compared>(&line) {
-            add(&mut rows, compared);
+        if let Ok(compared) = serde_json::from_str::<ComparisonResult>(&line) {
+            record_result(&mut rows, compared);
         } else {
             let problem = serde_json::from_str::<Value>(&line).unwrap_or_default();
             let problem = problem["problem"].as_str().unwrap_or(&line).to_owned();
             return fail(&anyhow::anyhow!("there is nothing to compare: {problem}"));
         }
     }
-    answer(table(&rows))
+    print_output(format_summary(&rows))
 }
 
 /// Differences are told as they are found, each once.
-fn add(rows: &mut BTreeMap<String, Row>, compared: Compared) {
+fn record_result(rows: &mut BTreeMap<String, EndpointComparison>, compared: ComparisonResult) {
     let endpoint = compared.endpoint.clone();
     let row = rows.entry(compared.endpoint).or_default();
     row.compared += 1;
@@ -106,7 +106,7 @@ fn add(rows: &mut BTreeMap<String, Row>, compared: Compared) {
     }
 }
 
-fn table(rows: &BTreeMap<String, Row>) -> String {
+fn format_summary(rows: &BTreeMap<String, EndpointComparison>) -> String {
     if rows.is_empty() {
         return "there were no GET requests to compare".into();
     }
@@ -140,13 +140,13 @@ mod tests {
     fn differences_are_listed_by_endpoint_with_their_number() {
         let mut rows = BTreeMap::new();
         for difference in [None, Some("a"), Some("a"), Some("b")] {
-            let compared = Compared {
+            let compared = ComparisonResult {
                 endpoint: "GET /x".into(),
                 difference: difference.map(str::to_owned),
             };
-            add(&mut rows, compared);
+            record_result(&mut rows, compared);
         }
         let expected = "GET /x: 4 compared, 3 different\n  2 times: a\n  once: b";
-        assert_eq!(table(&rows), expected);
+        assert_eq!(format_summary(&rows), expected);
     }
 }

@@ -9,7 +9,7 @@ use krakend_bundle::krakend::STAND_IN_MARKER;
 use krakend_gateway::GATEWAY_VERSION;
 use krakend_log::{console, print_stderr};
 
-use super::{FAILED, check, run};
+use super::{EXIT_FAILURE, check, run};
 
 /// The commands whose flags and exit codes are KrakenD's under either name.
 pub const COMMANDS: [&str; 6] = [
@@ -52,19 +52,19 @@ pub enum KrakendCommand {
 #[derive(Subcommand)]
 pub enum GatewayCommand {
     /// Run one gateway from a file, without cluster or settings, as `krakend run` does
-    Run(run::Arguments),
+    Run(run::RunArgs),
     /// Check a configuration file, as `krakend check` does
     #[command(visible_alias = "validate")]
-    Check(check::Arguments),
+    Check(check::CheckArgs),
     #[command(hide = true)]
-    Audit(Ignored),
+    Audit(IgnoredArgs),
     #[command(hide = true, alias = "test-plugin")]
-    CheckPlugin(Ignored),
+    CheckPlugin(IgnoredArgs),
 }
 
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
-pub struct Ignored {
+pub struct IgnoredArgs {
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<OsString>,
 }
@@ -81,7 +81,7 @@ impl GatewayCommand {
                 "`check-plugin` and `test-plugin` are not supported: the embedded gateway loads no Go plugins"
             ),
         }
-        ExitCode::from(FAILED)
+        ExitCode::from(EXIT_FAILURE)
     }
 }
 

@@ -1,11 +1,11 @@
 //! The command line.
 
-mod ask;
 mod check;
 mod compare;
 mod krakend;
+mod query;
+mod render;
 mod run;
-mod shown;
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,19 +17,19 @@ use clap::{Parser, Subcommand};
 use krakend_log::{console, print_stderr};
 use krakend_settings::{variables, without_empty_variables};
 
-use crate::runtime::Overrides;
-use crate::settings::{InvalidSettingsError, Partial, Settings};
+use crate::runtime::ConfigOverrides;
+use crate::settings::{InvalidSettingsError, NodeSettings, PartialSettings};
 use crate::{control, join_token, log, node};
 use krakend::{GatewayCommand, KrakendCli, KrakendCommand};
 
 /// Beyond the grace time: KrakenD's own stop limit, goodbye, gossip.
-const LEAVE_WITHIN: Duration = Duration::from_secs(30);
+const LEAVE_EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
 /// Run time trouble.
-const FAILED: u8 = 1;
-const USAGE: u8 = 2;
-const SETTINGS: u8 = 78;
+const EXIT_FAILURE: u8 = 1;
+const EXIT_USAGE: u8 = 2;
+const EXIT_INVALID_SETTINGS: u8 = 78;
 /// What KrakenD ends with after a bad flag or an unreadable configuration.
-const KRAKEND_USAGE: u8 = 255;
+const EXIT_KRAKEND_USAGE: u8 = 255;
 
 /// A KrakenD node: runs this machine's gateway, alone or in a cluster.
 ///
@@ -46,9 +46,9 @@ const KRAKEND_USAGE: u8 = 255;
     args_conflicts_with_subcommands = true,
     after_help = "Exit codes: 0 success, 1 runtime error, 2 usage error, 78 invalid settings; `run` and `check` exit as KrakenD does. Called through a link named `krakend`, the program behaves as that command."
 )]
-struct Cli {
+struct NodeCli {
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<NodeCommand>,
     /// Settings file [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
@@ -56,7 +56,7 @@ struct Cli {
     #[arg(long)]
     check_settings: bool,
     #[command(flatten)]
-    keys: Partial,
+    keys: PartialSettings,
 }
 
 fn parse<P: Parser>(arguments: &[OsString]) -> Result<P, clap::Error> {
@@ -66,30 +66,30 @@ fn parse<P: Parser>(arguments: &[OsString]) -> Result<P, clap::Error> {
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum NodeCommand {
     #[command(flatten)]
     Gateway(GatewayCommand),
     /// Show who this machine's node sees in the cluster; needs no manager
-    Members(Ask),
+    Members(QueryArgs),
     /// Show this machine's node: managers, lease, limits, what it serves
-    Status(Ask),
+    Status(QueryArgs),
     /// Show how the embedded gateway would answer this node's own traffic
     ///
     /// KrakenD keeps serving. A share of the GET requests goes to the embedded gateway as well, and so to the backends once more; where the
     /// answers differ is listed by endpoint.
-    Compare(compare::Arguments),
+    Compare(compare::CompareArgs),
     /// Leave the cluster permanently, free the seat and exit
     ///
     /// Asks the node that runs on this machine. It stops its gateway as on SIGTERM, tells the leader, and exits; the seat
     /// is free at once instead of after five minutes. When no leader answers, the other members hear of it through gossip,
     /// and the next leader writes it. Started again, the node comes back under its id if there is a seat for it.
-    Leave(Leave),
+    Leave(LeaveArgs),
     /// Show the version
     Version,
 }
 
 #[derive(clap::Args)]
-struct Leave {
+struct LeaveArgs {
     /// The settings file of the node that is to leave [default: /etc/krakend/service.yml]
     #[arg(long, value_name = "FILE", env = "KRAKEND_NODE_SETTINGS")]
     settings: Option<PathBuf>,
@@ -99,7 +99,7 @@ struct Leave {
 }
 
 #[derive(clap::Args)]
-struct Ask {
+struct QueryArgs {
     /// The node's own port [default: the `api_listen` of its settings, or 127.0.0.1:7080]
     #[arg(long, value_name = "HOST:PORT")]
     api: Option<SocketAddr>,
@@ -111,13 +111,13 @@ struct Ask {
     json: bool,
 }
 
-impl Ask {
+impl QueryArgs {
     fn address(&self) -> Result<SocketAddr, InvalidSettingsError> {
         if let Some(api) = self.api {
             return Ok(api);
         }
         let file = self.settings.as_deref();
-        let mut api = Settings::load(Partial::default(), variables(), file)?.api_listen;
+        let mut api = NodeSettings::load(PartialSettings::default(), variables(), file)?.api_listen;
         // One that listens everywhere is here as well.
         if api.ip().is_unspecified() {
             api.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -139,9 +139,9 @@ pub fn main() -> ExitCode {
         Err(error) => return fail(&anyhow::anyhow!("cannot start the runtime: {error}")),
     };
     let code = if is_link {
-        as_krakend(&arguments, &tokio)
+        run_as_krakend(&arguments, &tokio)
     } else {
-        as_node(&arguments, &tokio)
+        run_as_node(&arguments, &tokio)
     };
     // Tasks that still wait for somebody must not hold the end up.
     tokio.shutdown_background();
@@ -149,104 +149,104 @@ pub fn main() -> ExitCode {
     code
 }
 
-fn as_krakend(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
+fn run_as_krakend(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
     match parse::<KrakendCli>(arguments).map(|cli| cli.command) {
         Ok(Some(KrakendCommand::Gateway(command))) => tokio.block_on(command.run()),
         Ok(Some(KrakendCommand::Version)) => krakend::version(),
         Ok(None) => krakend::help(),
-        Err(error) => ExitCode::from(console::print_usage(&error, KRAKEND_USAGE)),
+        Err(error) => ExitCode::from(console::print_usage(&error, EXIT_KRAKEND_USAGE)),
     }
 }
 
-fn as_node(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
-    let cli: Cli = match parse(arguments) {
+fn run_as_node(arguments: &[OsString], tokio: &tokio::runtime::Runtime) -> ExitCode {
+    let cli: NodeCli = match parse(arguments) {
         Ok(cli) => cli,
-        Err(error) => return usage(&error, arguments),
+        Err(error) => return report_usage_error(&error, arguments),
     };
     match cli.command {
         None if cli.check_settings => check_settings(cli.keys, cli.settings),
         None => tokio.block_on(serve(cli.keys, cli.settings)),
-        Some(Command::Gateway(command)) => tokio.block_on(command.run()),
-        Some(Command::Members(ask)) => match ask.address() {
-            Ok(api) => tokio.block_on(ask::members(api, ask.json)),
-            Err(error) => refuse(&error.to_string()),
+        Some(NodeCommand::Gateway(command)) => tokio.block_on(command.run()),
+        Some(NodeCommand::Members(query_args)) => match query_args.address() {
+            Ok(api) => tokio.block_on(query::members(api, query_args.json)),
+            Err(error) => report_invalid_settings(&error.to_string()),
         },
-        Some(Command::Status(ask)) => match ask.address() {
-            Ok(api) => tokio.block_on(ask::status(api, ask.json)),
-            Err(error) => refuse(&error.to_string()),
+        Some(NodeCommand::Status(query_args)) => match query_args.address() {
+            Ok(api) => tokio.block_on(query::status(api, query_args.json)),
+            Err(error) => report_invalid_settings(&error.to_string()),
         },
-        Some(Command::Compare(arguments)) => tokio.block_on(compare::run(arguments)),
-        Some(Command::Leave(leave)) => tokio.block_on(leave_cluster(leave)),
-        Some(Command::Version) => {
-            answer(format_args!("krakend-node {}", env!("CARGO_PKG_VERSION")))
+        Some(NodeCommand::Compare(arguments)) => tokio.block_on(compare::run(arguments)),
+        Some(NodeCommand::Leave(leave)) => tokio.block_on(leave_cluster(leave)),
+        Some(NodeCommand::Version) => {
+            print_output(format_args!("krakend-node {}", env!("CARGO_PKG_VERSION")))
         }
     }
 }
 
-async fn leave_cluster(arguments: Leave) -> ExitCode {
-    let flags = Partial {
+async fn leave_cluster(arguments: LeaveArgs) -> ExitCode {
+    let flags = PartialSettings {
         data_dir: arguments.data_dir,
-        ..Partial::default()
+        ..PartialSettings::default()
     };
-    let settings = match Settings::load(flags, variables(), arguments.settings.as_deref()) {
+    let settings = match NodeSettings::load(flags, variables(), arguments.settings.as_deref()) {
         Ok(settings) => settings,
-        Err(error) => return refuse(&error.to_string()),
+        Err(error) => return report_invalid_settings(&error.to_string()),
     };
-    let within = settings.shutdown_grace + LEAVE_WITHIN;
-    match control::ask_to_leave(&settings.data_dir, within).await {
-        Ok(outcome) => answer(outcome.trim_end()),
+    let timeout = settings.shutdown_grace + LEAVE_EXTRA_TIMEOUT;
+    match control::request_leave(&settings.data_dir, timeout).await {
+        Ok(outcome) => print_output(outcome.trim_end()),
         Err(error) => fail(&error.into()),
     }
 }
 
 /// Settings that a node can start with.
-fn load(flags: Partial, file: Option<PathBuf>) -> Result<Settings, String> {
-    let settings = Settings::load(flags, variables(), file.as_deref());
+fn load_settings(flags: PartialSettings, file: Option<PathBuf>) -> Result<NodeSettings, String> {
+    let settings = NodeSettings::load(flags, variables(), file.as_deref());
     let settings = settings.map_err(|error| error.to_string())?;
     if settings.seeds.is_empty() && settings.config.is_none() {
         let advice = "there is neither a `seed` nor a `config`: write `seed: HOST:7000` with a manager's address into \
             /etc/krakend/service.yml to join a cluster, or `config: FILE` to stand alone";
         return Err(advice.into());
     }
-    Overrides::from_environment().map_err(|error| error.to_string())?;
+    ConfigOverrides::from_environment().map_err(|error| error.to_string())?;
     Ok(settings)
 }
 
 /// What a start would stumble over, without one.
-fn check_settings(flags: Partial, file: Option<PathBuf>) -> ExitCode {
-    let settings = match load(flags, file) {
+fn check_settings(flags: PartialSettings, file: Option<PathBuf>) -> ExitCode {
+    let settings = match load_settings(flags, file) {
         Ok(settings) => settings,
-        Err(reasons) => return refuse(&reasons),
+        Err(reasons) => return report_invalid_settings(&reasons),
     };
     for warning in &settings.warnings {
         print_stderr!("krakend-node: warning: {warning}");
     }
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     if let Some(path) = &settings.config
         && let Err(error) = std::fs::metadata(path)
     {
-        wrong.push(format!("config {}: {error}", path.display()));
+        errors.push(format!("config {}: {error}", path.display()));
     }
     if !settings.seeds.is_empty()
-        && join_token::is_given(&settings)
+        && join_token::is_configured(&settings)
         && let Err(error) = join_token::find(&settings)
     {
-        wrong.push(error.to_string());
+        errors.push(error.to_string());
     }
-    if !wrong.is_empty() {
-        return refuse(&wrong.join("\n"));
+    if !errors.is_empty() {
+        return report_invalid_settings(&errors.join("\n"));
     }
-    answer("the settings are valid")
+    print_output("the settings are valid")
 }
 
-async fn serve(flags: Partial, file: Option<PathBuf>) -> ExitCode {
-    match load(flags, file) {
+async fn serve(flags: PartialSettings, file: Option<PathBuf>) -> ExitCode {
+    match load_settings(flags, file) {
         Ok(settings) => run_node(settings).await,
-        Err(reasons) => refuse(&reasons),
+        Err(reasons) => report_invalid_settings(&reasons),
     }
 }
 
-async fn run_node(settings: Settings) -> ExitCode {
+async fn run_node(settings: NodeSettings) -> ExitCode {
     log::init(settings.log_format, &settings.log_level);
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
@@ -257,16 +257,20 @@ async fn run_node(settings: Settings) -> ExitCode {
     }
 }
 
-fn usage(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+fn report_usage_error(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     let like_krakend = arguments
         .get(1)
         .is_some_and(|name| krakend::COMMANDS.iter().any(|it| name == it));
-    let wrong = if like_krakend { KRAKEND_USAGE } else { USAGE };
-    ExitCode::from(console::print_usage(error, wrong))
+    let exit_code = if like_krakend {
+        EXIT_KRAKEND_USAGE
+    } else {
+        EXIT_USAGE
+    };
+    ExitCode::from(console::print_usage(error, exit_code))
 }
 
 /// Prints what was asked for.
-fn answer(text: impl std::fmt::Display) -> ExitCode {
+fn print_output(text: impl std::fmt::Display) -> ExitCode {
     match console::print_line(text) {
         Ok(_) => ExitCode::SUCCESS,
         Err(error) => fail(&error.into()),
@@ -274,23 +278,23 @@ fn answer(text: impl std::fmt::Display) -> ExitCode {
 }
 
 /// Each reason on a line of its own.
-fn refuse(reasons: &str) -> ExitCode {
+fn report_invalid_settings(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
         print_stderr!("krakend-node: {reason}");
     }
-    ExitCode::from(SETTINGS)
+    ExitCode::from(EXIT_INVALID_SETTINGS)
 }
 
 /// With its causes, of which many are named by what they caused.
 fn fail(error: &anyhow::Error) -> ExitCode {
-    let text = error.chain().fold(String::new(), |told, cause| {
+    let text = error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();
-        match told.contains(&cause) {
-            true => told,
-            false if told.is_empty() => cause,
-            false => format!("{told}: {cause}"),
+        match message.contains(&cause) {
+            true => message,
+            false if message.is_empty() => cause,
+            false => format!("{message}: {cause}"),
         }
     });
     print_stderr!("krakend-node: {}", krakend_log::redact(&text));
-    ExitCode::from(FAILED)
+    ExitCode::from(EXIT_FAILURE)
 }

@@ -11,19 +11,21 @@ use krakend_gateway::{CheckStrictness, parse};
 use krakend_log::{print_stderr, redact};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{KRAKEND_USAGE, fail, load, refuse, run_node};
-use crate::listen::address_of;
-use crate::local_config::{LocalFile, naming};
+use super::{EXIT_KRAKEND_USAGE, fail, load_settings, report_invalid_settings, run_node};
+use crate::listen::listen_address;
+use crate::local_config::{LocalConfigFile, replace_candidate_path};
 use crate::log::{self, LogFormat};
-use crate::node::{Signals, shutdown_delay};
-use crate::runtime::{self, ApplyError, LimitSettings, Moves, Overrides, RuntimeOptions};
-use crate::settings::{GatewayChoice, Partial};
+use crate::node::{ShutdownSignals, shutdown_delay};
+use crate::runtime::{
+    self, ApplyError, ConfigOverrides, LimitSettings, RebindPolicy, RuntimeOptions,
+};
+use crate::settings::{GatewayChoice, PartialSettings};
 
-const GRACE: Duration = Duration::from_secs(30);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args)]
 #[command(args_override_self = true)]
-pub struct Arguments {
+pub struct RunArgs {
     /// The configuration file: JSON, YAML or TOML, or a template with FC_ENABLE=1
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -62,7 +64,7 @@ pub struct Arguments {
 }
 
 /// One gateway from a file, until a signal ends it.
-pub async fn run(arguments: Arguments) -> ExitCode {
+pub async fn run(arguments: RunArgs) -> ExitCode {
     if std::env::var("KRAKEND_NODE_SEED").is_ok_and(|it| !it.trim().is_empty()) {
         return join_fleet(arguments).await;
     }
@@ -73,17 +75,17 @@ pub async fn run(arguments: Arguments) -> ExitCode {
         );
         return ExitCode::SUCCESS;
     };
-    let mut overrides = match Overrides::from_environment() {
+    let mut overrides = match ConfigOverrides::from_environment() {
         Ok(overrides) => overrides,
-        Err(error) => return unreadable(path, &error.to_string()),
+        Err(error) => return report_parse_error(path, &error.to_string()),
     };
     if arguments.debug > 0 {
         overrides.open_debug_endpoint();
     }
-    let file = LocalFile::new(path.clone(), arguments.krakend_bin.clone());
+    let file = LocalConfigFile::new(path.clone(), arguments.krakend_bin.clone());
     let config = match file.load() {
         Ok(config) => config,
-        Err(error) => return unreadable(path, &error.to_string()),
+        Err(error) => return report_parse_error(path, &error.to_string()),
     };
     // A KrakenD's file is judged by that KrakenD's check, before it is used.
     if arguments.gateway == GatewayChoice::Embedded
@@ -91,7 +93,7 @@ pub async fn run(arguments: Arguments) -> ExitCode {
     {
         let reasons = [config.describe_all(&report)].into_iter();
         let reasons: Vec<_> = reasons.chain(config.template_warnings()).collect();
-        return unreadable(path, &reasons.join("\n"));
+        return report_parse_error(path, &reasons.join("\n"));
     }
     log::init(
         LogFormat::Text,
@@ -104,24 +106,24 @@ pub async fn run(arguments: Arguments) -> ExitCode {
             );
         }
     }
-    let source = Source {
+    let source = ConfigSource {
         path,
         file: &file,
         document: &config.document,
     };
     match serve(&arguments, source, overrides).await {
-        Ok(Ended::AsAsked) => ExitCode::SUCCESS,
-        Ok(Ended::Refused(words)) => {
-            print_stderr!("{}", redact(&words));
-            ExitCode::from(KRAKEND_USAGE)
+        Ok(RunOutcome::Stopped) => ExitCode::SUCCESS,
+        Ok(RunOutcome::Refused(message)) => {
+            print_stderr!("{}", redact(&message));
+            ExitCode::from(EXIT_KRAKEND_USAGE)
         }
         Err(error) => fail(&error),
     }
 }
 
 /// The file becomes the node's `config`, so that an image keeps its command when it joins a fleet.
-async fn join_fleet(arguments: Arguments) -> ExitCode {
-    let flags = Partial {
+async fn join_fleet(arguments: RunArgs) -> ExitCode {
+    let flags = PartialSettings {
         config: arguments.config,
         gateway: Some(arguments.gateway),
         krakend_bin: arguments.krakend_bin,
@@ -132,66 +134,71 @@ async fn join_fleet(arguments: Arguments) -> ExitCode {
         send_timeout_s: arguments.limits.send_timeout_s,
         proxy_protocol_from: Some(arguments.proxy_protocol_from).filter(|it| !it.is_empty()),
         log_level: (arguments.debug > 0).then(|| "debug".into()),
-        ..Partial::default()
+        ..PartialSettings::default()
     };
     let file = std::env::var_os("KRAKEND_NODE_SETTINGS").filter(|it| !it.is_empty());
-    let mut settings = match load(flags, file.map(PathBuf::from)) {
+    let mut settings = match load_settings(flags, file.map(PathBuf::from)) {
         Ok(settings) => settings,
-        Err(reasons) => return refuse(&reasons),
+        Err(reasons) => return report_invalid_settings(&reasons),
     };
     settings.opens_debug_endpoint = arguments.debug > 0;
     if let Some(port) = arguments.port.filter(|port| *port != 0) {
-        let overrides = Overrides::from_environment().unwrap_or_default();
-        let usual = || address_of(Some(&overrides.apply(b"{}")));
-        settings.listen.get_or_insert_with(usual).set_port(port);
+        let overrides = ConfigOverrides::from_environment().unwrap_or_default();
+        let default_address = || listen_address(Some(&overrides.apply(b"{}")));
+        settings
+            .listen
+            .get_or_insert_with(default_address)
+            .set_port(port);
     }
     run_node(settings).await
 }
 
-enum Ended {
-    AsAsked,
+enum RunOutcome {
+    Stopped,
     /// KrakenD's own words about the file.
     Refused(String),
 }
 
 /// The file that is served, and its first content.
-struct Source<'s> {
+struct ConfigSource<'s> {
     path: &'s Path,
-    file: &'s LocalFile,
+    file: &'s LocalConfigFile,
     document: &'s [u8],
 }
 
 async fn serve(
-    arguments: &Arguments,
-    source: Source<'_>,
-    overrides: Overrides,
-) -> anyhow::Result<Ended> {
-    let Source {
+    arguments: &RunArgs,
+    source: ConfigSource<'_>,
+    overrides: ConfigOverrides,
+) -> anyhow::Result<RunOutcome> {
+    let ConfigSource {
         path,
         file,
         document,
     } = source;
-    let mut signals = Signals::new()?;
+    let mut signals = ShutdownSignals::new()?;
     let mut hangups = signal(SignalKind::hangup())?;
-    let mut listen = address_of(Some(&overrides.apply(document)));
+    let mut listen = listen_address(Some(&overrides.apply(document)));
     // As in KrakenD, `-p 0` leaves the port to the file.
     let port = arguments.port.filter(|port| *port != 0);
     if let Some(port) = port {
         listen.set_port(port);
     }
-    let work_dir = WorkDir::make(arguments.gateway)?;
-    let kind = arguments.gateway.with(arguments.krakend_bin.as_deref());
+    let work_dir = TempWorkDir::create(arguments.gateway)?;
+    let kind = arguments
+        .gateway
+        .with_binary(arguments.krakend_bin.as_deref());
     let mut options = RuntimeOptions::new(kind, listen, work_dir.0.clone());
     options.krakend_path.clone_from(&arguments.krakend_bin);
     options.revocations = Some(path.with_added_extension("revoked-tokens"));
-    options.drain_timeout = GRACE;
+    options.drain_timeout = SHUTDOWN_GRACE;
     options.connection_limits = arguments.limits.install();
-    options.proxy_protocol_from = crate::settings::networks(&arguments.proxy_protocol_from)?;
+    options.proxy_protocol_from = crate::settings::parse_networks(&arguments.proxy_protocol_from)?;
     options.overrides = overrides;
     options.queues_until_configured = true;
-    options.moves = match port {
-        Some(_) => Moves::Ip,
-        None => Moves::Everything,
+    options.rebind = match port {
+        Some(_) => RebindPolicy::IpOnly,
+        None => RebindPolicy::IpAndPort,
     };
     let gateway = runtime::start(options).await?;
     file.log_warnings(gateway.as_ref());
@@ -199,7 +206,10 @@ async fn serve(
         Ok(_) => {}
         Err(ApplyError::Refused(refusal)) => {
             gateway.shutdown(Duration::ZERO).await;
-            return Ok(Ended::Refused(naming(path, &refusal.text)));
+            return Ok(RunOutcome::Refused(replace_candidate_path(
+                path,
+                &refusal.text,
+            )));
         }
         Err(error) => return Err(error.into()),
     }
@@ -220,20 +230,20 @@ async fn serve(
             tokio::time::sleep(delay).await;
         }
         tracing::info!("{name}: ending");
-        gateway.shutdown(GRACE).await;
+        gateway.shutdown(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
         () = stopping => {}
-        _ = signals.again() => anyhow::bail!("a second signal: stopped immediately"),
+        _ = signals.next_distinct() => anyhow::bail!("a second signal: stopped immediately"),
     }
-    Ok(Ended::AsAsked)
+    Ok(RunOutcome::Stopped)
 }
 
 /// Where a KrakenD's files are while this runs: a directory of our own, because what lies in it is cleared.
-struct WorkDir(PathBuf);
+struct TempWorkDir(PathBuf);
 
-impl WorkDir {
-    fn make(gateway: GatewayChoice) -> anyhow::Result<Self> {
+impl TempWorkDir {
+    fn create(gateway: GatewayChoice) -> anyhow::Result<Self> {
         let name = format!("krakend-node-{:016x}", rand::random::<u64>());
         let path = std::env::temp_dir().join(name);
         // The embedded gateway has no files, and may run on a read-only root.
@@ -248,18 +258,18 @@ impl WorkDir {
     }
 }
 
-impl Drop for WorkDir {
+impl Drop for TempWorkDir {
     fn drop(&mut self) {
         runtime::kill_gateways(&self.0);
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-fn unreadable(path: &Path, reason: &str) -> ExitCode {
+fn report_parse_error(path: &Path, reason: &str) -> ExitCode {
     print_stderr!(
         "ERROR parsing the configuration file:\t'{}': {}",
         path.display(),
         redact(reason)
     );
-    ExitCode::from(KRAKEND_USAGE)
+    ExitCode::from(EXIT_KRAKEND_USAGE)
 }

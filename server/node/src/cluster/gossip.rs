@@ -13,29 +13,29 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use crate::clock;
-use crate::settings::Settings;
-use crate::store::{GossipKeys, Store, StoreError};
+use crate::settings::NodeSettings;
+use crate::store::{GossipKeys, NodeStore, StoreError};
 
 /// How often members are remembered and names resolved anew.
-const UPKEEP: Duration = Duration::from_secs(5);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SEEDS: usize = 64;
 
 /// This node's place in the gossip pool.
 #[derive(Clone)]
-pub struct Membership {
+pub struct GossipMembership {
     gossip: GossipHandle,
     /// The managers' addresses from the session. A seed may be a balancer that passes no UDP.
     managers: watch::Sender<Vec<String>>,
     /// Ends the upkeep with the last clone.
-    _upkeep: Arc<DropGuard>,
+    _maintenance: Arc<DropGuard>,
 }
 
-impl Membership {
+impl GossipMembership {
     /// Joins the pool; `managers` are those that are known beside the seeds. Everything that fails may work at another
     /// attempt.
     pub async fn start(
-        settings: &Settings,
-        store: &Arc<Store>,
+        settings: &NodeSettings,
+        store: &Arc<NodeStore>,
         id: Uuid,
         keys: &GossipKeys,
         managers: &[String],
@@ -43,9 +43,9 @@ impl Membership {
         let ring = keys
             .ring()
             .ok_or_else(|| anyhow::anyhow!("the stored gossip keys are damaged"))?;
-        let mut others = [&settings.seeds[..], managers].concat();
-        others.extend(store.members().iter().map(ToString::to_string));
-        let (socket, locator, advertise) = open(settings, &others).await?;
+        let mut peers = [&settings.seeds[..], managers].concat();
+        peers.extend(store.members().iter().map(ToString::to_string));
+        let (socket, locator, advertise) = open_socket(settings, &peers).await?;
         let gossip = GossipHandle::start(
             socket,
             advertise,
@@ -59,23 +59,23 @@ impl Membership {
         gossip.restore_down_members(&store.lost_members(clock::wall_ms()));
         gossip.join(&store.members());
         let stop = CancellationToken::new();
-        let (managers, learned) = watch::channel(managers.to_vec());
-        let work = upkeep(
+        let (managers, manager_updates) = watch::channel(managers.to_vec());
+        let work = maintain(
             gossip.clone(),
             locator,
             settings.seeds.clone(),
-            learned,
+            manager_updates,
             store.clone(),
         );
         tokio::spawn(stop.clone().run_until_cancelled_owned(work));
         Ok(Self {
             gossip,
             managers,
-            _upkeep: Arc::new(stop.drop_guard()),
+            _maintenance: Arc::new(stop.drop_guard()),
         })
     }
 
-    pub fn learn_managers(&self, managers: &[String]) {
+    pub fn update_managers(&self, managers: &[String]) {
         if *self.managers.borrow() != managers {
             self.managers.send_replace(managers.to_vec());
         }
@@ -96,41 +96,41 @@ impl Membership {
 
 /// Resolves the seeds anew, tells an address that has changed, and remembers who is there, so that the pool is found again
 /// when all seeds are gone.
-async fn upkeep(
+async fn maintain(
     gossip: GossipHandle,
     locator: AdvertiseResolver,
     seeds: Vec<String>,
-    mut learned: watch::Receiver<Vec<String>>,
-    store: Arc<Store>,
+    mut manager_updates: watch::Receiver<Vec<String>>,
+    store: Arc<NodeStore>,
 ) {
-    let mut remembered = Remembered::by(&store);
+    let mut persisted = PersistedMembers::load(&store);
     loop {
-        let mut managers = learned.borrow_and_update().clone();
+        let mut managers = manager_updates.borrow_and_update().clone();
         managers.extend(gossip.hint().borrow().managers.iter().cloned());
         managers.sort();
         managers.dedup();
-        let mut found = resolve(&[&seeds[..], &managers].concat()).await;
-        found.truncate(MAX_SEEDS / 2);
-        gossip.join(&found);
-        if let Err(error) = remembered.write(&gossip, &store) {
+        let mut resolved = resolve(&[&seeds[..], &managers].concat()).await;
+        resolved.truncate(MAX_SEEDS / 2);
+        gossip.join(&resolved);
+        if let Err(error) = persisted.write(&gossip, &store) {
             tracing::warn!("cannot save the gossip members: {error}");
         }
         tokio::select! {
-            () = tokio::time::sleep(UPKEEP) => {}
-            Ok(()) = learned.changed() => {}
+            () = tokio::time::sleep(MAINTENANCE_INTERVAL) => {}
+            Ok(()) = manager_updates.changed() => {}
         }
-        locator.refresh(&gossip, std::future::ready(found)).await;
+        locator.refresh(&gossip, std::future::ready(resolved)).await;
     }
 }
 
 /// What was last written for the next start: where members are that live, and who has gone down.
-struct Remembered {
+struct PersistedMembers {
     alive: Vec<SocketAddr>,
     lost: BTreeMap<Uuid, SocketAddr>,
 }
 
-impl Remembered {
-    fn by(store: &Store) -> Self {
+impl PersistedMembers {
+    fn load(store: &NodeStore) -> Self {
         Self {
             alive: store.members(),
             lost: addresses(&store.lost_members(clock::wall_ms())),
@@ -138,7 +138,7 @@ impl Remembered {
     }
 
     /// Writes what has changed.
-    fn write(&mut self, gossip: &GossipHandle, store: &Store) -> Result<(), StoreError> {
+    fn write(&mut self, gossip: &GossipHandle, store: &NodeStore) -> Result<(), StoreError> {
         let alive = peers_to_cache(gossip.identity().id, &gossip.members(), MAX_SEEDS / 2);
         if !alive.is_empty() && alive != self.alive {
             store.set_members(&alive)?;
@@ -159,50 +159,50 @@ fn addresses(lost: &[DownMember]) -> BTreeMap<Uuid, SocketAddr> {
 }
 
 /// The socket, and under which address others reach it.
-pub(super) async fn open(
-    settings: &Settings,
-    others: &[String],
+pub(super) async fn open_socket(
+    settings: &NodeSettings,
+    peers: &[String],
 ) -> anyhow::Result<(UdpSocket, AdvertiseResolver, SocketAddr)> {
     let listen = settings.gossip_listen;
-    let opened = listen_on(listen, settings, others).await;
+    let opened = listen_on(listen, settings, peers).await;
     let Err(error) = &opened else { return opened };
-    let is_deaf = matches!(
+    let is_unreachable = matches!(
         error.downcast_ref(),
         Some(AdvertiseAddressError::NoRoute(_))
     );
     // The usual socket on a machine that has IPv6 alone: one for both hears the others.
-    if !is_deaf
+    if !is_unreachable
         || listen.ip() != Ipv4Addr::UNSPECIFIED
-        || !resolve(others).await.iter().any(SocketAddr::is_ipv6)
+        || !resolve(peers).await.iter().any(SocketAddr::is_ipv6)
     {
         return opened;
     }
-    let every = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port());
-    listen_on(every, settings, others).await.or(opened)
+    let dual_stack = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port());
+    listen_on(dual_stack, settings, peers).await.or(opened)
 }
 
 async fn listen_on(
     listen: SocketAddr,
-    settings: &Settings,
-    others: &[String],
+    settings: &NodeSettings,
+    peers: &[String],
 ) -> anyhow::Result<(UdpSocket, AdvertiseResolver, SocketAddr)> {
     let socket = UdpSocket::bind(listen).await.map_err(|error| {
         anyhow::anyhow!("cannot listen on {listen}/udp for gossip: {error}; set `gossip_listen`")
     })?;
     let locator = AdvertiseResolver::new(socket.local_addr()?, settings.gossip_advertise.clone());
-    let advertise = locator.find(None, resolve(others)).await?;
+    let advertise = locator.find(None, resolve(peers)).await?;
     Ok((socket, locator, advertise))
 }
 
 /// Where these are, as far as the resolver knows.
 async fn resolve(names: &[String]) -> Vec<SocketAddr> {
-    let mut found = Vec::new();
+    let mut resolved = Vec::new();
     for name in names {
         if let Ok(addresses) = lookup_host(name).await {
-            found.extend(addresses);
+            resolved.extend(addresses);
         }
     }
-    found
+    resolved
 }
 
 #[cfg(test)]
@@ -211,14 +211,14 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-    async fn member(id: u128) -> GossipHandle {
+    async fn start_member(id: u128) -> GossipHandle {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("bound");
         let addr = socket.local_addr().expect("an address");
         let ring = KeyRing::new(vec![PacketKey::new([1; 32])]).expect("a ring");
         let id = Uuid::from_u128(id);
-        let hasty = GossipConfig {
+        let fast_config = GossipConfig {
             probe_period_ms: 200,
             probe_timeout_ms: 50,
             pre_suspicion_ms: 100,
@@ -226,40 +226,43 @@ mod tests {
             suspect_max_ms: 200,
             ..GossipConfig::lan()
         };
-        let gossip = GossipHandle::start(socket, addr, id, MemberRole::Node, ring, hasty).await;
+        let gossip =
+            GossipHandle::start(socket, addr, id, MemberRole::Node, ring, fast_config).await;
         gossip.expect("started")
     }
 
-    async fn until(done: impl Fn() -> bool) {
+    async fn wait_until(done: impl Fn() -> bool) {
         let poll = async {
             while !done() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(LIMIT, poll).await.expect("in time");
+        tokio::time::timeout(TEST_TIMEOUT, poll)
+            .await
+            .expect("in time");
     }
 
     #[tokio::test]
     async fn a_member_that_went_down_is_known_to_the_next_run_and_forgotten_when_it_is_back() {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = Store::open(dir.path()).expect("opened");
+        let store = NodeStore::open(dir.path()).expect("opened");
         let view = |gossip: &GossipHandle| gossip.members().first().map(|it| it.state);
-        let (ours, other) = (member(1).await, member(2).await);
+        let (ours, other) = (start_member(1).await, start_member(2).await);
         ours.join(&[other.identity().addr]);
-        until(|| view(&ours) == Some(MemberState::Alive)).await;
+        wait_until(|| view(&ours) == Some(MemberState::Alive)).await;
         drop(other);
-        until(|| view(&ours) == Some(MemberState::Down)).await;
-        let mut remembered = Remembered::by(&store);
-        remembered.write(&ours, &store).expect("written");
+        wait_until(|| view(&ours) == Some(MemberState::Down)).await;
+        let mut persisted = PersistedMembers::load(&store);
+        persisted.write(&ours, &store).expect("written");
         drop(ours);
 
-        let ours = member(1).await;
+        let ours = start_member(1).await;
         ours.restore_down_members(&store.lost_members(clock::wall_ms()));
         assert_eq!(view(&ours), Some(MemberState::Down));
-        let back = member(2).await;
+        let back = start_member(2).await;
         back.join(&[ours.identity().addr]);
-        until(|| view(&ours) == Some(MemberState::Alive)).await;
-        remembered.write(&ours, &store).expect("written");
+        wait_until(|| view(&ours) == Some(MemberState::Alive)).await;
+        persisted.write(&ours, &store).expect("written");
         assert_eq!(store.lost_members(clock::wall_ms()), []);
     }
 }

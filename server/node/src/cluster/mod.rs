@@ -1,11 +1,11 @@
 //! Finding the leader and following it.
 
-mod back_off;
+mod backoff;
 mod gossip;
-mod outside;
-mod route;
+mod manager_selector;
+mod member_query;
 
-pub use back_off::BackOff;
-pub use gossip::Membership;
-pub use outside::ask_remembered;
-pub use route::{Route, should_move};
+pub use backoff::RetryBackoff;
+pub use gossip::GossipMembership;
+pub use manager_selector::{ManagerSelector, has_newer_leader};
+pub use member_query::query_known_members;

@@ -9,7 +9,7 @@ const MIN_DISTINCTIVE_BYTES: usize = 8;
 
 /// An edit cannot be separated from this node's values.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RestoreError {
+pub(crate) enum TemplateRestoreError {
     #[error("the edited file is not JSON")]
     NotJson,
     #[error(
@@ -24,20 +24,20 @@ pub(crate) enum RestoreError {
 
 /// The values that rendering changed in a template that is JSON itself. It has no `Debug`, because it holds secrets.
 #[derive(Default)]
-pub(crate) struct Substitutions {
+pub(crate) struct TemplateSubstitutions {
     /// By JSON pointer.
-    strings: BTreeMap<String, Substitution>,
+    strings: BTreeMap<String, StringSubstitution>,
     /// The values that must not be published.
     values: BTreeSet<String>,
     is_restructured: bool,
 }
 
-struct Substitution {
-    written: String,
+struct StringSubstitution {
+    template_text: String,
     rendered: String,
 }
 
-impl Substitutions {
+impl TemplateSubstitutions {
     /// Compares `template` with its rendering on a node that has these `secrets` and these values in its `environment`.
     pub fn new(
         template: &str,
@@ -67,9 +67,9 @@ impl Substitutions {
     fn compare(&mut self, template: &Value, rendered: &Value, pointer: &str) {
         match (template, rendered) {
             _ if template == rendered => {}
-            (Value::String(written), Value::String(rendered)) => {
-                let substitution = Substitution {
-                    written: written.clone(),
+            (Value::String(template_text), Value::String(rendered)) => {
+                let substitution = StringSubstitution {
+                    template_text: template_text.clone(),
                     rendered: rendered.clone(),
                 };
                 self.strings.insert(pointer.to_owned(), substitution);
@@ -81,7 +81,7 @@ impl Substitutions {
             }
             (Value::Object(before), Value::Object(after)) if before.keys().eq(after.keys()) => {
                 for ((key, before), after) in before.iter().zip(after.values()) {
-                    self.compare(before, after, &child(pointer, key));
+                    self.compare(before, after, &child_pointer(pointer, key));
                 }
             }
             _ => self.is_restructured = true,
@@ -89,19 +89,20 @@ impl Substitutions {
     }
 
     /// The template that the `edited` rendering stands for.
-    pub fn restore(&self, edited: &[u8]) -> Result<Vec<u8>, RestoreError> {
+    pub fn restore(&self, edited: &[u8]) -> Result<Vec<u8>, TemplateRestoreError> {
         if self.is_restructured {
-            return Err(RestoreError::Restructured);
+            return Err(TemplateRestoreError::Restructured);
         }
-        let mut document = serde_json::from_slice(edited).map_err(|_| RestoreError::NotJson)?;
+        let mut document =
+            serde_json::from_slice(edited).map_err(|_| TemplateRestoreError::NotJson)?;
         self.restore_value(&mut document, "")?;
         Ok(format!("{document:#}\n").into_bytes())
     }
 
-    fn restore_value(&self, value: &mut Value, pointer: &str) -> Result<(), RestoreError> {
+    fn restore_value(&self, value: &mut Value, pointer: &str) -> Result<(), TemplateRestoreError> {
         match value {
-            Value::String(text) => match self.written(text, pointer) {
-                Some(written) => written.clone_into(text),
+            Value::String(text) => match self.template_text(text, pointer) {
+                Some(template_text) => template_text.clone_into(text),
                 None => self.require_public(text, pointer)?,
             },
             Value::Array(items) => {
@@ -112,7 +113,7 @@ impl Substitutions {
             Value::Object(members) => {
                 for (key, member) in members {
                     self.require_public(key, pointer)?;
-                    self.restore_value(member, &child(pointer, key))?;
+                    self.restore_value(member, &child_pointer(pointer, key))?;
                 }
             }
             _ => {}
@@ -121,26 +122,26 @@ impl Substitutions {
     }
 
     /// The template's text for a rendered string, also one that the edit has moved or copied.
-    fn written(&self, text: &str, pointer: &str) -> Option<&str> {
+    fn template_text(&self, text: &str, pointer: &str) -> Option<&str> {
         let in_place = self.strings.get(pointer).filter(|it| it.rendered == text);
         let is_distinctive = text.len() >= MIN_DISTINCTIVE_BYTES || self.values.contains(text);
         let moved = || {
             let mut all = self.strings.values();
             all.find(|it| is_distinctive && it.rendered == text)
         };
-        in_place.or_else(moved).map(|it| it.written.as_str())
+        in_place.or_else(moved).map(|it| it.template_text.as_str())
     }
 
-    fn require_public(&self, text: &str, pointer: &str) -> Result<(), RestoreError> {
+    fn require_public(&self, text: &str, pointer: &str) -> Result<(), TemplateRestoreError> {
         if self.values.iter().any(|value| text.contains(value)) {
             let pointer = pointer.to_owned();
-            return Err(RestoreError::HoldsValue { pointer });
+            return Err(TemplateRestoreError::HoldsValue { pointer });
         }
         Ok(())
     }
 }
 
-fn child(pointer: &str, key: &str) -> String {
+fn child_pointer(pointer: &str, key: &str) -> String {
     let mut pointer = pointer.to_owned();
     krakend_redact::push_token(&mut pointer, key);
     pointer
@@ -152,11 +153,15 @@ mod tests {
 
     use super::*;
 
-    const WRITTEN: &str = "/x?a={{ env `TOKEN` | b64enc }}&b={{ env `UPSTREAM` }}";
+    const TEMPLATE: &str = "/x?a={{ env `TOKEN` | b64enc }}&b={{ env `UPSTREAM` }}";
     const RENDERED: &str = "/x?a=cGx1bQ==&b=user:pear-12";
 
-    fn restore(template: &Value, rendered: &Value, edited: &Value) -> Result<Value, RestoreError> {
-        let substitutions = Substitutions::new(
+    fn restore(
+        template: &Value,
+        rendered: &Value,
+        edited: &Value,
+    ) -> Result<Value, TemplateRestoreError> {
+        let substitutions = TemplateSubstitutions::new(
             &template.to_string(),
             &rendered.to_string(),
             ["cGx1bQ==".to_owned()].into_iter(),
@@ -168,7 +173,7 @@ mod tests {
 
     #[test]
     fn actions_come_back_whole_and_an_edited_value_is_refused() {
-        let template = json!({"m": "{{ env `M` }}", "l": [WRITTEN]});
+        let template = json!({"m": "{{ env `M` }}", "l": [TEMPLATE]});
         let rendered = json!({"m": "GET", "l": [RENDERED]});
         assert_eq!(
             restore(
@@ -176,13 +181,13 @@ mod tests {
                 &rendered,
                 &json!({"m": "GET", "l": ["GET", RENDERED]})
             ),
-            Ok(json!({"m": "{{ env `M` }}", "l": ["GET", WRITTEN]}))
+            Ok(json!({"m": "{{ env `M` }}", "l": ["GET", TEMPLATE]}))
         );
         for edit in ["/y?b=user:pear-12", "/y?a=cGx1bQ=="] {
             let pointer = "/l/0".to_owned();
             assert_eq!(
                 restore(&template, &rendered, &json!({"l": [edit]})),
-                Err(RestoreError::HoldsValue { pointer })
+                Err(TemplateRestoreError::HoldsValue { pointer })
             );
         }
     }
@@ -192,7 +197,7 @@ mod tests {
         let rendered = json!({"GET": 1});
         assert_eq!(
             restore(&json!({"{{ env `M` }}": 1}), &rendered, &rendered),
-            Err(RestoreError::Restructured)
+            Err(TemplateRestoreError::Restructured)
         );
     }
 }

@@ -3,16 +3,16 @@
 //! [`Meter`] is the pure clock; [`Stored`] is the file with its signature; [`LeaseKeeper`] reads the clocks, writes the
 //! file and tells everybody when the lease has ended.
 
-mod keeper;
-#[cfg(test)]
-mod keeper_tests;
+mod expiry;
 mod meter;
 #[cfg(test)]
 mod meter_tests;
 mod stored;
-mod verdict;
+mod tracker;
+#[cfg(test)]
+mod tracker_tests;
 
-pub use keeper::{LeaseKeeper, LeaseView, Standing, span};
-pub use meter::{Meter, Reading, persist_every_ms};
-pub use stored::{BadLease, Stored};
-pub use verdict::{Cause, Verdict};
+pub use expiry::{ClockVerdict, LeaseExpiryCause};
+pub use meter::{ClockReading, LeaseMeter, persist_interval_ms};
+pub use stored::{LeaseRejectedError, StoredLease};
+pub use tracker::{LeaseStatus, LeaseTracker, LeaseView, format_duration};

@@ -3,19 +3,19 @@ use krakend_domain::Millis;
 use krakend_proto::{LeaseClaims, LeaseError};
 use serde::{Deserialize, Serialize};
 
-use super::{Meter, Reading};
+use super::{ClockReading, LeaseMeter};
 use crate::disk;
-use crate::store::sealed::{Unsealed, seal, unseal};
-use crate::store::{Enrolled, Store, StoreError};
+use crate::store::checksummed::{DecodedJson, decode_checksummed, encode_checksummed};
+use crate::store::{NodeEnrollment, NodeStore, StoreError};
 
-const FILE: &str = "lease.json";
+const LEASE_FILE: &str = "lease.json";
 
 /// A lease as it lies on disk, readable by its owner only: `lease.json`.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredLease {
     claims: Vec<u8>,
     signature: Vec<u8>,
-    pub meter: Meter,
+    pub meter: LeaseMeter,
     /// When its end was noticed, by the wall clock.
     pub ended_wall_ms: Option<Millis>,
 }
@@ -23,7 +23,7 @@ pub struct Stored {
 /// As programs wrote it that charged by the time of receipt.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct First {
+struct LegacyStoredLease {
     claims: Vec<u8>,
     signature: Vec<u8>,
     boot_id: String,
@@ -32,7 +32,7 @@ struct First {
 
 /// A lease that is not accepted; the one before stays.
 #[derive(Debug, thiserror::Error)]
-pub enum BadLease {
+pub enum LeaseRejectedError {
     #[error("the lease is not signed by this group")]
     Signature,
     #[error(transparent)]
@@ -45,9 +45,9 @@ pub enum BadLease {
     Store(#[from] StoreError),
 }
 
-impl Stored {
+impl StoredLease {
     /// A lease as it came.
-    pub fn new(claims: &[u8], signature: &[u8], meter: Meter) -> Self {
+    pub fn new(claims: &[u8], signature: &[u8], meter: LeaseMeter) -> Self {
         Self {
             claims: claims.to_vec(),
             signature: signature.to_vec(),
@@ -58,8 +58,8 @@ impl Stored {
 
     /// The lease of an earlier run; `None` when there is none. A file that cannot be read is an error: it may have been
     /// valid, but nobody can know.
-    pub fn load(store: &Store, now: &Reading) -> Result<Option<Self>, StoreError> {
-        let path = store.path(FILE);
+    pub fn load(store: &NodeStore, now: &ClockReading) -> Result<Option<Self>, StoreError> {
+        let path = store.path(LEASE_FILE);
         let Some(bytes) = disk::read(&path)? else {
             return Ok(None);
         };
@@ -67,56 +67,57 @@ impl Stored {
             path: path.display().to_string(),
             reason,
         };
-        match unseal(&bytes).map_err(malformed)? {
-            Unsealed::Whole(stored) => Ok(Some(stored)),
-            Unsealed::Unproved(value) => {
-                let first = serde_json::from_value::<First>(value);
-                let first = first.map_err(|error| malformed(error.to_string()))?;
-                Ok(Some(first.convert(now)))
+        match decode_checksummed(&bytes).map_err(malformed)? {
+            DecodedJson::Verified(stored) => Ok(Some(stored)),
+            DecodedJson::Unverified(value) => {
+                let legacy = serde_json::from_value::<LegacyStoredLease>(value);
+                let legacy = legacy.map_err(|error| malformed(error.to_string()))?;
+                Ok(Some(legacy.migrate(now)))
             }
         }
     }
 
     /// Returns after it is on disk.
-    pub fn save(&self, store: &Store) -> Result<(), StoreError> {
+    pub fn save(&self, store: &NodeStore) -> Result<(), StoreError> {
         // Numbers and strings only: this cannot fail.
-        let bytes = seal(self).unwrap_or_default();
-        Ok(disk::write(&store.path(FILE), &bytes)?)
+        let bytes = encode_checksummed(self).unwrap_or_default();
+        Ok(disk::write(&store.path(LEASE_FILE), &bytes)?)
     }
 
     /// What is gone already is no error.
-    pub fn remove(store: &Store) -> Result<(), StoreError> {
-        Ok(disk::remove(&store.path(FILE))?)
+    pub fn remove(store: &NodeStore) -> Result<(), StoreError> {
+        Ok(disk::remove(&store.path(LEASE_FILE))?)
     }
 
     /// What it promises, once it has proved to be for this node and of this group.
-    pub fn verify(&self, enrolled: &Enrolled) -> Result<LeaseClaims, BadLease> {
-        let signature = Signature::from_slice(&self.signature).map_err(|_| BadLease::Signature)?;
-        let signed = enrolled.lease_keys().iter().any(|key| {
+    pub fn verify(&self, enrollment: &NodeEnrollment) -> Result<LeaseClaims, LeaseRejectedError> {
+        let signature =
+            Signature::from_slice(&self.signature).map_err(|_| LeaseRejectedError::Signature)?;
+        let signed = enrollment.lease_keys().iter().any(|key| {
             let key = VerifyingKey::from_bytes(key);
             key.is_ok_and(|key| key.verify_strict(&self.claims, &signature).is_ok())
         });
         if !signed {
-            return Err(BadLease::Signature);
+            return Err(LeaseRejectedError::Signature);
         }
-        let claims = LeaseClaims::parse(&self.claims, &enrolled.node_id.to_string())?;
+        let claims = LeaseClaims::parse(&self.claims, &enrollment.node_id.to_string())?;
         #[cfg(feature = "planted-bugs")]
         let claims = LeaseClaims {
             duration_ms: crate::planted::believed_ms(claims.duration_ms),
             ..claims
         };
-        let Some(group) = &enrolled.group else {
+        let Some(group) = &enrollment.group else {
             return Ok(claims);
         };
         if claims.epoch < group.epoch {
-            return Err(BadLease::OlderEpoch {
+            return Err(LeaseRejectedError::OlderEpoch {
                 given: claims.epoch,
                 held: group.epoch,
             });
         }
         // A restore or a recovery makes another group of it, always with a newer epoch.
         if claims.epoch == group.epoch && claims.group_id != group.id {
-            return Err(BadLease::OtherGroup {
+            return Err(LeaseRejectedError::OtherGroup {
                 given: claims.group_id,
                 ours: group.id.clone(),
             });
@@ -125,18 +126,18 @@ impl Stored {
     }
 }
 
-impl First {
-    fn convert(self, now: &Reading) -> Stored {
+impl LegacyStoredLease {
+    fn migrate(self, now: &ClockReading) -> StoredLease {
         let issued_ms = serde_json::from_slice::<LeaseClaims>(&self.claims);
         let issued_ms = issued_ms.map_or(0, |claims| claims.issued_ms);
         let age_ms = match self.boot_id == now.boot_id {
             true => now.boot_ms.saturating_sub(self.received_boot_ms),
             false => now.wall_ms.saturating_sub(issued_ms),
         };
-        Stored::new(
+        StoredLease::new(
             &self.claims,
             &self.signature,
-            Meter::begin(age_ms, now.clone()),
+            LeaseMeter::new(age_ms, now.clone()),
         )
     }
 }

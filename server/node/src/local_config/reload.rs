@@ -5,15 +5,15 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use krakend_gateway::{CheckStrictness, check, dropped_protections};
 
-use super::{LoadError, LocalConfig};
+use super::{ConfigLoadError, LocalConfig};
 use crate::disk;
-use crate::runtime::{ApplyError, EngineKind, Runtime};
+use crate::runtime::{ApplyError, EngineKind, GatewayRuntime};
 
 /// A reload that was not carried out.
 #[derive(Debug, thiserror::Error)]
 enum ReloadError {
     #[error(transparent)]
-    Load(#[from] LoadError),
+    Load(#[from] ConfigLoadError),
     #[error("{}\nto serve it all the same, restart the gateway", .0.join("\n"))]
     Unsafe(Vec<String>),
     #[error(transparent)]
@@ -21,13 +21,13 @@ enum ReloadError {
 }
 
 /// A configuration file, with the content that was last loaded from it.
-pub struct LocalFile {
+pub struct LocalConfigFile {
     path: PathBuf,
     krakend: Option<PathBuf>,
     current: RwLock<Option<Arc<LocalConfig>>>,
 }
 
-impl LocalFile {
+impl LocalConfigFile {
     /// `krakend` is the program that renders functions which this one lacks.
     pub(crate) fn new(path: PathBuf, krakend: Option<PathBuf>) -> Self {
         Self {
@@ -43,14 +43,14 @@ impl LocalFile {
     }
 
     /// The first load. Like KrakenD, it accepts what a reload would refuse.
-    pub(crate) fn load(&self) -> Result<Arc<LocalConfig>, LoadError> {
+    pub(crate) fn load(&self) -> Result<Arc<LocalConfig>, ConfigLoadError> {
         let config = Arc::new(self.read()?);
         self.set_current(config.clone());
         Ok(config)
     }
 
     /// Logs what is doubtful in the current content, for the gateway that `runtime` runs.
-    pub(crate) fn log_warnings(&self, runtime: &dyn Runtime) {
+    pub(crate) fn log_warnings(&self, runtime: &dyn GatewayRuntime) {
         if let Some(config) = self.current() {
             let document = runtime.overrides().apply(&config.document);
             config.log_warnings(&self.path, &check(&document, strictness(runtime)));
@@ -58,10 +58,10 @@ impl LocalFile {
     }
 
     /// Serves the file as it is at this moment. If that fails, the gateway keeps its configuration.
-    pub(crate) async fn reload(&self, runtime: &dyn Runtime) {
+    pub(crate) async fn reload(&self, runtime: &dyn GatewayRuntime) {
         // Standard input can be read only once.
         if krakend_settings::is_stdio(&self.path) {
-            return crate::node::renew_certificates(runtime).await;
+            return crate::node::reload_certificates(runtime).await;
         }
         let file = self.path.display();
         match self.try_reload(runtime).await {
@@ -70,7 +70,7 @@ impl LocalFile {
                 tracing::info!("reloaded {file}");
             }
             Err(error) => {
-                let reason = naming(&self.path, &error.to_string());
+                let reason = replace_candidate_path(&self.path, &error.to_string());
                 tracing::error!(
                     "cannot reload {file}, keeping the previous configuration: {reason}"
                 );
@@ -78,14 +78,14 @@ impl LocalFile {
         }
     }
 
-    async fn try_reload(&self, runtime: &dyn Runtime) -> Result<(), ReloadError> {
+    async fn try_reload(&self, runtime: &dyn GatewayRuntime) -> Result<(), ReloadError> {
         let config = self.read()?;
         let regressions = self.regressions(&config, runtime);
         if !regressions.is_empty() {
             return Err(ReloadError::Unsafe(regressions));
         }
         runtime
-            .rehearse(runtime.kind().engine(), &config.document)
+            .dry_run(runtime.kind().engine(), &config.document)
             .await?;
         // A KrakenD keeps its process for the same document, and would not read changed scripts or key sets.
         let is_same = self
@@ -101,7 +101,7 @@ impl LocalFile {
     }
 
     /// The gaps and ineffective protections of `next` that the current content does not have.
-    fn regressions(&self, next: &LocalConfig, runtime: &dyn Runtime) -> Vec<String> {
+    fn regressions(&self, next: &LocalConfig, runtime: &dyn GatewayRuntime) -> Vec<String> {
         let current = self.current();
         let known_gaps = current.as_ref().map_or(&[][..], |it| &it.gaps);
         // Line numbers move with every edit, so gaps are matched by file and kind, each at most once.
@@ -134,8 +134,8 @@ impl LocalFile {
         reasons
     }
 
-    fn read(&self) -> Result<LocalConfig, LoadError> {
-        disk::aside(|| LocalConfig::load(&self.path, self.krakend.as_deref()))
+    fn read(&self) -> Result<LocalConfig, ConfigLoadError> {
+        disk::run_blocking(|| LocalConfig::load(&self.path, self.krakend.as_deref()))
     }
 
     fn set_current(&self, config: Arc<LocalConfig>) {
@@ -143,7 +143,7 @@ impl LocalFile {
     }
 }
 
-fn strictness(runtime: &dyn Runtime) -> CheckStrictness {
+fn strictness(runtime: &dyn GatewayRuntime) -> CheckStrictness {
     match runtime.kind().engine() {
         EngineKind::Embedded => CheckStrictness::Strict,
         EngineKind::Krakend => CheckStrictness::Lenient,
@@ -151,18 +151,20 @@ fn strictness(runtime: &dyn Runtime) -> CheckStrictness {
 }
 
 /// KrakenD's words about a file. It was shown a copy, which nobody knows who has not written this.
-pub(crate) fn naming(path: &Path, words: &str) -> String {
-    let (mut named, mut rest) = (String::new(), words);
-    while let Some(at) = rest.find("/gateway-candidate-") {
-        let before = &rest[..at];
+pub(crate) fn replace_candidate_path(path: &Path, message: &str) -> String {
+    let (mut output, mut rest) = (String::new(), message);
+    while let Some(index) = rest.find("/gateway-candidate-") {
+        let before = &rest[..index];
         let begins = ["'", ": "].map(|mark| before.rfind(mark).map(|found| found + mark.len()));
         let begin = begins.into_iter().flatten().max().unwrap_or(0);
-        let length = rest[at..].find(".json").map(|found| found + ".json".len());
-        named.push_str(&rest[..begin]);
-        named.push_str(&path.display().to_string());
-        rest = &rest[at + length.unwrap_or(rest.len() - at)..];
+        let length = rest[index..]
+            .find(".json")
+            .map(|found| found + ".json".len());
+        output.push_str(&rest[..begin]);
+        output.push_str(&path.display().to_string());
+        rest = &rest[index + length.unwrap_or(rest.len() - index)..];
     }
-    named + rest
+    output + rest
 }
 
 #[cfg(test)]
@@ -170,15 +172,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn krakend_s_words_name_the_file_that_was_given() {
-        let words = |file: &str| {
+    fn krakend_s_message_names_the_file_that_was_given() {
+        let message = |file: &str| {
             format!(
                 "Parsing configuration file: {file}\nERROR parsing the configuration file:\t'{file}': EOF"
             )
         };
-        let shown = words("/tmp/a b/gateway-candidate-12.json");
-        let named = naming(Path::new("/etc/krakend.json"), &shown);
-        assert_eq!(named, words("/etc/krakend.json"));
-        assert_eq!(naming(Path::new("/a"), "no file"), "no file");
+        let original = message("/tmp/a b/gateway-candidate-12.json");
+        let output = replace_candidate_path(Path::new("/etc/krakend.json"), &original);
+        assert_eq!(output, message("/etc/krakend.json"));
+        assert_eq!(
+            replace_candidate_path(Path::new("/a"), "no file"),
+            "no file"
+        );
     }
 }

@@ -4,23 +4,23 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::applier::Applier;
-use crate::local_config::{LoadError, LocalFile};
-use crate::runtime::Runtime;
-use crate::settings::Settings;
+use crate::applier::OrderApplier;
+use crate::local_config::{ConfigLoadError, LocalConfigFile};
+use crate::runtime::GatewayRuntime;
+use crate::settings::NodeSettings;
 
 /// A node that has managers starts without a file that it cannot render or convert, because it may have a version to serve.
-pub(super) fn local_file(settings: &Settings) -> anyhow::Result<Option<Arc<LocalFile>>> {
+pub(super) fn local_file(settings: &NodeSettings) -> anyhow::Result<Option<Arc<LocalConfigFile>>> {
     let Some(path) = &settings.config else {
         return Ok(None);
     };
-    let file = LocalFile::new(path.clone(), settings.krakend_bin.clone());
+    let file = LocalConfigFile::new(path.clone(), settings.krakend_bin.clone());
     if let Err(error) = file.load() {
         let message = format!(
             "the configuration {} cannot be read: {error}",
             path.display()
         );
-        if settings.seeds.is_empty() || matches!(error, LoadError::Read(_)) {
+        if settings.seeds.is_empty() || matches!(error, ConfigLoadError::Read(_)) {
             anyhow::bail!(message);
         }
         tracing::error!("{message}");
@@ -30,10 +30,10 @@ pub(super) fn local_file(settings: &Settings) -> anyhow::Result<Option<Arc<Local
 
 /// For a node that has no version to serve.
 pub(super) async fn serve_local(
-    runtime: &dyn Runtime,
-    applier: &Arc<Applier>,
+    runtime: &dyn GatewayRuntime,
+    applier: &Arc<OrderApplier>,
     local: Option<&[u8]>,
-    settings: &Settings,
+    settings: &NodeSettings,
 ) -> anyhow::Result<()> {
     let is_pod = settings.ephemeral && !settings.seeds.is_empty();
     let Some(document) = local.filter(|it| !(is_pod && is_placeholder(it))) else {
@@ -72,12 +72,12 @@ fn is_placeholder(document: &[u8]) -> bool {
     let Ok(Value::Object(members)) = serde_json::from_slice(document) else {
         return false;
     };
-    let is_work = |key: &str| {
+    let is_workload_key = |key: &str| {
         ["endpoints", "async_agent"]
             .iter()
             .any(|it| key.eq_ignore_ascii_case(it))
     };
-    !members
-        .iter()
-        .any(|(key, value)| is_work(key) && value.as_array().is_none_or(|it| !it.is_empty()))
+    !members.iter().any(|(key, value)| {
+        is_workload_key(key) && value.as_array().is_none_or(|it| !it.is_empty())
+    })
 }

@@ -5,43 +5,43 @@ use std::sync::Arc;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
-use crate::applier::Applier;
-use crate::local_config::LocalFile;
-use crate::notify::Notifier;
-use crate::runtime::Runtime;
+use crate::applier::OrderApplier;
+use crate::local_config::LocalConfigFile;
+use crate::notify::SystemdNotifier;
+use crate::runtime::GatewayRuntime;
 
 /// What there is to read anew.
-pub(super) struct Reload {
-    pub(super) local: Option<Arc<LocalFile>>,
-    pub(super) notifier: Arc<Notifier>,
-    pub(super) runtime: Arc<dyn Runtime>,
-    pub(super) applier: Arc<Applier>,
+pub(super) struct SighupHandler {
+    pub(super) local: Option<Arc<LocalConfigFile>>,
+    pub(super) notifier: Arc<SystemdNotifier>,
+    pub(super) runtime: Arc<dyn GatewayRuntime>,
+    pub(super) applier: Arc<OrderApplier>,
     /// The next session with a manager begins, with the certificate as it is on disk.
-    pub(super) session: watch::Sender<()>,
+    pub(super) reconnect: watch::Sender<()>,
     pub(super) has_managers: bool,
 }
 
-impl Reload {
+impl SighupHandler {
     /// Reads with each signal, until it is dropped.
     pub(super) async fn run(self, mut hangups: Signal) {
         while hangups.recv().await.is_some() {
             self.notifier.reloading();
             tracing::info!("SIGHUP: reloading certificates and the local configuration");
-            self.session.send_replace(());
+            self.reconnect.send_replace(());
             match &self.local {
                 // What a fleet publishes is newer than what the machine came with.
                 Some(file) if self.applier.may_serve_local(self.has_managers) => {
                     file.reload(self.runtime.as_ref()).await
                 }
-                _ => renew_certificates(self.runtime.as_ref()).await,
+                _ => reload_certificates(self.runtime.as_ref()).await,
             }
             self.notifier.ready();
         }
     }
 }
 
-pub(crate) async fn renew_certificates(runtime: &dyn Runtime) {
-    if let Err(error) = runtime.renew_certificates().await {
+pub(crate) async fn reload_certificates(runtime: &dyn GatewayRuntime) {
+    if let Err(error) = runtime.reload_certificates().await {
         tracing::error!("the gateway keeps its previous certificates: {error}");
     }
 }

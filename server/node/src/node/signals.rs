@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Signals closer together are one stop.
-const SAME_STOP: Duration = Duration::from_secs(1);
+const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long a gateway keeps serving, without being ready, after this signal. An orchestrator sends SIGTERM while balancers still
 /// send new connections; a person at a terminal sends SIGINT.
@@ -16,12 +16,12 @@ pub fn shutdown_delay(signal: &str, configured: Duration) -> Option<Duration> {
 }
 
 /// SIGTERM and SIGINT.
-pub struct Signals {
+pub struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     pub fn new() -> anyhow::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -37,11 +37,11 @@ impl Signals {
     }
 
     /// The next one that somebody means: a single stop may come twice, to the process and to its group.
-    pub async fn again(&mut self) -> &'static str {
+    pub async fn next_distinct(&mut self) -> &'static str {
         let first = Instant::now();
         loop {
             let name = self.next().await;
-            if first.elapsed() >= SAME_STOP {
+            if first.elapsed() >= DEBOUNCE_WINDOW {
                 return name;
             }
         }

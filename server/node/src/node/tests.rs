@@ -13,31 +13,31 @@ use krakend_domain::Digest;
 use krakend_proto::{LeaseClaims, node as wire};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use tokio::runtime::{Builder, Runtime as Tokio};
+use tokio::runtime::{Builder, Runtime as TokioRuntime};
 
 use super::*;
 use crate::disk::hanging::hang;
 use crate::runtime::EngineKind;
-use crate::settings::{GatewayChoice, Partial};
-use crate::store::{Enrolled, LastGood, enrolled_as};
+use crate::settings::{GatewayChoice, PartialSettings};
+use crate::store::{LastGoodVersion, NodeEnrollment, test_enrollment};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT: &[u8] = br#"{"version": 3, "endpoints": []}"#;
 
 /// A data directory with a version to serve and a lease that is written every second.
-fn prepare(directory: &Path) {
-    let store = Arc::new(Store::open(directory).expect("opened"));
+fn prepare_data_dir(directory: &Path) {
+    let store = Arc::new(NodeStore::open(directory).expect("opened"));
     let key = SigningKey::from_bytes(&[3; 32]);
-    let enrolled = Enrolled {
+    let enrollment = NodeEnrollment {
         lease_verifying_key: key.verifying_key().to_bytes(),
-        ..enrolled_as(7)
+        ..test_enrollment(7)
     };
-    let mut identity = store.take_up_identity().expect("made");
-    identity.enrolled = Some(enrolled.clone());
+    let mut identity = store.load_identity().expect("made");
+    identity.enrolled = Some(enrollment.clone());
     store.set_identity(&identity).expect("written");
     let claims = LeaseClaims {
         group_id: "g".into(),
-        node_id: enrolled.node_id.to_string(),
+        node_id: enrollment.node_id.to_string(),
         level: "enterprise".into(),
         max_nodes: 50,
         features: vec![],
@@ -51,12 +51,12 @@ fn prepare(directory: &Path) {
         claims: claims.into(),
         heard_ms: 0,
     };
-    let keeper = LeaseKeeper::new(store.clone(), clock::reading);
-    let accepted = keeper.accept(&enrolled, &lease, keeper.boot_ms());
+    let tracker = LeaseTracker::new(store.clone(), clock::reading);
+    let accepted = tracker.accept(&enrollment, &lease, tracker.boot_ms());
     assert!(accepted.expect("accepted"));
     let digest = Digest(Sha256::digest(DOCUMENT).into());
     store.set_document(&digest, DOCUMENT).expect("written");
-    let good = LastGood {
+    let good = LastGoodVersion {
         epoch: 1,
         generation: 1,
         number: 7,
@@ -68,21 +68,21 @@ fn prepare(directory: &Path) {
     store.set_last_good(&good).expect("written");
 }
 
-struct Running {
+struct TestNode {
     gateway: SocketAddr,
     api: SocketAddr,
     systemd: UnixDatagram,
-    tokio: Option<Tokio>,
+    tokio: Option<TokioRuntime>,
 }
 
-impl Running {
+impl TestNode {
     fn start(directory: &Path) -> Self {
         // An address of its own, where no other test has these ports.
         static STARTED: AtomicU8 = AtomicU8::new(1);
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let ip = [127, STARTED.fetch_add(1, Ordering::Relaxed), high, low];
         let (gateway, api) = (SocketAddr::from((ip, 8080)), SocketAddr::from((ip, 7080)));
-        let flags = Partial {
+        let flags = PartialSettings {
             seed: Some(vec!["127.0.0.1:9".into()]),
             data_dir: Some(directory.into()),
             gateway: Some(GatewayChoice::Embedded),
@@ -90,20 +90,20 @@ impl Running {
             listen: Some(gateway),
             api_listen: Some(api),
             sample_period_s: Some(1),
-            ..Partial::default()
+            ..PartialSettings::default()
         };
-        let settings = Settings::load(flags, [], None).expect("settings");
+        let settings = NodeSettings::load(flags, [], None).expect("settings");
         let name = format!("krakend-node-test-{api}");
         let address = UnixAddress::from_abstract_name(&name).expect("an address");
         let systemd = UnixDatagram::bind_addr(&address).expect("bound");
-        systemd.set_read_timeout(Some(LIMIT)).expect("set");
-        let notifier = Notifier::new(Some(&format!("@{name}")), Some("200000"));
+        systemd.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
+        let notifier = SystemdNotifier::new(Some(&format!("@{name}")), Some("200000"));
         let one_thread = Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build();
         let tokio = one_thread.expect("a runtime");
-        tokio.spawn(run_watched(settings, notifier));
+        tokio.spawn(run_with_notifier(settings, notifier));
         Self {
             gateway,
             api,
@@ -113,19 +113,19 @@ impl Running {
     }
 
     /// Blocks until systemd is told this.
-    fn hear(&self, word: &str) {
+    fn wait_for_notification(&self, expected: &str) {
         let mut buffer = [0; 1_024];
-        while self.systemd.recv(&mut buffer).expect("a word") != word.len()
-            || !buffer.starts_with(word.as_bytes())
+        while self.systemd.recv(&mut buffer).expect("a word") != expected.len()
+            || !buffer.starts_with(expected.as_bytes())
         {}
     }
 
     /// Signs of life from now on: those before do not count.
-    fn lives(&self) {
+    fn assert_watchdog_pings(&self) {
         self.systemd.set_nonblocking(true).expect("set");
         while self.systemd.recv(&mut [0; 1_024]).is_ok() {}
         self.systemd.set_nonblocking(false).expect("set");
-        (0..5).for_each(|_| self.hear("WATCHDOG=1"));
+        (0..5).for_each(|_| self.wait_for_notification("WATCHDOG=1"));
     }
 
     fn status(&self) -> Value {
@@ -135,7 +135,7 @@ impl Running {
     }
 
     /// Everything that somebody outside asks a node for.
-    fn answers(&self) {
+    fn assert_responds(&self) {
         for _ in 0..20 {
             assert_eq!(get(self.gateway, "/__health").expect("traffic").0, 200);
         }
@@ -145,7 +145,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for TestNode {
     fn drop(&mut self) {
         if let Some(tokio) = self.tokio.take() {
             tokio.shutdown_background();
@@ -160,18 +160,21 @@ fn get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
         stream,
         "GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n"
     )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let code = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.into());
-    let unreadable = || std::io::Error::other(format!("no answer: {answer:?}"));
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let code = response
+        .split(' ')
+        .nth(1)
+        .and_then(|code| code.parse().ok());
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.into());
+    let unreadable = || std::io::Error::other(format!("no answer: {response:?}"));
     code.zip(body).ok_or_else(unreadable)
 }
 
-fn until(what: &str, done: impl Fn() -> bool) {
-    let began = Instant::now();
+fn wait_until(description: &str, done: impl Fn() -> bool) {
+    let started = Instant::now();
     while !done() {
-        assert!(began.elapsed() < LIMIT, "{what}");
+        assert!(started.elapsed() < TEST_TIMEOUT, "{description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -179,52 +182,52 @@ fn until(what: &str, done: impl Fn() -> bool) {
 #[test]
 fn while_the_disk_hangs_requests_health_answers_and_the_watchdog_do_not_wait_for_it() {
     let dir = tempfile::tempdir().expect("a directory");
-    prepare(dir.path());
-    let node = Running::start(dir.path());
-    node.hear("READY=1");
-    until("licensed", || node.status()["mode"] == "cluster");
+    prepare_data_dir(dir.path());
+    let node = TestNode::start(dir.path());
+    node.wait_for_notification("READY=1");
+    wait_until("licensed", || node.status()["mode"] == "cluster");
     let disk = hang(dir.path());
-    until("a sample and the lease wait for the disk", || {
-        let waiting = disk.waiting();
+    wait_until("a sample and the lease wait for the disk", || {
+        let waiting = disk.blocked_files();
         let ends = |end: &str| waiting.iter().any(|it| it.to_string_lossy().ends_with(end));
         ends(".sample") && ends("lease.json")
     });
-    node.answers();
-    node.lives();
+    node.assert_responds();
+    node.assert_watchdog_pings();
     assert_eq!(node.status()["mode"], "cluster");
-    let kept = node.status()["samples_waiting"].as_u64();
+    let spooled = node.status()["samples_waiting"].as_u64();
     drop(disk);
-    until("samples are kept again", || {
-        node.status()["samples_waiting"].as_u64() > kept
+    wait_until("samples are kept again", || {
+        node.status()["samples_waiting"].as_u64() > spooled
     });
 }
 
 #[test]
 fn a_start_on_a_hanging_disk_serves_the_last_version_and_is_licensed_once_it_is_charged() {
     let dir = tempfile::tempdir().expect("a directory");
-    prepare(dir.path());
+    prepare_data_dir(dir.path());
     let disk = hang(dir.path());
-    let node = Running::start(dir.path());
-    node.hear("READY=1");
-    node.answers();
-    node.lives();
+    let node = TestNode::start(dir.path());
+    node.wait_for_notification("READY=1");
+    node.assert_responds();
+    node.assert_watchdog_pings();
     let status = node.status();
     assert_eq!(status["applied"]["number"], 7);
     assert_eq!(status["mode"], "free", "the start is not charged yet");
     drop(disk);
-    until("licensed", || node.status()["mode"] == "cluster");
+    wait_until("licensed", || node.status()["mode"] == "cluster");
 }
 
 #[test]
-fn what_a_node_counts_before_it_has_reached_a_manager_has_its_bytes() {
+fn samples_include_response_bytes_before_a_manager_is_reached() {
     let dir = tempfile::tempdir().expect("a directory");
-    prepare(dir.path());
-    let node = Running::start(dir.path());
-    node.hear("READY=1");
-    let spool = Spool::new(&dir.path().join("statistics"));
-    until("bytes are in a sample", || {
+    prepare_data_dir(dir.path());
+    let node = TestNode::start(dir.path());
+    node.wait_for_notification("READY=1");
+    let spool = SampleSpool::new(&dir.path().join("statistics"));
+    wait_until("bytes are in a sample", || {
         get(node.gateway, "/nothing").expect("an answer");
-        spool.take_up().expect("read");
+        spool.load().expect("read");
         let batch = spool.next_batch();
         let samples = batch.into_iter().flat_map(|batch| batch.samples);
         let samples = samples.filter_map(|bytes| krakend_proto::decode_sample(&bytes).ok());
@@ -237,11 +240,11 @@ fn what_a_node_counts_before_it_has_reached_a_manager_has_its_bytes() {
 async fn a_node_starts_with_the_stored_engine_unless_its_settings_pin_the_other() {
     use EngineKind::{Embedded, Krakend};
     let dir = tempfile::tempdir().expect("a directory");
-    let (data, program) = (dir.path().join("data"), dir.path().join("krakend"));
-    std::fs::write(&program, "#!/bin/sh\necho 'KrakenD Version: 2.13.8'").expect("written");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).expect("set");
-    prepare(&data);
-    let store = Store::open(&data).expect("opened");
+    let (data, binary) = (dir.path().join("data"), dir.path().join("krakend"));
+    std::fs::write(&binary, "#!/bin/sh\necho 'KrakenD Version: 2.13.8'").expect("written");
+    std::fs::set_permissions(&binary, std::fs::Permissions::from_mode(0o700)).expect("set");
+    prepare_data_dir(&data);
+    let store = NodeStore::open(&data).expect("opened");
     let good = store.last_good().expect("read").expect("a version");
     for (setting, engine, expected) in [
         (GatewayChoice::Auto, None, Krakend),
@@ -250,16 +253,16 @@ async fn a_node_starts_with_the_stored_engine_unless_its_settings_pin_the_other(
         (GatewayChoice::Krakend, Some(Embedded), Krakend),
         (GatewayChoice::Embedded, Some(Krakend), Embedded),
     ] {
-        let stored = store.set_last_good(&LastGood { engine, ..good });
+        let stored = store.set_last_good(&LastGoodVersion { engine, ..good });
         stored.expect("written");
-        let flags = Partial {
+        let flags = PartialSettings {
             gateway: Some(setting),
-            krakend_bin: Some(program.clone()),
+            krakend_bin: Some(binary.clone()),
             listen: Some(([127, 0, 0, 1], 0).into()),
-            ..Partial::default()
+            ..PartialSettings::default()
         };
-        let settings = Settings::load(flags, [], None).expect("settings");
-        let runtime = start_gateway(&settings, (&store, &Bundles::default()), None).await;
+        let settings = NodeSettings::load(flags, [], None).expect("settings");
+        let runtime = start_gateway(&settings, (&store, &BundleResolver::default()), None).await;
         let started = runtime.expect("started").kind().engine();
         assert_eq!(started, expected, "{setting:?}, {engine:?}");
     }

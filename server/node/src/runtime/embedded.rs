@@ -7,27 +7,27 @@ use krakend_bundle::TestSpec;
 use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, ServiceConfig, parse};
 use sha2::{Digest, Sha256};
 
-use super::krakend::EngineRevoker;
-use super::{Applied, ApplyError, Refusal, specs};
-use crate::disk::aside;
+use super::krakend::EmbeddedRevokerListener;
+use super::{AppliedConfig, ApplyError, ConfigRefusedError, specs};
+use crate::disk::run_blocking;
 
 /// What the engine has while KrakenD serves: no routes and no ports.
-const NOTHING: &[u8] = br#"{"version": 3, "endpoints": []}"#;
+const EMPTY_CONFIG: &[u8] = br#"{"version": 3, "endpoints": []}"#;
 
 /// See the module.
-pub(super) struct Embedded {
+pub(super) struct EmbeddedGateway {
     engine: Engine,
-    revoker: EngineRevoker,
+    revoker: EmbeddedRevokerListener,
     digest: Mutex<Option<[u8; 32]>>,
 }
 
 /// A document that the engine's check accepts.
-pub(super) struct Read {
+pub(super) struct ValidatedConfig {
     config: Arc<ServiceConfig>,
     digest: [u8; 32],
 }
 
-impl Embedded {
+impl EmbeddedGateway {
     /// `revocations` is the file that keeps which tokens are revoked.
     pub(super) fn new(engine: Engine, revocations: Option<&Path>) -> Self {
         if let Some(file) = revocations {
@@ -35,69 +35,76 @@ impl Embedded {
         }
         Self {
             engine,
-            revoker: EngineRevoker::default(),
+            revoker: EmbeddedRevokerListener::default(),
             digest: Mutex::new(None),
         }
     }
 
     /// The engine's check.
-    pub(super) fn read(document: &[u8]) -> Result<Read, ApplyError> {
+    pub(super) fn validate(document: &[u8]) -> Result<ValidatedConfig, ApplyError> {
         match parse(document, CheckStrictness::Strict) {
-            Ok((config, _warnings)) => Ok(Read {
+            Ok((config, _warnings)) => Ok(ValidatedConfig {
                 config: Arc::new(config),
                 digest: Sha256::digest(document).into(),
             }),
             Err(report) => {
                 let errors: Vec<String> = report.errors().map(ToString::to_string).collect();
                 let text = errors.join("\n");
-                Err(Refusal { text }.into())
+                Err(ConfigRefusedError { text }.into())
             }
         }
     }
 
     /// Builds routes and layers in an engine that serves nobody.
-    pub(super) fn rehearse(document: &[u8]) -> Result<(), ApplyError> {
-        Self::trial(document).map(drop)
+    pub(super) fn dry_run(document: &[u8]) -> Result<(), ApplyError> {
+        Self::trial_engine(document).map(drop)
     }
 
-    fn trial(document: &[u8]) -> Result<Engine, ApplyError> {
-        aside(|| {
-            let trial = Engine::without_telemetry(GatewayStatistics::new());
-            trial.apply(Self::read(document)?.config).map_err(refusal)?;
-            Ok(trial)
+    fn trial_engine(document: &[u8]) -> Result<Engine, ApplyError> {
+        run_blocking(|| {
+            let trial_engine = Engine::without_telemetry(GatewayStatistics::new());
+            trial_engine
+                .apply(Self::validate(document)?.config)
+                .map_err(refusal)?;
+            Ok(trial_engine)
         })
     }
 
-    pub(super) async fn try_specs(
+    pub(super) async fn run_specs(
         document: &[u8],
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
-        let trial = Self::trial(document)?;
+        let trial = Self::trial_engine(document)?;
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0));
         let server = listener.and_then(|it| Server::from_listener(it, trial));
         let server = server.map_err(ApplyError::io("opening a port for the specs"))?;
-        Ok(specs::hold(specs, server.local_addr()).await?)
+        Ok(specs::run(specs, server.local_addr()).await?)
     }
 
     /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
-    pub(super) fn apply(&self, read: Read, ready: impl FnOnce()) -> Result<Applied, ApplyError> {
-        let applied = self.engine.apply_with(read.config, ready);
+    pub(super) fn apply(
+        &self,
+        validated: ValidatedConfig,
+        on_ready: impl FnOnce(),
+    ) -> Result<AppliedConfig, ApplyError> {
+        let applied = self.engine.apply_with(validated.config, on_ready);
         applied.map_err(refusal)?;
-        self.revoker.follow(&self.engine);
-        let rendered_digest = read.digest;
+        self.revoker.reconfigure(&self.engine);
+        let rendered_digest = validated.digest;
         *self.digest() = Some(rendered_digest);
-        Ok(Applied { rendered_digest })
+        Ok(AppliedConfig { rendered_digest })
     }
 
-    pub(super) fn restart(&self) -> Result<Applied, ApplyError> {
+    pub(super) fn restart(&self) -> Result<AppliedConfig, ApplyError> {
         let serving = self.engine.config().zip(self.rendered_digest());
         let (config, digest) = serving.ok_or(ApplyError::NoConfiguration)?;
-        self.apply(Read { config, digest }, || ())
+        self.apply(ValidatedConfig { config, digest }, || ())
     }
 
     /// Gives its configuration up, with the ports that it names. Requests that run end under it.
-    pub(super) fn give_way(&self) {
-        if let Err(error) = Self::read(NOTHING).and_then(|nothing| self.apply(nothing, || ())) {
+    pub(super) fn deactivate(&self) {
+        if let Err(error) = Self::validate(EMPTY_CONFIG).and_then(|empty| self.apply(empty, || ()))
+        {
             tracing::error!(target: "gateway", %error, "the embedded gateway keeps its ports");
         }
         *self.digest() = None;
@@ -120,7 +127,7 @@ impl Embedded {
 
 fn refusal(error: krakend_gateway::ApplyError) -> ApplyError {
     let text = error.to_string();
-    Refusal { text }.into()
+    ConfigRefusedError { text }.into()
 }
 
 #[cfg(test)]

@@ -11,64 +11,66 @@ use krakend_bundle::TestSpec;
 use krakend_gateway::{RequestHandler as _, StatisticsSnapshot};
 use tokio::sync::{Mutex, OnceCell, mpsc};
 
-use super::embedded::Embedded;
-use super::krakend::{self, Binary, Krakend, Listener};
-use super::public::PublicPort;
-use super::switch::Switch;
+use super::embedded::EmbeddedGateway;
+use super::krakend::{self, ExtraListener, KrakendBinary, KrakendGateway};
+use super::public_port::PublicPort;
+use super::switch::EngineSwitch;
 use super::{
-    Applied, ApplyError, Compared, EngineKind, Overrides, Refusal, Runtime, RuntimeChoice,
-    RuntimeKind, RuntimeOptions, StartError, needs,
+    ActiveEngine, AppliedConfig, ApplyError, ComparisonResult, ConfigOverrides, ConfigRefusedError,
+    EngineKind, EngineSelection, GatewayRuntime, RuntimeOptions, RuntimeStartError, preflight,
 };
-use crate::disk::aside;
+use crate::disk::run_blocking;
 
 /// See the module.
-pub(super) struct Host {
+pub(super) struct EngineHost {
     options: RuntimeOptions,
-    switch: Switch,
-    port: PublicPort<Switch>,
-    embedded: Embedded,
+    switch: EngineSwitch,
+    port: PublicPort<EngineSwitch>,
+    embedded: EmbeddedGateway,
     /// From when it is first wanted.
-    krakend: OnceCell<Krakend>,
+    krakend: OnceCell<KrakendGateway>,
     /// Held for each change: one at a time.
-    served: Mutex<Served>,
+    active: Mutex<ActiveEngineState>,
 }
 
 /// What a change must know of the engine that serves.
 #[derive(Default)]
-struct Served {
+struct ActiveEngineState {
     /// Of its configuration.
-    listeners: Vec<Listener>,
+    listeners: Vec<ExtraListener>,
     /// Whether somebody may have told it of revoked tokens.
-    knows_revoked: bool,
+    may_have_revocations: bool,
 }
 
-impl Served {
-    fn follow(&mut self, document: &[u8]) {
-        self.listeners = krakend::listeners_of(document);
-        self.knows_revoked |= self.listeners.iter().any(Listener::is_revoker);
+impl ActiveEngineState {
+    fn update(&mut self, document: &[u8]) {
+        self.listeners = krakend::extra_listeners(document);
+        self.may_have_revocations |= self.listeners.iter().any(ExtraListener::is_revoker);
     }
 }
 
-impl Host {
+impl EngineHost {
     /// Takes the public port and answers 503 on it. With a program, KrakenD is the engine.
     pub(super) fn start(
         options: RuntimeOptions,
-        binary: Option<Binary>,
-    ) -> Result<Self, StartError> {
-        let switch = Switch::new(match binary {
+        binary: Option<KrakendBinary>,
+    ) -> Result<Self, RuntimeStartError> {
+        let switch = EngineSwitch::new(match binary {
             Some(_) => EngineKind::Krakend,
             None => EngineKind::Embedded,
         });
-        let embedded = Embedded::new(switch.engine.clone(), options.revocations.as_deref());
+        let embedded = EmbeddedGateway::new(switch.engine.clone(), options.revocations.as_deref());
         // Before anything of a node that has the port is touched.
         let port = PublicPort::open(&options, switch.clone())?;
-        let krakend = binary.map(|binary| Krakend::start(&options, binary, &switch.door));
+        let krakend =
+            binary.map(|binary| KrakendGateway::start(&options, binary, &switch.front_proxy));
         let krakend = krakend.transpose()?;
-        let mut served = Served::default();
+        let mut active = ActiveEngineState::default();
         if krakend.is_none() {
-            served.knows_revoked = options.revocations.as_ref().is_some_and(|it| it.exists());
+            active.may_have_revocations =
+                options.revocations.as_ref().is_some_and(|it| it.exists());
         }
-        if krakend.is_none() && options.kind == RuntimeChoice::Auto {
+        if krakend.is_none() && options.kind == EngineSelection::Auto {
             // A run that was killed may have had the other engine. Mostly there is no such directory.
             let _ = krakend::clear_leftovers(&options.work_dir);
         }
@@ -78,56 +80,57 @@ impl Host {
             port,
             embedded,
             krakend: OnceCell::new_with(krakend),
-            served: Mutex::new(served),
+            active: Mutex::new(active),
         })
     }
 
     /// While it is the one that serves.
-    fn krakend(&self) -> Option<&Krakend> {
-        let serves = self.switch.position() == EngineKind::Krakend;
-        self.krakend.get().filter(|_| serves)
+    fn active_krakend(&self) -> Option<&KrakendGateway> {
+        let is_active = self.switch.active() == EngineKind::Krakend;
+        self.krakend.get().filter(|_| is_active)
     }
 
     /// As [`Runtime::apply`], for either engine.
     async fn apply_to(
         &self,
-        krakend: Option<&Krakend>,
+        krakend: Option<&KrakendGateway>,
         document: &[u8],
-    ) -> Result<Applied, ApplyError> {
+    ) -> Result<AppliedConfig, ApplyError> {
         let mut deferred = None;
-        let mut switch_port = |ready| {
+        let mut switch_port = |prepared| {
             // Queued connections are accepted only once the gateway can serve them.
             if self.port.is_queueing() {
-                deferred = Some(ready);
+                deferred = Some(prepared);
             } else {
-                self.port.take(ready);
+                self.port.commit(prepared);
             }
         };
         let applied = match krakend {
             Some(krakend) => {
-                let ready = self.port.prepare(document).await?;
-                krakend.apply(document, || switch_port(ready)).await?
+                let prepared = self.port.prepare(document).await?;
+                krakend.apply(document, || switch_port(prepared)).await?
             }
             None => {
-                let read = Embedded::read(document)?;
-                let ready = self.port.prepare(document).await?;
-                self.embedded.apply(read, || switch_port(ready))?
+                let validated = EmbeddedGateway::validate(document)?;
+                let prepared = self.port.prepare(document).await?;
+                self.embedded.apply(validated, || switch_port(prepared))?
             }
         };
-        if let Some(ready) = deferred {
-            self.port.take(ready);
+        if let Some(prepared) = deferred {
+            self.port.commit(prepared);
         }
         Ok(applied)
     }
 }
 
 #[async_trait]
-impl Runtime for Host {
-    fn kind(&self) -> RuntimeKind {
-        self.krakend().map_or(RuntimeKind::Embedded, Krakend::kind)
+impl GatewayRuntime for EngineHost {
+    fn kind(&self) -> ActiveEngine {
+        self.active_krakend()
+            .map_or(ActiveEngine::Embedded, KrakendGateway::kind)
     }
 
-    fn overrides(&self) -> &Overrides {
+    fn overrides(&self) -> &ConfigOverrides {
         &self.options.overrides
     }
 
@@ -137,94 +140,94 @@ impl Runtime for Host {
 
     async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
-        match self.krakend() {
+        match self.active_krakend() {
             Some(krakend) => krakend.check(document).await?,
-            None => drop(Embedded::read(document)?),
+            None => drop(EmbeddedGateway::validate(document)?),
         }
         self.port.check(document)
     }
 
-    fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), Refusal> {
+    fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), ConfigRefusedError> {
         match engine {
             EngineKind::Krakend => {
-                aside(|| needs::scripts(&self.options.overrides.apply(document)))
+                run_blocking(|| preflight::require_scripts(&self.options.overrides.apply(document)))
             }
             // It loads them when it builds its layers.
             EngineKind::Embedded => Ok(()),
         }
     }
 
-    async fn rehearse(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError> {
+    async fn dry_run(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
-        let krakend = self.reach(engine).await?;
-        if engine != self.switch.position() {
-            self.served.lock().await.may_leave_for(document)?;
+        let krakend = self.resolve_engine(engine).await?;
+        if engine != self.switch.active() {
+            self.active.lock().await.check_engine_change(document)?;
         }
         self.port.check(document)?;
-        aside(|| needs::files(document))?;
+        run_blocking(|| preflight::require_files(document))?;
         match krakend {
             Some(krakend) => {
-                aside(|| needs::valid_files(document))?;
-                krakend.rehearse(document).await?;
+                run_blocking(|| preflight::require_valid_files(document))?;
+                krakend.dry_run(document).await?;
             }
-            None => Embedded::rehearse(document)?,
+            None => EmbeddedGateway::dry_run(document)?,
         }
         // Held, so that no change finds one of its ports taken by this.
-        let served = self.served.lock().await;
+        let active = self.active.lock().await;
         let _public = self.port.try_address(document)?;
-        Ok(needs::ports(document, &served.listeners).await?)
+        Ok(preflight::require_free_ports(document, &active.listeners).await?)
     }
 
-    async fn try_specs(
+    async fn run_specs(
         &self,
         engine: EngineKind,
         document: &[u8],
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         let document = &self.options.overrides.apply(document);
-        match self.reach(engine).await? {
+        match self.resolve_engine(engine).await? {
             _ if specs.is_empty() => Ok(()),
-            Some(krakend) => krakend.try_specs(document, specs).await,
-            None => Embedded::try_specs(document, specs).await,
+            Some(krakend) => krakend.run_specs(document, specs).await,
+            None => EmbeddedGateway::run_specs(document, specs).await,
         }
     }
 
-    fn krakend_program(&self) -> Option<PathBuf> {
-        self.krakend().map(|it| it.program().into())
+    fn krakend_binary(&self) -> Option<PathBuf> {
+        self.active_krakend().map(|it| it.binary_path().into())
     }
 
-    async fn apply(&self, document: &[u8]) -> Result<Applied, ApplyError> {
+    async fn apply(&self, document: &[u8]) -> Result<AppliedConfig, ApplyError> {
         let document = &self.options.overrides.apply(document);
-        let mut served = self.served.lock().await;
-        let applied = self.apply_to(self.krakend(), document).await?;
-        served.follow(document);
+        let mut active = self.active.lock().await;
+        let applied = self.apply_to(self.active_krakend(), document).await?;
+        active.update(document);
         Ok(applied)
     }
 
-    async fn offers(&self, engine: EngineKind) -> Result<(), Refusal> {
-        self.reach(engine).await.map(drop)
+    async fn check_engine(&self, engine: EngineKind) -> Result<(), ConfigRefusedError> {
+        self.resolve_engine(engine).await.map(drop)
     }
 
     async fn change_engine(
         &self,
         engine: EngineKind,
         document: &[u8],
-    ) -> Result<Applied, ApplyError> {
+    ) -> Result<AppliedConfig, ApplyError> {
         let document = &self.options.overrides.apply(document);
         self.change(engine, document).await
     }
 
-    async fn restart(&self) -> Result<Applied, ApplyError> {
-        let _alone = self.served.lock().await;
-        self.port.renew().await?;
-        match self.krakend() {
+    async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
+        let _guard = self.active.lock().await;
+        self.port.reload_certificates().await?;
+        match self.active_krakend() {
             Some(krakend) => krakend.restart().await,
             None => self.embedded.restart(),
         }
     }
 
-    async fn renew_certificates(&self) -> Result<(), ApplyError> {
-        self.port.renew().await
+    async fn reload_certificates(&self) -> Result<(), ApplyError> {
+        self.port.reload_certificates().await
     }
 
     fn set_draining(&self, draining: bool) {
@@ -236,18 +239,18 @@ impl Runtime for Host {
     }
 
     fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])> {
-        self.krakend()?.rendered_file()
+        self.active_krakend()?.rendered_file()
     }
 
-    fn source_of(&self, found: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String> {
-        match self.krakend() {
-            Some(krakend) => krakend.source_of(found, source),
-            None => Ok(found),
+    fn recover_source(&self, edited: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String> {
+        match self.active_krakend() {
+            Some(krakend) => krakend.recover_source(edited, source),
+            None => Ok(edited),
         }
     }
 
     fn rendered_digest(&self) -> Option<[u8; 32]> {
-        match self.krakend() {
+        match self.active_krakend() {
             Some(krakend) => krakend.rendered_digest(),
             None => self.embedded.rendered_digest(),
         }
@@ -262,7 +265,7 @@ impl Runtime for Host {
     }
 
     async fn take_statistics(&self) -> StatisticsSnapshot {
-        if let Some(krakend) = self.krakend() {
+        if let Some(krakend) = self.active_krakend() {
             krakend.collect().await;
         }
         self.switch.statistics().take_interval()
@@ -271,21 +274,21 @@ impl Runtime for Host {
     async fn compare(
         &self,
         document: &[u8],
-        share: u8,
-    ) -> Result<mpsc::Receiver<Compared>, String> {
-        let krakend = self.krakend().ok_or(
+        percent: u8,
+    ) -> Result<mpsc::Receiver<ComparisonResult>, String> {
+        let krakend = self.active_krakend().ok_or(
             "this node runs the embedded gateway already: there is no KrakenD to compare it with",
         )?;
         let document = &self.options.overrides.apply(document);
-        krakend.compare(document, share)
+        krakend.compare(document, percent)
     }
 
     fn process_id(&self) -> Option<u32> {
-        self.krakend()?.process_id()
+        self.active_krakend()?.process_id()
     }
 
     fn restarts(&self) -> u32 {
-        self.krakend.get().map_or(0, Krakend::restarts)
+        self.krakend.get().map_or(0, KrakendGateway::restarts)
     }
 
     async fn shutdown(&self, grace: Duration) {

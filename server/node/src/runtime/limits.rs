@@ -52,14 +52,14 @@ impl LimitSettings {
     /// The allocator, caches and connections need the rest of a container's memory.
     fn buffers(&self, memory_bytes: Option<usize>) -> BufferLimits {
         let default = BufferLimits::DEFAULT;
-        let fitting = memory_bytes.map_or(usize::MAX, |it| it / 3);
+        let available = memory_bytes.map_or(usize::MAX, |it| it / 3);
         BufferLimits {
             max_body_bytes: self
                 .max_body_bytes
                 .map_or(default.max_body_bytes, NonZeroUsize::get),
             max_buffer_bytes: self
                 .max_buffer_bytes
-                .map_or(default.max_buffer_bytes.min(fitting), NonZeroUsize::get),
+                .map_or(default.max_buffer_bytes.min(available), NonZeroUsize::get),
         }
     }
 
@@ -69,17 +69,17 @@ impl LimitSettings {
         let send_timeout = self
             .send_timeout_s
             .map(|it| Duration::from_secs(it.get().into()));
-        let wanted = ConnectionLimits {
+        let requested = ConnectionLimits {
             max_connections: self
                 .max_connections
                 .map_or(default.max_connections, NonZeroUsize::get),
             send_timeout: send_timeout.unwrap_or(default.send_timeout),
         };
-        let excess = wanted.max_excess_connections().min(max_files / 8);
-        let fitting = max_files.saturating_sub(RESERVED_FILES + excess) / 2;
+        let excess = requested.max_excess_connections().min(max_files / 8);
+        let available = max_files.saturating_sub(RESERVED_FILES + excess) / 2;
         ConnectionLimits {
-            max_connections: wanted.max_connections.min(fitting.max(1)),
-            ..wanted
+            max_connections: requested.max_connections.min(available.max(1)),
+            ..requested
         }
     }
 }

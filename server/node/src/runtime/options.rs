@@ -7,11 +7,11 @@ use std::time::Duration;
 use krakend_gateway::{ConnectionLimits, TrustedNetwork};
 use thiserror::Error;
 
-use super::{EngineKind, Overrides};
+use super::{ConfigOverrides, EngineKind};
 
 /// Which gateway to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RuntimeChoice {
+pub enum EngineSelection {
     /// A real KrakenD where there is one, else the embedded engine. Only this one may change its engine.
     Auto,
     /// The real KrakenD at this path; its absence is an error.
@@ -22,22 +22,22 @@ pub enum RuntimeChoice {
 
 /// What of the public address each configuration may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moves {
+pub enum RebindPolicy {
     /// Nothing: somebody has set it.
-    Nothing,
+    Fixed,
     /// `listen_ip`, while the port is set.
-    Ip,
+    IpOnly,
     /// `listen_ip` and `port`.
-    Everything,
+    IpAndPort,
 }
 
-impl Moves {
+impl RebindPolicy {
     /// Where a gateway at `now` goes for a configuration that names `configured`.
-    pub(super) fn address(self, now: SocketAddr, configured: SocketAddr) -> SocketAddr {
+    pub(super) fn address(self, current: SocketAddr, configured: SocketAddr) -> SocketAddr {
         match self {
-            Self::Nothing => now,
-            Self::Ip => SocketAddr::new(configured.ip(), now.port()),
-            Self::Everything => configured,
+            Self::Fixed => current,
+            Self::IpOnly => SocketAddr::new(configured.ip(), current.port()),
+            Self::IpAndPort => configured,
         }
     }
 }
@@ -46,17 +46,17 @@ impl Moves {
 #[derive(Debug, Clone)]
 pub struct RuntimeOptions {
     /// Which gateway to run.
-    pub kind: RuntimeChoice,
+    pub kind: EngineSelection,
     /// The engine that `Auto` starts with, where it can.
-    pub chosen: Option<EngineKind>,
+    pub preferred_engine: Option<EngineKind>,
     /// Where `Auto` looks before the `PATH`.
     pub krakend_path: Option<PathBuf>,
     /// The public address; port 0 lets the system choose.
     pub listen: SocketAddr,
     /// What of `listen` the configurations to come may change.
-    pub moves: Moves,
+    pub rebind: RebindPolicy,
     /// Root keys that differ from what the configurations say.
-    pub overrides: Overrides,
+    pub overrides: ConfigOverrides,
     /// A directory of this runtime's own: rendered files and process records.
     pub work_dir: PathBuf,
     /// Where the embedded engine keeps which tokens are revoked; `None` for as long as it runs.
@@ -79,14 +79,14 @@ impl RuntimeOptions {
     /// The usual limits: 30 s to drain, 10 s to stop, 15 s to become healthy,
     /// 10,000 connections.
     #[must_use]
-    pub fn new(kind: RuntimeChoice, listen: SocketAddr, work_dir: PathBuf) -> Self {
+    pub fn new(kind: EngineSelection, listen: SocketAddr, work_dir: PathBuf) -> Self {
         Self {
             kind,
-            chosen: None,
+            preferred_engine: None,
             krakend_path: None,
             listen,
-            moves: Moves::Nothing,
-            overrides: Overrides::default(),
+            rebind: RebindPolicy::Fixed,
+            overrides: ConfigOverrides::default(),
             work_dir,
             revocations: None,
             krakend_stop_timeout: Duration::from_secs(10),
@@ -101,7 +101,7 @@ impl RuntimeOptions {
 
 /// Why a runtime could not start. Nothing listens afterwards.
 #[derive(Debug, Error)]
-pub enum StartError {
+pub enum RuntimeStartError {
     /// The public port is taken or not allowed.
     #[error(
         "cannot listen on {listen} for the gateway: {source}; is another gateway running there?"

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 const PREFIX: &str = "KRAKEND_";
 /// No text can stand for these keys, and images and scripts use such names for other things.
-const NEVER_MEANT: [&str; 8] = [
+const IGNORED_KEYS: [&str; 8] = [
     "version",
     "host",
     "endpoints",
@@ -28,7 +28,7 @@ pub struct OverrideError {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Override {
+struct ConfigOverride {
     variable: String,
     text: String,
     /// The keys from the root down.
@@ -39,9 +39,9 @@ struct Override {
 
 /// The overrides in force.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Overrides(Vec<Override>);
+pub struct ConfigOverrides(Vec<ConfigOverride>);
 
-impl Overrides {
+impl ConfigOverrides {
     /// The overrides in this process's environment.
     ///
     /// # Errors
@@ -57,9 +57,11 @@ impl Overrides {
         let mut overrides = Self::default();
         for (variable, text) in sorted {
             let text = text.trim();
-            let meant = root_path(&variable).filter(|path| !is_accidental(path, text));
-            if let Some(path) = meant {
-                overrides.0.push(Override::read(variable, text, path)?);
+            let intended_path = root_path(&variable).filter(|path| !is_accidental(path, text));
+            if let Some(path) = intended_path {
+                overrides
+                    .0
+                    .push(ConfigOverride::parse(variable, text, path)?);
             }
         }
         Ok(overrides)
@@ -71,7 +73,7 @@ impl Overrides {
 
     /// Adds what `run -d` does.
     pub fn open_debug_endpoint(&mut self) {
-        self.0.push(Override {
+        self.0.push(ConfigOverride {
             variable: "--debug".into(),
             text: "true".into(),
             path: vec!["debug_endpoint".into()],
@@ -85,8 +87,8 @@ impl Overrides {
     }
 
     /// Variables and values, without anything that looks like a secret.
-    pub fn shown(&self) -> BTreeMap<String, String> {
-        let shown = |it: &Override| {
+    pub fn redacted(&self) -> BTreeMap<String, String> {
+        let redacted = |it: &ConfigOverride| {
             let is_secret = it
                 .path
                 .iter()
@@ -98,7 +100,7 @@ impl Overrides {
             }
         };
         let all = self.0.iter();
-        all.map(|it| (it.variable.clone(), shown(it))).collect()
+        all.map(|it| (it.variable.clone(), redacted(it))).collect()
     }
 
     /// The document with the overrides. They are appended as members, which win over earlier ones of the same name, so that
@@ -112,9 +114,9 @@ impl Overrides {
             return document.into();
         };
         let mut members = Value::Object(Map::new());
-        for Override { path, value, .. } in &self.0 {
-            let written = root.keys().find(|key| key.eq_ignore_ascii_case(&path[0]));
-            let key = written.unwrap_or(&path[0]);
+        for ConfigOverride { path, value, .. } in &self.0 {
+            let existing_key = root.keys().find(|key| key.eq_ignore_ascii_case(&path[0]));
+            let key = existing_key.unwrap_or(&path[0]);
             if members.get(key).is_none() && path.len() > 1 {
                 members[key] = root.get(key).cloned().unwrap_or_default();
             }
@@ -126,8 +128,8 @@ impl Overrides {
     }
 }
 
-impl Override {
-    fn read(variable: String, text: &str, path: Vec<String>) -> Result<Self, OverrideError> {
+impl ConfigOverride {
+    fn parse(variable: String, text: &str, path: Vec<String>) -> Result<Self, OverrideError> {
         let document = document_with(&path, text.into());
         let pointer = path.iter().fold(String::new(), |mut pointer, key| {
             krakend_redact::push_token(&mut pointer, key);
@@ -160,7 +162,7 @@ fn is_accidental(path: &[String], text: &str) -> bool {
         _ if text.is_empty() => true,
         // Kubernetes gives a service called `krakend` the port `tcp://10.0.0.1:8080`.
         [key] if key == "port" => text.contains("://"),
-        [key] => NEVER_MEANT.contains(&key.as_str()),
+        [key] => IGNORED_KEYS.contains(&key.as_str()),
         _ => false,
     }
 }
@@ -188,8 +190,8 @@ mod tests {
 
     use super::*;
 
-    fn overrides(variables: &[(&str, &str)]) -> Result<Overrides, OverrideError> {
-        Overrides::from_variables(variables.iter().map(|it| (it.0.into(), it.1.into())))
+    fn overrides(variables: &[(&str, &str)]) -> Result<ConfigOverrides, OverrideError> {
+        ConfigOverrides::from_variables(variables.iter().map(|it| (it.0.into(), it.1.into())))
     }
 
     #[test]
@@ -228,7 +230,7 @@ mod tests {
             ("KRAKEND_NODE_NAME", "gw"),
             ("PORT", "1"),
         ]);
-        assert_eq!(accidental, Ok(Overrides::default()));
+        assert_eq!(accidental, Ok(ConfigOverrides::default()));
     }
 
     #[test]

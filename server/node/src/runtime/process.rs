@@ -9,7 +9,7 @@ const MS_PER_TICK: u64 = 10;
 
 /// What some processes use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ProcessUse {
+pub(crate) struct ResourceUsage {
     /// Resident now.
     pub(crate) memory_bytes: u64,
     /// Since they started; grows only.
@@ -18,61 +18,63 @@ pub(crate) struct ProcessUse {
 
 /// Who uses how much.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Used {
+pub(crate) struct ProcessTreeUsage {
     /// This program, with the embedded engine.
-    pub(crate) own: ProcessUse,
+    pub(crate) own: ResourceUsage,
     /// The gateways that it started and all that they started. The CPU time of those that have ended stays counted.
-    pub(crate) started: ProcessUse,
+    pub(crate) descendants: ResourceUsage,
 }
 
 /// Reads it. `gateway` is the process that serves, for kernels that do not tell a process's children.
-pub(crate) fn read_use(gateway: Option<u32>) -> Used {
+pub(crate) fn read_usage(gateway: Option<u32>) -> ProcessTreeUsage {
     static HIGHEST_MS: AtomicU64 = AtomicU64::new(0);
-    let me = std::process::id();
+    let own_pid = std::process::id();
     // Before the children: one that ends in between is missed once, which the highest makes good, and never counted twice.
-    let stat = read_stat(me);
-    let mut started = ProcessUse {
+    let stat = read_stat(own_pid);
+    let mut descendants = ResourceUsage {
         memory_bytes: 0,
-        cpu_ms: stat.ended_ms,
+        cpu_ms: stat.exited_children_ms,
     };
-    let mut left = children(me);
-    left.extend(gateway);
-    let mut seen = BTreeSet::new();
-    while let Some(pid) = left.pop() {
-        if seen.insert(pid) {
+    let mut pending = children(own_pid);
+    pending.extend(gateway);
+    let mut visited = BTreeSet::new();
+    while let Some(pid) = pending.pop() {
+        if visited.insert(pid) {
             let stat = read_stat(pid);
-            started.cpu_ms += stat.own_ms + stat.ended_ms;
-            started.memory_bytes += resident_bytes(pid);
-            left.extend(children(pid));
+            descendants.cpu_ms += stat.own_ms + stat.exited_children_ms;
+            descendants.memory_bytes += resident_bytes(pid);
+            pending.extend(children(pid));
         }
     }
-    let highest = HIGHEST_MS.fetch_max(started.cpu_ms, Ordering::Relaxed);
-    started.cpu_ms = started.cpu_ms.max(highest);
-    Used {
-        own: ProcessUse {
-            memory_bytes: resident_bytes(me),
+    let highest = HIGHEST_MS.fetch_max(descendants.cpu_ms, Ordering::Relaxed);
+    descendants.cpu_ms = descendants.cpu_ms.max(highest);
+    ProcessTreeUsage {
+        own: ResourceUsage {
+            memory_bytes: resident_bytes(own_pid),
             cpu_ms: stat.own_ms,
         },
-        started,
+        descendants,
     }
 }
 
 /// CPU time of a process, and of those children of its that have ended.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Stat {
+struct CpuTimes {
     own_ms: u64,
-    ended_ms: u64,
+    exited_children_ms: u64,
 }
 
 /// Nothing for a process that is gone.
-fn read_stat(pid: u32) -> Stat {
+fn read_stat(pid: u32) -> CpuTimes {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"));
-    text.ok().and_then(|text| stat(&text)).unwrap_or_default()
+    text.ok()
+        .and_then(|text| parse_stat(&text))
+        .unwrap_or_default()
 }
 
 /// User and system time: fields 14 and 15, and 16 and 17 of ended children; counted after the program's name, which may itself
 /// contain spaces and brackets.
-fn stat(text: &str) -> Option<Stat> {
+fn parse_stat(text: &str) -> Option<CpuTimes> {
     let after_name = text.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);
     let mut pair_ms = || {
@@ -80,9 +82,9 @@ fn stat(text: &str) -> Option<Stat> {
         let system: u64 = fields.next()?.parse().ok()?;
         Some((user + system) * MS_PER_TICK)
     };
-    Some(Stat {
+    Some(CpuTimes {
         own_ms: pair_ms()?,
-        ended_ms: pair_ms()?,
+        exited_children_ms: pair_ms()?,
     })
 }
 
@@ -107,7 +109,7 @@ pub(crate) fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
 }
 
 /// Whether a process, or one that it started, listens on a TCP port of 127.0.0.1; `None` where the system does not tell.
-pub(crate) fn listens(pid: u32, port: u16) -> Option<bool> {
+pub(crate) fn is_listening(pid: u32, port: u16) -> Option<bool> {
     let sockets = fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok()?;
     let mut listening = sockets
         .lines()
@@ -116,15 +118,15 @@ pub(crate) fn listens(pid: u32, port: u16) -> Option<bool> {
         return Some(false);
     };
     let socket = format!("socket:[{inode}]");
-    let mut left = vec![pid];
-    while let Some(pid) = left.pop() {
+    let mut pending = vec![pid];
+    while let Some(pid) = pending.pop() {
         for file in fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten() {
             if fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == socket.as_str())
             {
                 return Some(true);
             }
         }
-        left.extend(children(pid));
+        pending.extend(children(pid));
     }
     Some(false)
 }
@@ -133,9 +135,9 @@ pub(crate) fn listens(pid: u32, port: u16) -> Option<bool> {
 fn listening_inode(line: &str, port: u16) -> Option<&str> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, local_port) = fields.get(1)?.split_once(':')?;
-    let here = u16::from_str_radix(local_port, 16) == Ok(port);
-    let reached = ["0100007F", "00000000"].contains(&address);
-    (here && reached && *fields.get(3)? == "0A").then(|| fields.get(9).copied())?
+    let port_matches = u16::from_str_radix(local_port, 16) == Ok(port);
+    let address_matches = ["0100007F", "00000000"].contains(&address);
+    (port_matches && address_matches && *fields.get(3)? == "0A").then(|| fields.get(9).copied())?
 }
 
 /// Each thread has the children that it started.
@@ -161,22 +163,22 @@ mod tests {
     #[test]
     fn a_program_name_with_brackets_does_not_shift_the_fields() {
         let text = "7 (a) (b)) S 1 2 3 4 5 6 7 8 9 10 12 3 4 5 20";
-        let expected = Stat {
+        let expected = CpuTimes {
             own_ms: 150,
-            ended_ms: 90,
+            exited_children_ms: 90,
         };
-        assert_eq!(stat(text), Some(expected));
+        assert_eq!(parse_stat(text), Some(expected));
     }
 
     #[test]
-    fn who_listens_on_a_port_is_told_from_who_does_not() {
+    fn only_the_process_that_owns_a_socket_counts_as_listening() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let mut other = Command::new("sleep").arg("60").spawn().expect("sleep");
-        assert_eq!(listens(std::process::id(), port), Some(true));
-        assert_eq!(listens(other.id(), port), Some(false));
+        assert_eq!(is_listening(std::process::id(), port), Some(true));
+        assert_eq!(is_listening(other.id(), port), Some(false));
         drop(listener);
-        assert_eq!(listens(std::process::id(), port), Some(false));
+        assert_eq!(is_listening(std::process::id(), port), Some(false));
         other.kill().expect("killed");
         other.wait().expect("reaped");
     }
@@ -184,18 +186,18 @@ mod tests {
     #[test]
     fn what_a_child_of_a_child_uses_is_counted_while_it_runs_and_after_its_end() {
         let busy = "sh -c 'i=0; while [ $i -lt 500000 ]; do i=$((i+1)); done'; :";
-        let before = read_use(None);
+        let before = read_usage(None);
         assert!(before.own.memory_bytes > 0);
         let mut child = Command::new("sh").args(["-c", busy]).spawn().expect("sh");
-        let began = Instant::now();
-        let (mut used, mut memory_bytes) = (before, 0);
-        while used.started.cpu_ms < before.started.cpu_ms + 50 {
-            assert!(began.elapsed() < Duration::from_secs(60), "{used:?}");
-            used = read_use(None);
-            memory_bytes = memory_bytes.max(used.started.memory_bytes);
+        let start = Instant::now();
+        let (mut usage, mut memory_bytes) = (before, 0);
+        while usage.descendants.cpu_ms < before.descendants.cpu_ms + 50 {
+            assert!(start.elapsed() < Duration::from_secs(60), "{usage:?}");
+            usage = read_usage(None);
+            memory_bytes = memory_bytes.max(usage.descendants.memory_bytes);
         }
         assert!(memory_bytes > 0);
         child.wait().expect("ended");
-        assert!(read_use(None).started.cpu_ms >= used.started.cpu_ms);
+        assert!(read_usage(None).descendants.cpu_ms >= usage.descendants.cpu_ms);
     }
 }

@@ -11,41 +11,44 @@ use hyper_util::rt::TokioIo;
 use krakend_bundle::{ActualResponse, TestSpec};
 use tokio::net::TcpStream;
 
-use super::Refusal;
+use super::ConfigRefusedError;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BODY_BYTES: usize = 16 << 20;
 /// After so many failures the rest tell nothing new.
-const MAX_TOLD: usize = 5;
+const MAX_REPORTED_FAILURES: usize = 5;
 
 /// One after the other, by name: a later one may need what an earlier one did.
-pub(super) async fn hold(specs: &[(String, TestSpec)], gateway: SocketAddr) -> Result<(), Refusal> {
-    let mut failed = Vec::new();
+pub(super) async fn run(
+    specs: &[(String, TestSpec)],
+    gateway: SocketAddr,
+) -> Result<(), ConfigRefusedError> {
+    let mut failures = Vec::new();
     for (name, spec) in specs {
-        let answer = tokio::time::timeout(WITHIN, send(spec, gateway)).await;
-        let difference = match answer.context("no answer in time").and_then(|it| it) {
-            Ok(answer) => difference(spec, &answer),
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, send(spec, gateway)).await;
+        let difference = match response.context("no answer in time").and_then(|it| it) {
+            Ok(response) => difference(spec, &response),
             Err(error) => Some(format!("{error:#}")),
         };
-        failed.extend(difference.map(|it| format!("{name} fails: {it}")));
-        if failed.len() == MAX_TOLD {
+        failures.extend(difference.map(|it| format!("{name} fails: {it}")));
+        if failures.len() == MAX_REPORTED_FAILURES {
             break;
         }
     }
-    match failed.join("\n") {
+    match failures.join("\n") {
         text if text.is_empty() => Ok(()),
-        text => Err(Refusal { text }),
+        text => Err(ConfigRefusedError { text }),
     }
 }
 
-fn difference(spec: &TestSpec, answer: &ActualResponse) -> Option<String> {
+fn difference(spec: &TestSpec, response: &ActualResponse) -> Option<String> {
     let hide = |text: &str| krakend_log::redact(text).into_owned();
-    spec.difference(answer, &hide).or_else(|| {
+    spec.difference(response, &hide).or_else(|| {
         let schema = match jsonschema::options().build(spec.expected.schema.as_ref()?) {
             Ok(schema) => schema,
             Err(error) => return Some(format!("its schema cannot be read: {error}")),
         };
-        let Ok(body) = serde_json::from_slice(&answer.body) else {
+        let Ok(body) = serde_json::from_slice(&response.body) else {
             return Some("the body is no JSON".into());
         };
         let error = schema.validate(&body).err()?;

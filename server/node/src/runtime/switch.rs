@@ -11,76 +11,80 @@ use http_body_util::Either;
 use krakend_gateway::{Engine, GatewayBody, GatewayStatistics, IncomingBody, RequestHandler};
 
 use super::EngineKind;
-use super::krakend::{DoorBody, FrontDoor};
+use super::krakend::{FrontProxy, FrontProxyBody};
 
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// See the module. Clones share everything.
 #[derive(Clone)]
-pub(super) struct Switch {
+pub(super) struct EngineSwitch {
     pub(super) engine: Engine,
-    pub(super) door: FrontDoor,
+    pub(super) front_proxy: FrontProxy,
     /// A request holds the inner one until its engine has taken it in.
-    position: Arc<RwLock<Arc<EngineKind>>>,
+    active: Arc<RwLock<Arc<EngineKind>>>,
 }
 
-impl Switch {
+impl EngineSwitch {
     /// Both engines count into the same statistics.
-    pub(super) fn new(position: EngineKind) -> Self {
+    pub(super) fn new(active: EngineKind) -> Self {
         let statistics = GatewayStatistics::new();
         Self {
             engine: Engine::new(statistics.clone()),
-            door: FrontDoor::new(statistics),
-            position: Arc::new(RwLock::new(Arc::new(position))),
+            front_proxy: FrontProxy::new(statistics),
+            active: Arc::new(RwLock::new(Arc::new(active))),
         }
     }
 
-    pub(super) fn position(&self) -> EngineKind {
-        *self.held()
+    pub(super) fn active(&self) -> EngineKind {
+        *self.dispatch_guard()
     }
 
     /// Sends new requests to `engine`. Comes back once none is on its way to the other one, which may then give its
     /// configuration up.
-    pub(super) async fn turn_to(&self, engine: EngineKind) {
-        let before = {
-            let position = self.position.write();
-            let mut position = position.unwrap_or_else(PoisonError::into_inner);
-            std::mem::replace(&mut *position, Arc::new(engine))
+    pub(super) async fn switch_to(&self, engine: EngineKind) {
+        let previous = {
+            let active = self.active.write();
+            let mut active = active.unwrap_or_else(PoisonError::into_inner);
+            std::mem::replace(&mut *active, Arc::new(engine))
         };
-        while Arc::strong_count(&before) > 1 {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while Arc::strong_count(&previous) > 1 {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     pub(super) fn set_draining(&self, draining: bool) {
         self.engine.set_draining(draining);
-        self.door.set_draining(draining);
+        self.front_proxy.set_draining(draining);
     }
 
-    fn held(&self) -> Arc<EngineKind> {
-        let position = self.position.read();
-        position.unwrap_or_else(PoisonError::into_inner).clone()
+    fn dispatch_guard(&self) -> Arc<EngineKind> {
+        let active = self.active.read();
+        active.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl RequestHandler for Switch {
-    type Body = Either<GatewayBody, DoorBody>;
+impl RequestHandler for EngineSwitch {
+    type Body = Either<GatewayBody, FrontProxyBody>;
 
     async fn handle(
         &self,
         request: Request<IncomingBody>,
         peer: SocketAddr,
     ) -> Response<Self::Body> {
-        let held = self.held();
-        match *held {
+        let dispatch_guard = self.dispatch_guard();
+        match *dispatch_guard {
             EngineKind::Embedded => {
-                let answering = pin!(self.engine.handle(request, peer));
-                enter(answering, held).await.map(Either::Left)
+                let response = pin!(self.engine.handle(request, peer));
+                hold_until_polled(response, dispatch_guard)
+                    .await
+                    .map(Either::Left)
             }
             EngineKind::Krakend => {
                 // Boxed, or each connection of the embedded engine would keep room for it.
-                let answering = Box::pin(self.door.answer(request, peer));
-                enter(answering, held).await.map(Either::Right)
+                let response = Box::pin(self.front_proxy.handle(request, peer));
+                hold_until_polled(response, dispatch_guard)
+                    .await
+                    .map(Either::Right)
             }
         }
     }
@@ -94,9 +98,9 @@ impl RequestHandler for Switch {
     }
 
     fn is_health_path(&self, path: &str) -> bool {
-        match self.position() {
+        match self.active() {
             EngineKind::Embedded => self.engine.is_health_path(path),
-            EngineKind::Krakend => self.door.is_health_path(path),
+            EngineKind::Krakend => self.front_proxy.is_health_path(path),
         }
     }
 
@@ -110,14 +114,14 @@ impl RequestHandler for Switch {
 }
 
 /// Both engines take a request in, and keep its configuration for it, before they first wait for anything.
-fn enter<F: Future + Unpin>(
-    mut answering: F,
-    held: Arc<EngineKind>,
+fn hold_until_polled<F: Future + Unpin>(
+    mut response: F,
+    dispatch_guard: Arc<EngineKind>,
 ) -> impl Future<Output = F::Output> {
-    let mut held = Some(held);
+    let mut dispatch_guard = Some(dispatch_guard);
     poll_fn(move |cx| {
-        let _entering = held.take();
-        std::pin::Pin::new(&mut answering).poll(cx)
+        let _guard = dispatch_guard.take();
+        std::pin::Pin::new(&mut response).poll(cx)
     })
 }
 
@@ -128,14 +132,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_turn_waits_for_a_request_on_its_way_but_not_for_its_answer() {
-        let switch = Switch::new(EngineKind::Embedded);
-        let mut request = pin!(enter(std::future::pending::<()>(), switch.held()));
-        let mut turning = pin!(switch.turn_to(EngineKind::Krakend));
-        assert!(turning.as_mut().now_or_never().is_none());
-        assert_eq!(switch.position(), EngineKind::Krakend);
+    async fn a_switch_waits_for_a_request_to_be_dispatched_but_not_for_its_response() {
+        let switch = EngineSwitch::new(EngineKind::Embedded);
+        let mut request = pin!(hold_until_polled(
+            std::future::pending::<()>(),
+            switch.dispatch_guard()
+        ));
+        let mut switching = pin!(switch.switch_to(EngineKind::Krakend));
+        assert!(switching.as_mut().now_or_never().is_none());
+        assert_eq!(switch.active(), EngineKind::Krakend);
         assert!(request.as_mut().now_or_never().is_none());
-        let turned = tokio::time::timeout(Duration::from_secs(20), turning).await;
-        turned.expect("the request is taken in");
+        let switched = tokio::time::timeout(Duration::from_secs(20), switching).await;
+        switched.expect("the request is taken in");
     }
 }

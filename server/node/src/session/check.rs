@@ -9,69 +9,69 @@ use krakend_proto::node::{Answer, CheckDocument, Prepare};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::transport::Channel;
 
-use crate::applier::{Applier, download};
-use crate::orders::Wanted;
+use crate::applier::{OrderApplier, download};
+use crate::orders::DesiredVersion;
 use crate::runtime::ApplyError;
 
 /// Documents at a time: each costs a process, and the gateway that serves needs the processor more.
-static PLACES: Semaphore = Semaphore::const_new(2);
+static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
 
 /// Has the gateway judge the document; nothing that serves is touched.
-pub async fn answer(
+pub async fn check_document(
     id: u64,
-    asked: &CheckDocument,
+    request: &CheckDocument,
     manager: NodeServiceClient<Channel>,
-    applier: &Applier,
+    applier: &OrderApplier,
 ) -> Answer {
-    told(id, check(asked, manager, applier).await)
+    build_response(id, check(request, manager, applier).await)
 }
 
 /// Fetches and tries a version; nothing that serves is touched.
 pub async fn prepare(
     id: u64,
-    asked: &Prepare,
+    request: &Prepare,
     manager: NodeServiceClient<Channel>,
-    applier: &Applier,
+    applier: &OrderApplier,
 ) -> Answer {
     let preparing = async {
-        let _place = place()?;
-        let order = asked.order.as_ref().ok_or("no order is named")?;
+        let _permit = acquire_permit()?;
+        let order = request.order.as_ref().ok_or("no order is named")?;
         applier.prepare(order, manager).await
     };
-    told(id, preparing.await)
+    build_response(id, preparing.await)
 }
 
-fn told(id: u64, outcome: Result<Option<String>, String>) -> Answer {
-    let mut answer = Answer {
+fn build_response(id: u64, outcome: Result<Option<String>, String>) -> Answer {
+    let mut response = Answer {
         id,
         ..Answer::default()
     };
     match outcome {
-        Ok(refusal) => answer.refusal = redact(&refusal.unwrap_or_default()).into_owned(),
-        Err(problem) => answer.problem = redact(&problem).into_owned(),
+        Ok(refusal) => response.refusal = redact(&refusal.unwrap_or_default()).into_owned(),
+        Err(error) => response.problem = redact(&error).into_owned(),
     }
-    answer
+    response
 }
 
-fn place() -> Result<SemaphorePermit<'static>, String> {
+fn acquire_permit() -> Result<SemaphorePermit<'static>, String> {
     let busy = |_| "the node is busy checking other documents".into();
-    PLACES.try_acquire().map_err(busy)
+    CHECK_PERMITS.try_acquire().map_err(busy)
 }
 
 async fn check(
-    asked: &CheckDocument,
+    request: &CheckDocument,
     manager: NodeServiceClient<Channel>,
-    applier: &Applier,
+    applier: &OrderApplier,
 ) -> Result<Option<String>, String> {
-    let _place = place()?;
+    let _permit = acquire_permit()?;
     let digest = |field, bytes: &[u8]| digest_from(field, bytes).map_err(|it| it.to_string());
-    let wanted = Wanted {
+    let version = DesiredVersion {
         number: 0,
-        digest: digest("digest", &asked.digest)?,
-        body_sha256: digest("body_sha256", &asked.body_sha256)?,
-        size_bytes: asked.size_bytes,
+        digest: digest("digest", &request.digest)?,
+        body_sha256: digest("body_sha256", &request.body_sha256)?,
+        size_bytes: request.size_bytes,
     };
-    let document = download::document(manager, &wanted).await;
+    let document = download::document(manager, &version).await;
     let document = document.map_err(|error| error.to_string())?;
     match applier.check(Arc::new(document)).await {
         Ok(()) => Ok(None),

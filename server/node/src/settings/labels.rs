@@ -12,13 +12,15 @@ const MAX_LABELS: usize = 32;
 const MAX_CHARACTERS: usize = 63;
 
 /// A map, a list or a text, as texts of `key=value`: for `deserialize_with`.
-pub(super) fn written<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    from.deserialize_any(Written)
+pub(super) fn written<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    deserializer.deserialize_any(LabelsVisitor)
 }
 
-struct Written;
+struct LabelsVisitor;
 
-impl<'de> Visitor<'de> for Written {
+impl<'de> Visitor<'de> for LabelsVisitor {
     type Value = Option<Vec<String>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -43,7 +45,7 @@ impl<'de> Visitor<'de> for Written {
         while let Some((key, value)) = entries.next_entry::<String, Option<String>>()? {
             let value = value.unwrap_or_default();
             // Here, because in a text a comma would begin another label.
-            let (key, value) = checked(&key, &value)
+            let (key, value) = validate(&key, &value)
                 .map_err(|reason| de::Error::custom(format!("the label `{key}`: {reason}")))?;
             texts.push(format!("{key}={value}"));
         }
@@ -52,31 +54,34 @@ impl<'de> Visitor<'de> for Written {
 }
 
 /// The labels in texts of `key=value,key=value`. Those that cannot hold are found.
-pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMap<String, String> {
-    let mut wrong = |value: &str, reason: String| {
+pub(super) fn parse(
+    texts: &[String],
+    diagnostics: &mut SettingsDiagnostics,
+) -> BTreeMap<String, String> {
+    let mut report_invalid = |value: &str, reason: String| {
         let (key, value) = ("labels", value.to_owned());
         let error = SettingsError::Value { key, value, reason };
-        found.errors.push(error);
+        diagnostics.errors.push(error);
     };
     let mut labels = BTreeMap::new();
     let items = texts.iter().flat_map(|text| text.split([',', '\n']));
     for item in items.map(str::trim).filter(|item| !item.is_empty()) {
         let Some((key, value)) = item.split_once('=') else {
-            wrong(item, "write a label as key=value, such as zone=ams".into());
+            report_invalid(item, "write a label as key=value, such as zone=ams".into());
             continue;
         };
-        match checked(key, value) {
+        match validate(key, value) {
             Ok((key, value)) => {
-                let before = labels.insert(key.to_owned(), value.to_owned());
-                if let Some(before) = before.filter(|before| before != value) {
-                    wrong(item, format!("`{key}` is {before:?} already; keep one"));
+                let previous = labels.insert(key.to_owned(), value.to_owned());
+                if let Some(previous) = previous.filter(|previous| previous != value) {
+                    report_invalid(item, format!("`{key}` is {previous:?} already; keep one"));
                 }
             }
-            Err(reason) => wrong(item, reason),
+            Err(reason) => report_invalid(item, reason),
         }
         if labels.len() > MAX_LABELS {
             let reason = format!("a node has at most {MAX_LABELS} labels; remove some");
-            wrong(item, reason);
+            report_invalid(item, reason);
             break;
         }
     }
@@ -84,7 +89,7 @@ pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMa
 }
 
 /// Without the blanks around them.
-fn checked<'a>(key: &'a str, value: &'a str) -> Result<(&'a str, &'a str), String> {
+fn validate<'a>(key: &'a str, value: &'a str) -> Result<(&'a str, &'a str), String> {
     let (key, value) = (key.trim(), value.trim());
     if !is_label_key(key) {
         return Err(format!(

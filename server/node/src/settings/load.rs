@@ -8,7 +8,7 @@ use krakend_settings::{
 };
 use zeroize::Zeroizing;
 
-use super::{GatewayChoice, Partial, Settings, labels, variables};
+use super::{GatewayChoice, NodeSettings, PartialSettings, labels, variables};
 use crate::log::LogFormat;
 use crate::runtime::LimitSettings;
 
@@ -26,17 +26,17 @@ const JOIN_TOKEN: &str = "KRAKEND_NODE_JOIN_TOKEN";
 const JOIN_SECRET: &str = "KRAKEND_NODE_JOIN_SECRET";
 const GOSSIP_PORT: u16 = 7000;
 
-impl Settings {
+impl NodeSettings {
     /// Reads and merges. A file that the user named must exist; the default one may be missing.
     ///
     /// # Errors
     /// All that is wrong.
     pub fn load(
-        flags: Partial,
+        flags: PartialSettings,
         environment: impl IntoIterator<Item = (String, String)>,
         file: Option<&Path>,
     ) -> Result<Self, InvalidSettingsError> {
-        let mut found = SettingsDiagnostics::default();
+        let mut diagnostics = SettingsDiagnostics::default();
         let (tokens, environment): (Vec<_>, Vec<_>) =
             environment.into_iter().partition(|it| it.0 == JOIN_TOKEN);
         let (secrets, environment): (Vec<_>, Vec<_>) =
@@ -45,22 +45,22 @@ impl Settings {
             .iter()
             .find(|it| it.0 == "CREDENTIALS_DIRECTORY");
         let credentials = credentials.map(|it| PathBuf::from(&it.1));
-        let from_file = SOURCES.read_file(file, &mut found);
-        let from_environment = SOURCES.read_environment(environment, &mut found);
-        let given = flags.or(from_environment).or(from_file);
-        let mut settings = given.resolve(&mut found);
+        let from_file = SOURCES.read_file(file, &mut diagnostics);
+        let from_environment = SOURCES.read_environment(environment, &mut diagnostics);
+        let merged = flags.or(from_environment).or(from_file);
+        let mut settings = merged.resolve(&mut diagnostics);
         settings.secrets_dir = settings.secrets_dir.take().or(credentials);
         let mut tokens = tokens.into_iter().map(|it| Zeroizing::new(it.1));
         let token = tokens.next().map(|it| strip_whitespace(&it));
         settings.join_token = token.filter(|it| !it.is_empty());
         let mut secrets = secrets.into_iter().map(|it| Zeroizing::new(it.1));
         settings.join_secret = secrets.find(|it| !it.trim().is_empty());
-        settings.warnings = std::mem::take(&mut found.warnings);
-        found.finish(settings)
+        settings.warnings = std::mem::take(&mut diagnostics.warnings);
+        diagnostics.finish(settings)
     }
 }
 
-impl Partial {
+impl PartialSettings {
     fn or(self, other: Self) -> Self {
         Self {
             seed: self.seed.or(other.seed),
@@ -103,10 +103,11 @@ impl Partial {
     }
 
     /// What cannot hold is found, and something stands in for it.
-    fn resolve(self, found: &mut SettingsDiagnostics) -> Settings {
-        let mut address = |key, given: &String| {
-            let address = host_and_port(given, GOSSIP_PORT);
-            found.value_or_default(address.map_err(|reason| wrong(key, given, reason)))
+    fn resolve(self, diagnostics: &mut SettingsDiagnostics) -> NodeSettings {
+        let mut address = |key, value: &String| {
+            let address = host_and_port(value, GOSSIP_PORT);
+            diagnostics
+                .value_or_default(address.map_err(|reason| invalid_value(key, value, reason)))
         };
         let seeds = parse_list(&self.seed.unwrap_or_default());
         let seeds = seeds.iter().map(|seed| address("seed", seed)).collect();
@@ -115,18 +116,18 @@ impl Partial {
         let period = self.sample_period_s.unwrap_or(10);
         if period == 0 || 60 % period != 0 {
             let reason = "it must divide a minute: 1, 2, 5, 10, 15, 20, 30 or 60".into();
-            let error = wrong("sample_period_s", &period.to_string(), reason);
-            found.errors.push(error);
+            let error = invalid_value("sample_period_s", &period.to_string(), reason);
+            diagnostics.errors.push(error);
         }
         let log_level = self.log_level.as_deref().unwrap_or("info");
         let level = krakend_log::parse_level(log_level);
-        let level = level.map_err(|error| wrong("log_level", log_level, error.advice()));
+        let level = level.map_err(|error| invalid_value("log_level", log_level, error.advice()));
         let host = || gethostname::gethostname().to_string_lossy().into_owned();
-        let path = |given: Option<PathBuf>, usual: &str| {
-            let given = given.filter(|it| !it.as_os_str().is_empty());
-            given.unwrap_or_else(|| usual.into())
+        let path = |value: Option<PathBuf>, default: &str| {
+            let value = value.filter(|it| !it.as_os_str().is_empty());
+            value.unwrap_or_else(|| default.into())
         };
-        Settings {
+        NodeSettings {
             seeds,
             data_dir: path(self.data_dir, "/var/lib/krakend-node"),
             join_token_file: path(self.join_token_file, "/etc/krakend/join-token"),
@@ -142,8 +143,8 @@ impl Partial {
             name: (self.name)
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or_else(host),
-            labels: labels::read(&self.labels.unwrap_or_default(), found),
-            variables: variables::read(&self.variables.unwrap_or_default(), found),
+            labels: labels::parse(&self.labels.unwrap_or_default(), diagnostics),
+            variables: variables::parse(&self.variables.unwrap_or_default(), diagnostics),
             secrets_dir: self.secrets_dir.filter(|it| !it.as_os_str().is_empty()),
             gossip_listen: (self.gossip_listen)
                 .unwrap_or(SocketAddr::from((Ipv4Addr::UNSPECIFIED, GOSSIP_PORT))),
@@ -162,18 +163,18 @@ impl Partial {
                 max_buffer_bytes: self.max_buffer_bytes,
                 send_timeout_s: self.send_timeout_s,
             },
-            proxy_protocol_from: found.value_or_default(super::networks(
+            proxy_protocol_from: diagnostics.value_or_default(super::parse_networks(
                 &self.proxy_protocol_from.unwrap_or_default(),
             )),
             retry_max: Duration::from_secs(self.retry_max_s.unwrap_or(5).max(1)),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
-            log_level: found.value_or_default(level),
+            log_level: diagnostics.value_or_default(level),
             warnings: Vec::new(),
         }
     }
 }
 
-pub(super) fn wrong(key: &'static str, value: &str, reason: String) -> SettingsError {
+pub(super) fn invalid_value(key: &'static str, value: &str, reason: String) -> SettingsError {
     let value = value.into();
     SettingsError::Value { key, value, reason }
 }

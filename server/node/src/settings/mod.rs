@@ -18,7 +18,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::log::LogFormat;
-use crate::runtime::{LimitSettings, RuntimeChoice};
+use crate::runtime::{EngineSelection, LimitSettings};
 
 pub use krakend_settings::{InvalidSettingsError, SettingsError};
 
@@ -36,20 +36,20 @@ pub enum GatewayChoice {
 
 impl GatewayChoice {
     /// With the program that is named, if one is.
-    pub fn with(self, krakend_bin: Option<&Path>) -> RuntimeChoice {
+    pub fn with_binary(self, krakend_bin: Option<&Path>) -> EngineSelection {
         match self {
-            Self::Auto => RuntimeChoice::Auto,
-            Self::Embedded => RuntimeChoice::Embedded,
+            Self::Auto => EngineSelection::Auto,
+            Self::Embedded => EngineSelection::Embedded,
             Self::Krakend => {
-                let program = krakend_bin.unwrap_or(Path::new("krakend"));
-                RuntimeChoice::Krakend(program.to_path_buf())
+                let binary = krakend_bin.unwrap_or(Path::new("krakend"));
+                EngineSelection::Krakend(binary.to_path_buf())
             }
         }
     }
 }
 
 /// Reads `proxy_protocol_from`. Each text may hold several networks, separated by commas or blanks.
-pub(crate) fn networks(
+pub(crate) fn parse_networks(
     texts: &[String],
 ) -> Result<Vec<krakend_gateway::TrustedNetwork>, krakend_settings::SettingsError> {
     let items = texts
@@ -57,7 +57,7 @@ pub(crate) fn networks(
         .flat_map(|it| it.split([',', ' ']))
         .filter(|it| !it.trim().is_empty());
     let invalid = |text| {
-        load::wrong(
+        load::invalid_value(
             "proxy_protocol_from",
             text,
             "use addresses or networks such as 10.0.0.0/8".into(),
@@ -71,7 +71,7 @@ pub(crate) fn networks(
 /// Settings as a file, the environment or flags give them; every key may be missing.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
-pub struct Partial {
+pub struct PartialSettings {
     /// host:port of a manager or several (7000/tcp); names are resolved on each attempt. Without it the node stands alone
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(deserialize_with = "texts")]
@@ -176,7 +176,7 @@ pub struct Partial {
 
 /// Settings that hold.
 #[derive(Clone)]
-pub struct Settings {
+pub struct NodeSettings {
     pub seeds: Vec<String>,
     pub data_dir: PathBuf,
     pub join_token_file: PathBuf,

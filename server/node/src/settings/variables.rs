@@ -7,13 +7,15 @@ use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 
 /// A map, or one text of `NAME=value`: for `deserialize_with`. A value may hold commas.
-pub(super) fn written<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    from.deserialize_any(Written)
+pub(super) fn written<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    deserializer.deserialize_any(VariablesVisitor)
 }
 
-struct Written;
+struct VariablesVisitor;
 
-impl<'de> Visitor<'de> for Written {
+impl<'de> Visitor<'de> for VariablesVisitor {
     type Value = Option<Vec<String>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,7 +39,10 @@ impl<'de> Visitor<'de> for Written {
     }
 }
 
-pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMap<String, String> {
+pub(super) fn parse(
+    texts: &[String],
+    diagnostics: &mut SettingsDiagnostics,
+) -> BTreeMap<String, String> {
     let pairs = texts.iter().filter_map(|text| {
         let pair = text
             .split_once('=')
@@ -48,7 +53,7 @@ pub(super) fn read(texts: &[String], found: &mut SettingsDiagnostics) -> BTreeMa
                 text.clone(),
                 "write a variable as NAME=value".into(),
             );
-            found
+            diagnostics
                 .errors
                 .push(SettingsError::Value { key, value, reason });
         }

@@ -14,8 +14,8 @@ pub fn interval(start_ms: Millis, read_ms: Millis) -> (Millis, Millis) {
     if read_ms < start_ms {
         return (read_ms, read_ms);
     }
-    let edge = (start_ms / WINDOW_MS + 1) * WINDOW_MS;
-    (start_ms, read_ms.min(edge))
+    let window_end = (start_ms / WINDOW_MS + 1) * WINDOW_MS;
+    (start_ms, read_ms.min(window_end))
 }
 
 #[cfg(test)]

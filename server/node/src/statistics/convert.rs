@@ -4,20 +4,20 @@ use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
 use krakend_gateway::StatisticsSnapshot;
 
 /// Moves an interval's counters into a sample.
-pub fn fill(sample: &mut StatisticsSample, counted: StatisticsSnapshot) {
-    sample.connections = counted.open_connections;
-    sample.endpoints = (counted.endpoints.into_iter())
+pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
+    sample.connections = snapshot.open_connections;
+    sample.endpoints = (snapshot.endpoints.into_iter())
         .map(|endpoint| EndpointSample {
-            endpoint: told(&endpoint.endpoint),
+            endpoint: redact(&endpoint.endpoint),
             method: endpoint.method,
-            status: status(endpoint.status, endpoint.bytes_sent),
+            status: status_counts(endpoint.status, endpoint.bytes_sent),
             latency: endpoint.latency.into(),
         })
         .collect();
-    sample.backends = (counted.backends.into_iter())
+    sample.backends = (snapshot.backends.into_iter())
         .map(|backend| BackendSample {
-            host: told(&backend.host),
-            url_pattern: told(&backend.url_pattern),
+            host: redact(&backend.host),
+            url_pattern: redact(&backend.url_pattern),
             calls: backend.calls,
             errors: backend.errors,
             timeouts: backend.timeouts,
@@ -27,11 +27,11 @@ pub fn fill(sample: &mut StatisticsSample, counted: StatisticsSnapshot) {
 }
 
 /// A name may have a secret of this node in it.
-fn told(name: &str) -> String {
+fn redact(name: &str) -> String {
     krakend_log::redact(name).into_owned()
 }
 
-fn status(by_code: BTreeMap<u16, u64>, bytes_sent: u64) -> Vec<(u16, u64)> {
+fn status_counts(by_code: BTreeMap<u16, u64>, bytes_sent: u64) -> Vec<(u16, u64)> {
     let bytes = (bytes_sent > 0).then_some((EndpointSample::BYTES_SENT, bytes_sent));
     by_code.into_iter().chain(bytes).collect()
 }

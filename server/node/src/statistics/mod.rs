@@ -6,6 +6,6 @@ mod sampler;
 mod spool;
 mod totals;
 
-pub use sampler::Sampler;
-pub use spool::{Batch, Spool, SpoolError};
-pub use totals::Totals;
+pub use sampler::StatisticsSampler;
+pub use spool::{SampleBatch, SampleSpool, SpoolError};
+pub use totals::TrafficTotals;

@@ -6,63 +6,63 @@ use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::boundary::{interval, next_boundary};
-use super::{Spool, Totals, convert};
-use crate::applier::{Applier, Calm};
+use super::{SampleSpool, TrafficTotals, convert};
+use crate::applier::{OrderApplier, StableGeneration};
 use crate::clock;
-use crate::runtime::Runtime;
-use crate::runtime::process::read_use;
+use crate::runtime::GatewayRuntime;
+use crate::runtime::process::read_usage;
 
 /// Turns the gateway's counters into samples. Empty ones too: they prove that nothing happened.
-pub struct Sampler {
-    runtime: Arc<dyn Runtime>,
-    applier: Arc<Applier>,
-    spool: Arc<Spool>,
-    wanted: Box<dyn Fn() -> bool + Send + Sync>,
-    totals: Arc<Totals>,
+pub struct StatisticsSampler {
+    runtime: Arc<dyn GatewayRuntime>,
+    applier: Arc<OrderApplier>,
+    spool: Arc<SampleSpool>,
+    should_spool: Box<dyn Fn() -> bool + Send + Sync>,
+    totals: Arc<TrafficTotals>,
     period_ms: u64,
-    state: Mutex<State>,
+    state: Mutex<SamplerState>,
 }
 
-struct State {
+struct SamplerState {
     /// One run of the program.
     stream: Uuid,
     seq: u64,
     start_ms: Millis,
-    used: Used,
+    usage: NodeResourceUsage,
     /// Before the counters were last read. At first `None`: they have requests from before a version served.
-    calm: Option<Calm>,
+    stable: Option<StableGeneration>,
 }
 
 /// Sums since the start of the processes.
 #[derive(Clone, Copy, Default)]
-struct Used {
+struct NodeResourceUsage {
     memory_bytes: u64,
     cpu_ms: u64,
     restarts: u32,
 }
 
-impl Sampler {
+impl StatisticsSampler {
     /// `wanted` is asked for each sample: without managers, or with none of ours, samples only count here.
     pub fn new(
-        runtime: Arc<dyn Runtime>,
-        applier: Arc<Applier>,
-        spool: Arc<Spool>,
+        runtime: Arc<dyn GatewayRuntime>,
+        applier: Arc<OrderApplier>,
+        spool: Arc<SampleSpool>,
         period: Duration,
-        totals: Arc<Totals>,
-        wanted: impl Fn() -> bool + Send + Sync + 'static,
+        totals: Arc<TrafficTotals>,
+        should_spool: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
-        let state = State {
+        let state = SamplerState {
             stream: Uuid::new_v4(),
             seq: 0,
             start_ms: clock::wall_ms(),
-            used: used(runtime.as_ref()),
-            calm: None,
+            usage: total_usage(runtime.as_ref()),
+            stable: None,
         };
         Self {
             runtime,
             applier,
             spool,
-            wanted: Box::new(wanted),
+            should_spool: Box::new(should_spool),
             totals,
             period_ms: u64::try_from(period.as_millis()).unwrap_or(10_000),
             state: Mutex::new(state),
@@ -74,11 +74,11 @@ impl Sampler {
         loop {
             let boundary = next_boundary(clock::wall_ms(), self.period_ms);
             // The clock may be set while we sleep: never for longer than a period at a time.
-            while let Some(left) = boundary
+            while let Some(remaining) = boundary
                 .checked_sub(clock::wall_ms())
-                .filter(|left| *left > 0)
+                .filter(|remaining| *remaining > 0)
             {
-                tokio::time::sleep(Duration::from_millis(left.min(self.period_ms))).await;
+                tokio::time::sleep(Duration::from_millis(remaining.min(self.period_ms))).await;
                 if clock::wall_ms() + self.period_ms < boundary {
                     break;
                 }
@@ -90,13 +90,15 @@ impl Sampler {
     /// Takes what was counted since the last sample. After the gateway's end: the final one.
     pub async fn sample(&self) {
         let mut state = self.state.lock().await;
-        let began = std::mem::replace(&mut state.calm, self.applier.calm());
-        let counted = self.runtime.take_statistics().await;
-        let throughout = began.filter(|_| began == self.applier.calm());
-        let generation = throughout.map_or(0, |calm| calm.generation);
-        self.totals.add(&counted);
+        let stable_at_start =
+            std::mem::replace(&mut state.stable, self.applier.stable_generation());
+        let snapshot = self.runtime.take_statistics().await;
+        let stable_throughout =
+            stable_at_start.filter(|_| stable_at_start == self.applier.stable_generation());
+        let generation = stable_throughout.map_or(0, |stable| stable.generation);
+        self.totals.add(&snapshot);
         let read_ms = clock::wall_ms();
-        let now = used(self.runtime.as_ref());
+        let current = total_usage(self.runtime.as_ref());
         let (start_ms, end_ms) = interval(state.start_ms, read_ms);
         let mut sample = StatisticsSample {
             seq: state.seq + 1,
@@ -105,16 +107,16 @@ impl Sampler {
             endpoints: Vec::new(),
             backends: Vec::new(),
             connections: 0,
-            memory_bytes: now.memory_bytes,
-            cpu_ms: now.cpu_ms.saturating_sub(state.used.cpu_ms),
-            restarts: now.restarts.saturating_sub(state.used.restarts),
+            memory_bytes: current.memory_bytes,
+            cpu_ms: current.cpu_ms.saturating_sub(state.usage.cpu_ms),
+            restarts: current.restarts.saturating_sub(state.usage.restarts),
         };
-        convert::fill(&mut sample, counted);
+        convert::fill(&mut sample, snapshot);
         state.seq += 1;
-        state.used = now;
+        state.usage = current;
         // What lies between the edge and a much later reading stays uncovered.
         state.start_ms = end_ms.max(read_ms - read_ms % WINDOW_MS);
-        if !(self.wanted)() {
+        if !(self.should_spool)() {
             return;
         }
         if let Err(error) = self.spool.put(state.stream, &sample, generation) {
@@ -124,11 +126,11 @@ impl Sampler {
 }
 
 /// Node and gateway together.
-fn used(runtime: &dyn Runtime) -> Used {
-    let read = read_use(runtime.process_id());
-    Used {
-        memory_bytes: read.own.memory_bytes + read.started.memory_bytes,
-        cpu_ms: read.own.cpu_ms + read.started.cpu_ms,
+fn total_usage(runtime: &dyn GatewayRuntime) -> NodeResourceUsage {
+    let processes = read_usage(runtime.process_id());
+    NodeResourceUsage {
+        memory_bytes: processes.own.memory_bytes + processes.descendants.memory_bytes,
+        cpu_ms: processes.own.cpu_ms + processes.descendants.cpu_ms,
         restarts: runtime.restarts(),
     }
 }

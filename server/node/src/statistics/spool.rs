@@ -14,7 +14,7 @@ use krakend_domain::StatisticsSample;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use crate::disk::{self, DiskError, SlowMutex};
+use crate::disk::{self, DiskError, DiskMutex};
 
 /// More samples than these push the oldest out: at 10 s each, more than a day without a manager.
 const MAX_SAMPLES: usize = 10_000;
@@ -29,52 +29,52 @@ pub type SpoolError = DiskError;
 
 /// Samples of one stream, in order, as one message carries them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
+pub struct SampleBatch {
     pub stream: Uuid,
     pub through_seq: u64,
     pub samples: Vec<Vec<u8>>,
 }
 
 /// Each stream's samples: sequence, and bytes of the file.
-type Streams = VecDeque<(Uuid, file::Files)>;
+type SpooledStreams = VecDeque<(Uuid, file::SampleFileSizes)>;
 
 /// See the module.
-pub struct Spool {
+pub struct SampleSpool {
     directory: PathBuf,
-    limit: usize,
-    limit_bytes: u64,
+    max_samples: usize,
+    max_bytes: u64,
     /// Samples that will never be sent.
     dropped: AtomicU64,
     /// Oldest stream first. Only what is on disk is in it.
-    streams: SlowMutex<Streams>,
+    streams: DiskMutex<SpooledStreams>,
     /// Samples that wait, and their bytes: for who must not wait for the disk.
-    waiting: watch::Sender<usize>,
+    pending: watch::Sender<usize>,
     bytes: AtomicU64,
 }
 
-impl Spool {
+impl SampleSpool {
     /// Uses no disk yet.
     pub fn new(directory: &Path) -> Self {
         Self::with_limits(directory, MAX_SAMPLES, MAX_SPOOL_BYTES)
     }
 
-    fn with_limits(directory: &Path, limit: usize, limit_bytes: u64) -> Self {
+    fn with_limits(directory: &Path, max_samples: usize, max_bytes: u64) -> Self {
         Self {
             directory: directory.into(),
-            limit,
-            limit_bytes,
+            max_samples,
+            max_bytes,
             dropped: AtomicU64::new(0),
-            streams: SlowMutex::default(),
-            waiting: watch::Sender::new(0),
+            streams: DiskMutex::default(),
+            pending: watch::Sender::new(0),
             bytes: AtomicU64::new(0),
         }
     }
 
     /// Finds what earlier runs left. Before the first sample.
-    pub fn take_up(&self) -> Result<(), SpoolError> {
-        disk::make_directory(&self.directory)?;
+    pub fn load(&self) -> Result<(), SpoolError> {
+        disk::create_private_dir(&self.directory)?;
         let mut streams = self.streams.lock();
-        *streams = disk::aside(|| file::scan(&self.directory))?;
+        *streams = disk::run_blocking(|| file::scan(&self.directory))?;
         self.count(&streams);
         Ok(())
     }
@@ -90,8 +90,8 @@ impl Spool {
     }
 
     /// How many samples wait, now and as it changes.
-    pub fn waiting(&self) -> watch::Receiver<usize> {
-        self.waiting.subscribe()
+    pub fn pending(&self) -> watch::Receiver<usize> {
+        self.pending.subscribe()
     }
 
     /// Keeps a sample, with the generation that served throughout it or 0. Returns after it is on disk.
@@ -101,10 +101,10 @@ impl Spool {
         sample: &StatisticsSample,
         generation: u64,
     ) -> Result<(), SpoolError> {
-        let of_stream = self.directory.join(stream.to_string());
+        let stream_dir = self.directory.join(stream.to_string());
         let write = || {
-            disk::make_directory(&of_stream)?;
-            file::write(&of_stream, sample, generation)
+            disk::create_private_dir(&stream_dir)?;
+            file::write(&stream_dir, sample, generation)
         };
         // Nobody waits for this. So an acknowledgement may remove the empty directory in between, once.
         let bytes = write().or_else(|_| write())?;
@@ -113,7 +113,7 @@ impl Spool {
             Some((_, seqs)) => {
                 seqs.insert(sample.seq, bytes);
             }
-            None => streams.push_back((stream, file::Files::from([(sample.seq, bytes)]))),
+            None => streams.push_back((stream, file::SampleFileSizes::from([(sample.seq, bytes)]))),
         }
         self.drop_oldest(&mut streams);
         self.count(&streams);
@@ -121,10 +121,10 @@ impl Spool {
     }
 
     /// The oldest samples that wait. Files that cannot be read are named in the log and removed.
-    pub fn next_batch(&self) -> Option<Batch> {
+    pub fn next_batch(&self) -> Option<SampleBatch> {
         let mut streams = self.streams.lock();
         while let Some((stream, seqs)) = streams.front_mut() {
-            let batch = disk::aside(|| self.read_batch(*stream, seqs));
+            let batch = disk::run_blocking(|| self.read_batch(*stream, seqs));
             if batch.is_some() {
                 self.count(&streams);
                 return batch;
@@ -140,8 +140,8 @@ impl Spool {
     pub fn acknowledge(&self, stream: Uuid, through_seq: u64) {
         let mut streams = self.streams.lock();
         if let Some((_, seqs)) = streams.iter_mut().find(|(id, _)| *id == stream) {
-            let left = seqs.split_off(&through_seq.saturating_add(1));
-            for (seq, _) in std::mem::replace(seqs, left) {
+            let remaining = seqs.split_off(&through_seq.saturating_add(1));
+            for (seq, _) in std::mem::replace(seqs, remaining) {
                 self.remove(stream, seq);
             }
         }
@@ -155,7 +155,7 @@ impl Spool {
         self.count(&streams);
     }
 
-    fn read_batch(&self, stream: Uuid, seqs: &mut file::Files) -> Option<Batch> {
+    fn read_batch(&self, stream: Uuid, seqs: &mut file::SampleFileSizes) -> Option<SampleBatch> {
         let mut samples = Vec::new();
         let (mut through_seq, mut bytes) = (0, 0);
         for seq in seqs.keys().copied().collect::<Vec<_>>() {
@@ -178,18 +178,18 @@ impl Spool {
             samples.push(sample);
             through_seq = seq;
         }
-        (!samples.is_empty()).then_some(Batch {
+        (!samples.is_empty()).then_some(SampleBatch {
             stream,
             through_seq,
             samples,
         })
     }
 
-    fn drop_oldest(&self, streams: &mut Streams) {
+    fn drop_oldest(&self, streams: &mut SpooledStreams) {
         let mut samples: usize = streams.iter().map(|(_, seqs)| seqs.len()).sum();
         let mut bytes = bytes(streams);
         // The newest stays, however large it is.
-        while samples > 1 && (samples > self.limit || bytes > self.limit_bytes) {
+        while samples > 1 && (samples > self.max_samples || bytes > self.max_bytes) {
             let Some((stream, seqs)) = streams.front_mut() else {
                 return;
             };
@@ -229,21 +229,21 @@ impl Spool {
 
     fn remove_stream(&self, stream: Uuid) {
         let directory = self.directory.join(stream.to_string());
-        let _ = disk::aside(|| std::fs::remove_dir(directory));
+        let _ = disk::run_blocking(|| std::fs::remove_dir(directory));
     }
 
-    fn count(&self, streams: &Streams) {
+    fn count(&self, streams: &SpooledStreams) {
         self.bytes.store(bytes(streams), Ordering::Relaxed);
-        let now = streams.iter().map(|(_, seqs)| seqs.len()).sum();
-        self.waiting.send_if_modified(|count| {
-            let changed = *count != now;
-            *count = now;
+        let total = streams.iter().map(|(_, seqs)| seqs.len()).sum();
+        self.pending.send_if_modified(|count| {
+            let changed = *count != total;
+            *count = total;
             changed
         });
     }
 }
 
-fn bytes(streams: &Streams) -> u64 {
+fn bytes(streams: &SpooledStreams) -> u64 {
     let files = streams.iter().flat_map(|(_, seqs)| seqs.values());
     files.sum()
 }

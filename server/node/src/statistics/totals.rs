@@ -6,7 +6,7 @@ use krakend_gateway::StatisticsSnapshot;
 
 /// What the gateway counted since this program started, as of the newest sample. For the node's own `/metrics`.
 #[derive(Debug, Default)]
-pub struct Totals {
+pub struct TrafficTotals {
     /// By the first digit of the status.
     requests: [AtomicU64; 6],
     connections: AtomicU64,
@@ -16,26 +16,26 @@ pub struct Totals {
     latency: Mutex<LatencySketch>,
 }
 
-impl Totals {
-    pub fn add(&self, counted: &StatisticsSnapshot) {
-        for endpoint in &counted.endpoints {
+impl TrafficTotals {
+    pub fn add(&self, snapshot: &StatisticsSnapshot) {
+        for endpoint in &snapshot.endpoints {
             for (status, count) in &endpoint.status {
                 let class = usize::from(status / 100).min(5);
                 self.requests[class].fetch_add(*count, Ordering::Relaxed);
             }
         }
         let mut latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
-        for endpoint in &counted.endpoints {
+        for endpoint in &snapshot.endpoints {
             latency.merge(&endpoint.latency.clone().into());
         }
-        let bytes = counted.endpoints.iter().map(|it| it.bytes_sent).sum();
+        let bytes = snapshot.endpoints.iter().map(|it| it.bytes_sent).sum();
         self.bytes_sent.fetch_add(bytes, Ordering::Relaxed);
-        let errors = counted.backends.iter().map(|backend| backend.errors).sum();
+        let errors = snapshot.backends.iter().map(|backend| backend.errors).sum();
         self.backend_errors.fetch_add(errors, Ordering::Relaxed);
         self.connections
-            .fetch_add(counted.connections, Ordering::Relaxed);
+            .fetch_add(snapshot.connections, Ordering::Relaxed);
         self.open_connections
-            .store(counted.open_connections, Ordering::Relaxed);
+            .store(snapshot.open_connections, Ordering::Relaxed);
     }
 
     /// Requests by class of status: `2xx` and so on.

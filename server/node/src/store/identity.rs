@@ -4,43 +4,43 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::sealed::{Unsealed, seal, unseal};
-use super::{Machine, Store, StoreError};
+use super::checksummed::{DecodedJson, decode_checksummed, encode_checksummed};
+use super::{MachineFingerprint, NodeStore, StoreError};
 use crate::disk;
 
-pub(super) const NODE: &str = "node.json";
+pub(super) const IDENTITY_FILE: &str = "node.json";
 /// The same once more: without it a node would have to enrol again.
-pub(super) const COPY: &str = "node.copy.json";
+pub(super) const IDENTITY_BACKUP_FILE: &str = "node.copy.json";
 /// For people. Whatever else lies in the directory may stay, so the gateway goes on with the version that it serves.
-pub const ENROL_ANEW: &str = "stop this node, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token";
-const KEY: &str = "node.key";
-const GOSSIP_KEYS: &str = "gossip-keys.json";
-const NONCE: &str = "enrolment-nonce";
+pub const REENROLL_ADVICE: &str = "stop this node, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token";
+const DEFAULT_KEY_FILE: &str = "node.key";
+const GOSSIP_KEYS_FILE: &str = "gossip-keys.json";
+const NONCE_FILE: &str = "enrolment-nonce";
 
 /// Who this node is: `node.json`.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Identity {
+pub struct NodeIdentity {
     pub format: u32,
     /// Made at the first start of this directory: tells a copy from the original.
     pub store_id: Uuid,
     /// Present once a manager has certified the node.
-    pub enrolled: Option<Enrolled>,
+    pub enrolled: Option<NodeEnrollment>,
     /// The machine that this directory was last used on.
     #[serde(default)]
-    pub machine: Option<Machine>,
+    pub machine: Option<MachineFingerprint>,
     /// It came from another machine, and no leader has said yet whether that one is gone.
     #[serde(default)]
     pub copied: bool,
 }
 
 /// The identity, or why the file is worth nothing. Files of earlier programs have no checksum.
-pub(super) fn read_identity(bytes: &[u8]) -> Result<Identity, String> {
-    match unseal(bytes)? {
-        Unsealed::Whole(identity) => Ok(identity),
-        Unsealed::Unproved(value) if value.get("machine").is_some() => {
+pub(super) fn read_identity(bytes: &[u8]) -> Result<NodeIdentity, String> {
+    match decode_checksummed(bytes)? {
+        DecodedJson::Verified(identity) => Ok(identity),
+        DecodedJson::Unverified(value) if value.get("machine").is_some() => {
             Err("its checksum is missing".into())
         }
-        Unsealed::Unproved(value) => {
+        DecodedJson::Unverified(value) => {
             serde_json::from_value(value).map_err(|error| error.to_string())
         }
     }
@@ -48,7 +48,7 @@ pub(super) fn read_identity(bytes: &[u8]) -> Result<Identity, String> {
 
 /// What enrolment gave. The private key is a file of its own.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Enrolled {
+pub struct NodeEnrollment {
     pub node_id: NodeId,
     pub fleet: FleetName,
     /// The leaf, then the CA.
@@ -66,18 +66,18 @@ pub struct Enrolled {
     pub managers: Vec<String>,
     /// The group that gave the newest lease.
     #[serde(default)]
-    pub group: Option<GroupSeen>,
+    pub group: Option<LeaseIssuer>,
 }
 
 /// A group as leases name it. A restore or a recovery gives it a new id, and a newer epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupSeen {
+pub struct LeaseIssuer {
     pub id: String,
     pub epoch: u64,
 }
 
 fn first_key_file() -> String {
-    KEY.into()
+    DEFAULT_KEY_FILE.into()
 }
 
 /// Where the key of a certificate to come is kept beside the one that counts.
@@ -85,7 +85,7 @@ pub(crate) fn new_key_file() -> String {
     format!("node-{:08x}.key", rand::random::<u32>())
 }
 
-impl Enrolled {
+impl NodeEnrollment {
     /// What a lease may be signed with.
     pub fn lease_keys(&self) -> Vec<[u8; 32]> {
         match self.lease_verifying_keys.is_empty() {
@@ -142,7 +142,7 @@ impl GossipKeys {
 
     pub fn ring(&self) -> Option<KeyRing> {
         let keys = self.keys.iter().enumerate();
-        let keys = keys.map(|(at, key)| match self.encrypting & 1 << at {
+        let keys = keys.map(|(index, key)| match self.encrypting & 1 << index {
             0 => PacketKey::new(*key),
             _ => PacketKey::encrypting(*key),
         });
@@ -156,17 +156,17 @@ impl Drop for GossipKeys {
     }
 }
 
-impl Store {
+impl NodeStore {
     /// Reads who this node is; a fresh directory gets its store id.
-    pub fn identity(&self) -> Result<Identity, StoreError> {
-        let path = self.path(NODE);
+    pub fn identity(&self) -> Result<NodeIdentity, StoreError> {
+        let path = self.path(IDENTITY_FILE);
         if let Some(bytes) = disk::read(&path)? {
             return read_identity(&bytes).map_err(|reason| StoreError::Malformed {
                 path: path.display().to_string(),
                 reason,
             });
         }
-        let identity = Identity {
+        let identity = NodeIdentity {
             format: 1,
             store_id: Uuid::new_v4(),
             enrolled: None,
@@ -177,29 +177,29 @@ impl Store {
         Ok(identity)
     }
 
-    pub fn set_identity(&self, identity: &Identity) -> Result<(), StoreError> {
-        let path = self.path(NODE);
-        let bytes = seal(identity).map_err(|error| StoreError::Malformed {
+    pub fn set_identity(&self, identity: &NodeIdentity) -> Result<(), StoreError> {
+        let path = self.path(IDENTITY_FILE);
+        let bytes = encode_checksummed(identity).map_err(|error| StoreError::Malformed {
             path: path.display().to_string(),
             reason: error.to_string(),
         })?;
         disk::write(&path, &bytes)?;
-        Ok(disk::write(&self.path(COPY), &bytes)?)
+        Ok(disk::write(&self.path(IDENTITY_BACKUP_FILE), &bytes)?)
     }
 
     /// Changes what enrolment gave; one change at a time. Nothing before the enrolment.
-    pub fn change_enrolled(
+    pub fn update_enrollment(
         &self,
-        change: impl FnOnce(&mut Enrolled),
-    ) -> Result<Option<Enrolled>, StoreError> {
-        let _alone = self.changing.lock();
+        change: impl FnOnce(&mut NodeEnrollment),
+    ) -> Result<Option<NodeEnrollment>, StoreError> {
+        let _guard = self.identity_lock.lock();
         let mut identity = self.identity()?;
-        let Some(enrolled) = &mut identity.enrolled else {
+        let Some(enrollment) = &mut identity.enrolled else {
             return Ok(None);
         };
-        let before = serde_json::to_vec(&enrolled).ok();
-        change(enrolled);
-        if serde_json::to_vec(&enrolled).ok() != before {
+        let before = serde_json::to_vec(&enrollment).ok();
+        change(enrollment);
+        if serde_json::to_vec(&enrollment).ok() != before {
             self.set_identity(&identity)?;
         }
         Ok(identity.enrolled)
@@ -230,9 +230,9 @@ impl Store {
     /// By this the managers know a node that asks again, because the answer was lost after it had used up a join token. The same one
     /// until it has enrolled, over restarts, too.
     pub fn enrolment_nonce(&self) -> Result<[u8; 32], StoreError> {
-        let path = self.path(NONCE);
-        let before = disk::read(&path)?.and_then(|it| <[u8; 32]>::try_from(it).ok());
-        if let Some(nonce) = before {
+        let path = self.path(NONCE_FILE);
+        let stored = disk::read(&path)?.and_then(|it| <[u8; 32]>::try_from(it).ok());
+        if let Some(nonce) = stored {
             return Ok(nonce);
         }
         let nonce: [u8; 32] = rand::random();
@@ -241,16 +241,16 @@ impl Store {
     }
 
     /// With the token it would buy another certificate.
-    pub fn forget_enrolment_nonce(&self) {
-        let _ = disk::remove(&self.path(NONCE));
+    pub fn remove_enrolment_nonce(&self) {
+        let _ = disk::remove(&self.path(NONCE_FILE));
     }
 
     pub fn gossip_keys(&self) -> Result<Option<GossipKeys>, StoreError> {
-        self.read_json(GOSSIP_KEYS)
+        self.read_json(GOSSIP_KEYS_FILE)
     }
 
     pub fn set_gossip_keys(&self, keys: &GossipKeys) -> Result<(), StoreError> {
-        self.write_json(GOSSIP_KEYS, keys)
+        self.write_json(GOSSIP_KEYS_FILE, keys)
     }
 }
 
@@ -259,8 +259,8 @@ pub(crate) mod tests {
     use super::*;
 
     /// What the enrolment of a node with this id might have given.
-    pub(crate) fn enrolled(id: u128) -> Enrolled {
-        Enrolled {
+    pub(crate) fn enrollment(id: u128) -> NodeEnrollment {
+        NodeEnrollment {
             node_id: NodeId(Uuid::from_u128(id)),
             fleet: FleetName::default_fleet(),
             certificate_pem: "a certificate".into(),

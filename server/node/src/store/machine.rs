@@ -5,26 +5,26 @@ use krakend_domain::Digest;
 
 /// Which machine a data directory belongs to, as digests: what the installation and the (virtual) hardware call themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Machine {
+pub struct MachineFingerprint {
     installation: Option<Digest>,
     hardware: Option<Digest>,
 }
 
-impl Machine {
+impl MachineFingerprint {
     /// This one. Only root may read what the hardware calls itself.
-    pub fn this() -> Self {
-        Self::named(
-            read("/etc/machine-id").as_deref(),
-            read("/sys/class/dmi/id/product_uuid").as_deref(),
+    pub fn current() -> Self {
+        Self::from_ids(
+            read_id("/etc/machine-id").as_deref(),
+            read_id("/sys/class/dmi/id/product_uuid").as_deref(),
         )
     }
 
-    pub(super) fn named(installation: Option<&str>, hardware: Option<&str>) -> Self {
-        let digest = |use_: &str, text: &str| {
+    pub(super) fn from_ids(installation: Option<&str>, hardware: Option<&str>) -> Self {
+        let digest = |purpose: &str, text: &str| {
             let mut hash = Sha256::new();
             // The id itself must not become known.
             hash.update(b"krakend-node data directory ");
-            hash.update(use_.as_bytes());
+            hash.update(purpose.as_bytes());
             hash.update(text.as_bytes());
             Digest(hash.finalize().into())
         };
@@ -51,7 +51,7 @@ impl Machine {
     }
 }
 
-fn read(path: &str) -> Option<String> {
+fn read_id(path: &str) -> Option<String> {
     let text = std::fs::read_to_string(path).ok()?;
     let text = text.trim();
     // An image that is not set up yet.
@@ -63,31 +63,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_both_know_tells_machines_apart() {
-        let named = Machine::named;
+    fn only_ids_that_both_fingerprints_have_are_compared() {
+        let machine = MachineFingerprint::from_ids;
         let table = [
             (
-                named(Some("a"), Some("x")),
-                named(Some("a"), Some("x")),
+                machine(Some("a"), Some("x")),
+                machine(Some("a"), Some("x")),
                 false,
             ),
             (
-                named(Some("a"), Some("x")),
-                named(Some("b"), Some("x")),
+                machine(Some("a"), Some("x")),
+                machine(Some("b"), Some("x")),
                 true,
             ),
             (
-                named(Some("a"), Some("x")),
-                named(Some("a"), Some("y")),
+                machine(Some("a"), Some("x")),
+                machine(Some("a"), Some("y")),
                 true,
             ),
-            (named(Some("a"), None), named(Some("a"), Some("y")), false),
-            (named(None, None), named(Some("a"), Some("y")), false),
-            (named(Some("a"), None), named(None, Some("a")), false),
+            (
+                machine(Some("a"), None),
+                machine(Some("a"), Some("y")),
+                false,
+            ),
+            (machine(None, None), machine(Some("a"), Some("y")), false),
+            (machine(Some("a"), None), machine(None, Some("a")), false),
         ];
-        for (at, (one, other, expected)) in table.into_iter().enumerate() {
-            assert_eq!(one.differs(&other), expected, "{at}");
-            assert_eq!(other.differs(&one), expected, "{at}");
+        for (index, (one, other, expected)) in table.into_iter().enumerate() {
+            assert_eq!(one.differs(&other), expected, "{index}");
+            assert_eq!(other.differs(&one), expected, "{index}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The node's data directory: who it is, what it serves, what it may do.
 
+pub(crate) mod checksummed;
 mod identity;
-mod lost;
+mod load_identity;
+mod lost_members;
 mod machine;
 mod orders;
-pub(crate) mod sealed;
-mod take_up;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
@@ -15,17 +15,17 @@ use krakend_proto::private_files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::disk::{self, DiskError, SlowMutex};
+use crate::disk::{self, DiskError, DiskMutex};
 
 pub(crate) use identity::new_key_file;
 #[cfg(test)]
-pub(crate) use identity::tests::enrolled as enrolled_as;
-pub use identity::{ENROL_ANEW, Enrolled, GossipKeys, GroupSeen, Identity};
-pub use machine::Machine;
-pub use orders::{DrainWord, LastGood, Seen};
+pub(crate) use identity::tests::enrollment as test_enrollment;
+pub use identity::{GossipKeys, LeaseIssuer, NodeEnrollment, NodeIdentity, REENROLL_ADVICE};
+pub use machine::MachineFingerprint;
+pub use orders::{DrainCommand, LastGoodVersion, OrderId};
 
 /// What the node program keeps in its data directory.
-const OURS: [&str; 20] = [
+const OWNED_FILES: [&str; 20] = [
     "control.sock",
     "drain.json*",
     "enrolment-nonce*",
@@ -49,12 +49,12 @@ const OURS: [&str; 20] = [
 ];
 
 /// An open data directory. Held by one process at a time.
-pub struct Store {
+pub struct NodeStore {
     directory: PathBuf,
     /// Held while who this node is is read, changed and written.
-    changing: SlowMutex<()>,
+    identity_lock: DiskMutex<()>,
     /// The id of an identity that was damaged.
-    lost: Mutex<Option<krakend_domain::NodeId>>,
+    recovered_id: Mutex<Option<krakend_domain::NodeId>>,
     _lock: File,
 }
 
@@ -71,13 +71,15 @@ pub enum StoreError {
     Malformed { path: String, reason: String },
 }
 
-impl Store {
+impl NodeStore {
     /// Makes the directory where it is missing and locks it until the store is dropped.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
-        disk::make_directory(directory)?;
-        disk::make_directory(&directory.join("versions"))?;
+        disk::create_private_dir(directory)?;
+        disk::create_private_dir(&directory.join("versions"))?;
         // A disk that takes no writes is no reason not to serve.
-        if let Err(error) = disk::aside(|| private_files::restrict_permissions(directory, &OURS)) {
+        if let Err(error) =
+            disk::run_blocking(|| private_files::restrict_permissions(directory, &OWNED_FILES))
+        {
             let directory = directory.display();
             tracing::warn!("other accounts may read what is in {directory}: {error}");
         }
@@ -91,8 +93,8 @@ impl Store {
         match lock.try_lock() {
             Ok(()) => Ok(Self {
                 directory: directory.into(),
-                changing: SlowMutex::default(),
-                lost: Mutex::default(),
+                identity_lock: DiskMutex::default(),
+                recovered_id: Mutex::default(),
                 _lock: lock,
             }),
             Err(TryLockError::WouldBlock) => {
@@ -151,19 +153,19 @@ mod tests {
     fn nobody_else_reads_a_data_directory() {
         use std::os::unix::fs::PermissionsExt;
         let mode = |path: &Path| {
-            let kept = std::fs::metadata(path).expect("it is there");
-            kept.permissions().mode() & 0o777
+            let metadata = std::fs::metadata(path).expect("it is there");
+            metadata.permissions().mode() & 0o777
         };
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
-        drop(Store::open(&data).expect("opened"));
+        drop(NodeStore::open(&data).expect("opened"));
         let version = data.join("versions/1.json");
         std::fs::write(&version, "{}").expect("written");
         for (path, open) in [(&data, 0o755), (&version, 0o644)] {
             let open = std::fs::Permissions::from_mode(open);
             std::fs::set_permissions(path, open).expect("set");
         }
-        let store = Store::open(&data).expect("opened");
+        let store = NodeStore::open(&data).expect("opened");
         store.identity().expect("made");
         for path in [data.clone(), data.join("versions")] {
             assert_eq!(mode(&path), 0o700, "{}", path.display());
@@ -176,21 +178,23 @@ mod tests {
     #[test]
     fn two_processes_cannot_share_a_data_directory() {
         let dir = tempfile::tempdir().expect("a directory");
-        let first = Store::open(dir.path()).expect("opened");
-        let text = Store::open(dir.path()).err().map(|error| error.to_string());
+        let first = NodeStore::open(dir.path()).expect("opened");
+        let text = NodeStore::open(dir.path())
+            .err()
+            .map(|error| error.to_string());
         assert!(text.is_some_and(|text| text.contains("in use by another krakend-node")));
         drop(first);
-        assert!(Store::open(dir.path()).is_ok());
+        assert!(NodeStore::open(dir.path()).is_ok());
     }
 
     #[test]
     fn the_store_id_survives_a_restart_and_a_broken_file_is_named() {
         let dir = tempfile::tempdir().expect("a directory");
         let id = {
-            let store = Store::open(dir.path()).expect("opened");
+            let store = NodeStore::open(dir.path()).expect("opened");
             store.identity().expect("made").store_id
         };
-        let store = Store::open(dir.path()).expect("opened");
+        let store = NodeStore::open(dir.path()).expect("opened");
         assert_eq!(store.identity().expect("read").store_id, id);
         std::fs::write(store.path("node.json"), b"{\"store").expect("written");
         let text = store.identity().err().map(|error| error.to_string());

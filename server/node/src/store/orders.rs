@@ -4,26 +4,30 @@ use krakend_domain::Digest;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{Store, StoreError};
+use super::{NodeStore, StoreError};
 use crate::disk;
 use crate::runtime::EngineKind;
 
 /// The highest order ever taken from a manager: `seen.json`. Older ones are not obeyed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Seen {
+pub struct OrderId {
     pub epoch: u64,
     pub generation: u64,
 }
 
-impl fmt::Display for Seen {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "epoch {}, generation {}", self.epoch, self.generation)
+impl fmt::Display for OrderId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "epoch {}, generation {}",
+            self.epoch, self.generation
+        )
     }
 }
 
 /// The version that last came to serve: `last_good.json`. Its document is `versions/<digest>.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastGood {
+pub struct LastGoodVersion {
     pub epoch: u64,
     pub generation: u64,
     pub number: u64,
@@ -40,52 +44,52 @@ pub struct LastGood {
 
 /// The newest word on whether this node shall take traffic: `drain.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DrainWord {
+pub struct DrainCommand {
     pub epoch: u64,
     /// Log index of the word.
     pub index: u64,
     pub draining: bool,
 }
 
-impl LastGood {
-    pub fn seen(&self) -> Seen {
-        Seen {
+impl LastGoodVersion {
+    pub fn order_id(&self) -> OrderId {
+        OrderId {
             epoch: self.epoch,
             generation: self.generation,
         }
     }
 }
 
-impl Store {
-    pub fn seen(&self) -> Result<Seen, StoreError> {
+impl NodeStore {
+    pub fn newest_order(&self) -> Result<OrderId, StoreError> {
         Ok(self.read_json("seen.json")?.unwrap_or_default())
     }
 
-    pub fn set_seen(&self, seen: Seen) -> Result<(), StoreError> {
-        self.write_json("seen.json", &seen)
+    pub fn set_newest_order(&self, id: OrderId) -> Result<(), StoreError> {
+        self.write_json("seen.json", &id)
     }
 
-    pub fn drain_word(&self) -> Result<DrainWord, StoreError> {
+    pub fn drain_command(&self) -> Result<DrainCommand, StoreError> {
         Ok(self.read_json("drain.json")?.unwrap_or_default())
     }
 
-    pub fn set_drain_word(&self, word: &DrainWord) -> Result<(), StoreError> {
-        self.write_json("drain.json", word)
+    pub fn set_drain_command(&self, command: &DrainCommand) -> Result<(), StoreError> {
+        self.write_json("drain.json", command)
     }
 
-    pub fn last_good(&self) -> Result<Option<LastGood>, StoreError> {
+    pub fn last_good(&self) -> Result<Option<LastGoodVersion>, StoreError> {
         self.read_json("last_good.json")
     }
 
-    pub fn set_last_good(&self, last_good: &LastGood) -> Result<(), StoreError> {
+    pub fn set_last_good(&self, last_good: &LastGoodVersion) -> Result<(), StoreError> {
         self.write_json("last_good.json", last_good)
     }
 
     /// A stored document whose bytes still have the digest they had; `None` when it is missing or damaged.
     pub fn document(&self, digest: &Digest, body_sha256: &Digest) -> Option<Vec<u8>> {
         let bytes = disk::read(&self.path(&format!("versions/{digest}.json"))).ok()??;
-        let found: [u8; 32] = Sha256::digest(&bytes).into();
-        (found == body_sha256.0).then_some(bytes)
+        let actual_digest: [u8; 32] = Sha256::digest(&bytes).into();
+        (actual_digest == body_sha256.0).then_some(bytes)
     }
 
     /// Configurations may hold credentials, so only the owner reads them.
@@ -95,12 +99,15 @@ impl Store {
     }
 
     /// Removes documents except the one that serves.
-    pub fn forget_documents(&self, except: &Digest) {
-        let keep = format!("{except}.json");
+    pub fn prune_documents(&self, except: &Digest) {
+        let retained_name = format!("{except}.json");
         let Ok(entries) = std::fs::read_dir(self.path("versions")) else {
             return;
         };
-        for entry in entries.flatten().filter(|entry| entry.file_name() != *keep) {
+        for entry in entries
+            .flatten()
+            .filter(|entry| entry.file_name() != *retained_name)
+        {
             // One that stays behind costs only its space.
             let _ = disk::remove(&entry.path());
         }

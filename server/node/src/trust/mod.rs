@@ -4,9 +4,9 @@ mod client;
 mod renew;
 mod time;
 
-pub use client::{TrustError, session_tls};
+pub use client::{StoredCertificateError, session_tls};
 pub use krakend_proto::join::{
     ConnectError, ManagerConnection, TlsSetupError, connect, enrolment_tls,
 };
-pub use renew::{RenewError, renew};
-pub use time::GroupTime;
+pub use renew::{CertificateRenewalError, renew};
+pub use time::ClusterClock;

@@ -4,28 +4,30 @@ use std::time::Duration;
 
 use http::StatusCode;
 use krakend_node::runtime::EngineKind::{Embedded, Krakend};
-use krakend_node::runtime::{ApplyError, RuntimeChoice};
+use krakend_node::runtime::{ApplyError, EngineSelection};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use crate::runtime_support::{Backend, Load, Running, client, eventually, get, krakend_program};
-use crate::{auto, taken_port};
+use crate::runtime_support::{
+    LoadGenerator, MockBackend, TestRuntime, client, eventually, get, krakend_binary,
+};
+use crate::{occupied_port, start_auto};
 
 const PATHS: &[&str] = &["/pass", "/send", "/one", "/two", "/item/7"];
 const GRACE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_in_both_directions_lose_no_request_and_no_connection_and_all_are_counted() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
-    let running = auto(&program, Embedded).await;
+    let backend = MockBackend::start().await;
+    let running = start_auto(&binary, Embedded).await;
     let runtime = &running.runtime;
     let first = backend.document("v0");
     runtime.apply(&first).await.expect("applied");
-    let load = Load::start(8, running.url(""), PATHS);
+    let load = LoadGenerator::start(8, running.url(""), PATHS);
     for (version, engine) in [Krakend, Embedded, Krakend, Embedded].iter().enumerate() {
         let document = backend.document(&version.to_string());
         let changed = runtime.change_engine(*engine, &document).await;
@@ -40,26 +42,34 @@ async fn changes_in_both_directions_lose_no_request_and_no_connection_and_all_ar
         running.gateway_pids().is_empty()
     })
     .await;
-    let (good, bad) = load.stop().await;
-    assert!(bad.is_empty(), "{} lost: {:?}", bad.len(), bad.first());
+    let (successes, failures) = load.stop().await;
+    assert!(
+        failures.is_empty(),
+        "{} lost: {:?}",
+        failures.len(),
+        failures.first()
+    );
     runtime.shutdown(GRACE).await;
-    let taken = runtime.take_statistics().await;
-    let counted: u64 = taken.endpoints.iter().map(|it| it.requests()).sum();
-    assert_eq!(counted, good);
-    let calls: u64 = taken.backends.iter().map(|it| it.calls).sum();
+    let snapshot = runtime.take_statistics().await;
+    let counted: u64 = snapshot.endpoints.iter().map(|it| it.requests()).sum();
+    assert_eq!(counted, successes);
+    let calls: u64 = snapshot.backends.iter().map(|it| it.calls).sum();
     assert_eq!(calls, backend.total());
-    assert_eq!(taken.connections, 8, "each client has kept its connection");
+    assert_eq!(
+        snapshot.connections, 8,
+        "each client has kept its connection"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_requests() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
     for (from, to) in [(Embedded, Krakend), (Krakend, Embedded)] {
-        let backend = Backend::start().await;
-        let running = auto(&program, from).await;
-        let [exporter, metrics] = [taken_port(), taken_port()].map(|(_, port)| port);
+        let backend = MockBackend::start().await;
+        let running = start_auto(&binary, from).await;
+        let [exporter, metrics] = [occupied_port(), occupied_port()].map(|(_, port)| port);
         let extra = json!({"extra_config": {
             "telemetry/opentelemetry": {"exporters": {"prometheus": [{"name": "mine", "port": exporter}]}},
             "telemetry/metrics": {"listen_address": format!("127.0.0.1:{metrics}")},
@@ -67,20 +77,20 @@ async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_re
         let document = backend.document_with("v0", extra);
         running.runtime.apply(&document).await.expect("applied");
         let url = running.url("/held");
-        let held = tokio::spawn(async move { get(&client(), &url).await });
+        let in_flight = tokio::spawn(async move { get(&client(), &url).await });
         eventually("a request runs", async || backend.calls("/held") == 1).await;
 
-        let rehearsed = running.runtime.rehearse(to, &document).await;
-        rehearsed.expect("its own ports are no obstacle");
+        let dry_run = running.runtime.dry_run(to, &document).await;
+        dry_run.expect("its own ports are no obstacle");
         let changed = running.runtime.change_engine(to, &document).await;
         changed.expect("changed");
         for page in [format!("{exporter}/metrics"), format!("{metrics}/__stats")] {
-            let answer = get(&client(), &format!("http://127.0.0.1:{page}")).await;
-            assert_eq!(answer.expect(&page).0, StatusCode::OK, "{to}");
+            let response = get(&client(), &format!("http://127.0.0.1:{page}")).await;
+            assert_eq!(response.expect(&page).0, StatusCode::OK, "{to}");
         }
         backend.release();
-        let answer = held.await.expect("a client").expect("an answer");
-        assert_eq!(answer.0, StatusCode::OK, "{from}");
+        let response = in_flight.await.expect("a client").expect("an answer");
+        assert_eq!(response.0, StatusCode::OK, "{from}");
         running.runtime.shutdown(GRACE).await;
         assert!(running.gateway_pids().is_empty());
     }
@@ -88,11 +98,11 @@ async fn telemetry_answers_right_after_a_change_while_the_old_engine_ends_its_re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn draining_and_the_count_of_restarts_outlive_a_change() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let document = Backend::start().await.document("v0");
-    let running = auto(&program, Krakend).await;
+    let document = MockBackend::start().await.document("v0");
+    let running = start_auto(&binary, Krakend).await;
     let runtime = &running.runtime;
     runtime.apply(&document).await.expect("applied");
     kill(Pid::from_raw(running.gateway_pids()[0]), Signal::SIGKILL).expect("killed");
@@ -113,19 +123,19 @@ async fn draining_and_the_count_of_restarts_outlive_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_change_leaves_the_old_engine_serving() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     // It passes KrakenD's check and ends its router.
     let endpoint = json!({"endpoint": "/x", "backend": [{"url_pattern": "/"}]});
-    let twice = backend.document_with("v1", json!({"endpoints": [endpoint, endpoint]}));
+    let duplicate = backend.document_with("v1", json!({"endpoints": [endpoint, endpoint]}));
     for (from, to) in [(Embedded, Krakend), (Krakend, Embedded)] {
-        let running = auto(&program, from).await;
+        let running = start_auto(&binary, from).await;
         let runtime = &running.runtime;
         let applied = runtime.apply(&backend.document("v0")).await;
         let digest = applied.expect("applied").rendered_digest;
-        let failed = runtime.change_engine(to, &twice).await;
+        let failed = runtime.change_engine(to, &duplicate).await;
         failed.expect_err("refused");
         assert_eq!(runtime.kind().engine(), from);
         assert_eq!(runtime.rendered_digest(), Some(digest));
@@ -135,23 +145,23 @@ async fn a_failed_change_leaves_the_old_engine_serving() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_engine_that_may_know_of_revoked_tokens_is_not_left() {
-    let Some(program) = krakend_program() else {
+async fn an_engine_change_that_could_lose_revoked_tokens_is_refused() {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let backend = Backend::start().await;
+    let backend = MockBackend::start().await;
     for (from, to) in [(Embedded, Krakend), (Krakend, Embedded)] {
-        let port = taken_port().1;
+        let port = occupied_port().1;
         let revoker = json!({"extra_config": {"auth/revoker": {
             "N": 100, "P": 0.001, "hash_name": "optimal", "TTL": 60, "port": port, "token_keys": ["jti"],
         }}});
         let document = backend.document_with("v0", revoker);
-        let running = auto(&program, to).await;
+        let running = start_auto(&binary, to).await;
         let runtime = &running.runtime;
         let joined = runtime.change_engine(from, &document).await;
         joined.expect("a node that joins knows of none");
         for outcome in [
-            runtime.rehearse(to, &document).await,
+            runtime.dry_run(to, &document).await,
             runtime.change_engine(to, &document).await.map(drop),
         ] {
             let Err(ApplyError::Refused(refusal)) = outcome else {
@@ -160,7 +170,7 @@ async fn an_engine_that_may_know_of_revoked_tokens_is_not_left() {
             assert!(refusal.text.contains("auth/revoker"), "{refusal}");
         }
         assert_eq!(runtime.kind().engine(), from);
-        let same = runtime.rehearse(from, &document).await;
+        let same = runtime.dry_run(from, &document).await;
         same.expect("versions go on");
         runtime.shutdown(GRACE).await;
     }
@@ -168,20 +178,24 @@ async fn an_engine_that_may_know_of_revoked_tokens_is_not_left() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pinned_engine_and_a_missing_krakend_say_what_to_do() {
-    let Some(program) = krakend_program() else {
+    let Some(binary) = krakend_binary() else {
         return;
     };
-    let pinned = Running::start(RuntimeChoice::Krakend(program.clone())).await;
-    let refusal = pinned.runtime.offers(Embedded).await.expect_err("pinned");
+    let pinned = TestRuntime::start(EngineSelection::Krakend(binary.clone())).await;
+    let refusal = pinned
+        .runtime
+        .check_engine(Embedded)
+        .await
+        .expect_err("pinned");
     assert!(refusal.text.contains("set `gateway: auto`"), "{refusal}");
 
     let directory = tempfile::tempdir().expect("a directory");
     let link = directory.path().join("krakend");
-    std::os::unix::fs::symlink(program, &link).expect("linked");
-    let running = auto(&link, Embedded).await;
+    std::os::unix::fs::symlink(binary, &link).expect("linked");
+    let running = start_auto(&link, Embedded).await;
     let runtime = &running.runtime;
-    runtime.offers(Krakend).await.expect("installed");
+    runtime.check_engine(Krakend).await.expect("installed");
     std::fs::remove_file(link).expect("removed");
-    let refusal = runtime.offers(Krakend).await.expect_err("missing");
+    let refusal = runtime.check_engine(Krakend).await.expect_err("missing");
     assert!(refusal.text.contains("not installed"), "{refusal}");
 }

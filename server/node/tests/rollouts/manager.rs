@@ -12,15 +12,15 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status, Streaming};
 
-type Answer<T> = Result<Response<T>, Status>;
+type GrpcResult<T> = Result<Response<T>, Status>;
 
 #[derive(Clone, Default)]
-pub struct Manager {
+pub struct MockManager {
     documents: Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>,
     downloads: Arc<AtomicUsize>,
 }
 
-impl Manager {
+impl MockManager {
     pub async fn start() -> (Self, NodeServiceClient<Channel>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
         let listener = listener.expect("a port");
@@ -54,52 +54,55 @@ impl Manager {
 }
 
 #[async_trait::async_trait]
-impl NodeService for Manager {
+impl NodeService for MockManager {
     type SessionStream = tokio_stream::Empty<Result<wire::ManagerMessage, Status>>;
     type DownloadStream = tokio_stream::Once<Result<wire::DocumentChunk, Status>>;
 
     async fn download(
         &self,
-        asked: Request<wire::DownloadRequest>,
-    ) -> Answer<Self::DownloadStream> {
+        request: Request<wire::DownloadRequest>,
+    ) -> GrpcResult<Self::DownloadStream> {
         self.downloads.fetch_add(1, Ordering::SeqCst);
         let documents = self.documents.lock().expect("documents");
-        let document = documents.get(&asked.get_ref().digest[..]).cloned();
+        let document = documents.get(&request.get_ref().digest[..]).cloned();
         let data = document.ok_or_else(|| Status::not_found("no such version"))?;
         let chunk = wire::DocumentChunk { data: data.into() };
         Ok(Response::new(tokio_stream::once(Ok(chunk))))
     }
 
-    async fn discover(&self, _: Request<wire::DiscoverRequest>) -> Answer<wire::DiscoverResponse> {
+    async fn discover(
+        &self,
+        _: Request<wire::DiscoverRequest>,
+    ) -> GrpcResult<wire::DiscoverResponse> {
         Err(Status::unimplemented(""))
     }
 
     async fn report_unknown_secret(
         &self,
         _: Request<wire::UnknownSecret>,
-    ) -> Answer<wire::UnknownSecret> {
+    ) -> GrpcResult<wire::UnknownSecret> {
         Err(Status::unimplemented(""))
     }
 
-    async fn enroll(&self, _: Request<wire::EnrollRequest>) -> Answer<wire::EnrollResponse> {
+    async fn enroll(&self, _: Request<wire::EnrollRequest>) -> GrpcResult<wire::EnrollResponse> {
         Err(Status::unimplemented(""))
     }
 
     async fn enroll_manager(
         &self,
         _: Request<wire::EnrollManagerRequest>,
-    ) -> Answer<wire::EnrollManagerResponse> {
+    ) -> GrpcResult<wire::EnrollManagerResponse> {
         Err(Status::unimplemented(""))
     }
 
     async fn session(
         &self,
         _: Request<Streaming<wire::NodeMessage>>,
-    ) -> Answer<Self::SessionStream> {
+    ) -> GrpcResult<Self::SessionStream> {
         Err(Status::unimplemented(""))
     }
 
-    async fn renew(&self, _: Request<wire::RenewRequest>) -> Answer<wire::RenewResponse> {
+    async fn renew(&self, _: Request<wire::RenewRequest>) -> GrpcResult<wire::RenewResponse> {
         Err(Status::unimplemented(""))
     }
 }

@@ -8,25 +8,29 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::gateways;
-use crate::runtime_support::{Running, eventually};
+use crate::runtime_support::{TestRuntime, eventually};
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 const CHUNKED: &str = "Transfer-Encoding: chunked";
 const EVENTS: &str = "Transfer-Encoding: chunked\r\nContent-Type: text/event-stream";
-const DECLARED: &str = "Content-Length: 100000000";
+const CONTENT_LENGTH: &str = "Content-Length: 100000000";
 /// More than KrakenD holds back.
 const LARGE_BYTES: usize = 20_000;
 
 /// The behaviour of a backend after the first chunk of its response.
 #[derive(Clone, Copy)]
-enum Ending {
+enum BackendBehavior {
     Stall,
     Close,
     Repeat,
 }
 
-async fn backend(headers: &'static str, chunk_bytes: usize, ending: Ending) -> SocketAddr {
+async fn backend(
+    headers: &'static str,
+    chunk_bytes: usize,
+    behavior: BackendBehavior,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -35,10 +39,10 @@ async fn backend(headers: &'static str, chunk_bytes: usize, ending: Ending) -> S
             let _ = stream.read(&mut [0; 4_096]).await;
             let start = format!("HTTP/1.1 200 OK\r\n{headers}\r\n\r\n{chunk}");
             let _ = stream.write_all(start.as_bytes()).await;
-            match ending {
-                Ending::Stall => drop(stream.read_to_end(&mut Vec::new()).await),
-                Ending::Close => {}
-                Ending::Repeat => {
+            match behavior {
+                BackendBehavior::Stall => drop(stream.read_to_end(&mut Vec::new()).await),
+                BackendBehavior::Close => {}
+                BackendBehavior::Repeat => {
                     while stream.write_all(chunk.as_bytes()).await.is_ok() {
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }
@@ -59,7 +63,7 @@ async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, sta
         })
         .into();
     for kind in gateways() {
-        let running = Running::start(kind.clone()).await;
+        let running = TestRuntime::start(kind.clone()).await;
         let runtime = &running.runtime;
         runtime.apply(root.to_string().as_bytes()).await.unwrap();
         let mut client = TcpStream::connect(runtime.local_addr()).await.unwrap();
@@ -80,32 +84,32 @@ async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, sta
 #[tokio::test]
 async fn a_response_that_the_endpoint_s_timeout_cuts_off_counts_as_504() {
     for (headers, bytes) in [
-        (DECLARED, LARGE_BYTES),
+        (CONTENT_LENGTH, LARGE_BYTES),
         (CHUNKED, LARGE_BYTES),
         (CHUNKED, 10),
         (EVENTS, LARGE_BYTES),
     ] {
-        let backend = backend(headers, bytes, Ending::Stall).await;
+        let backend = backend(headers, bytes, BackendBehavior::Stall).await;
         assert_counted(backend, json!({"timeout": "2s"}), GET, 504).await;
     }
 }
 
 #[tokio::test]
 async fn a_stream_that_the_write_timeout_cuts_off_counts_as_504() {
-    let backend = backend(EVENTS, LARGE_BYTES, Ending::Repeat).await;
+    let backend = backend(EVENTS, LARGE_BYTES, BackendBehavior::Repeat).await;
     let root = json!({"timeout": "1h", "write_timeout": "2s"});
     assert_counted(backend, root, POST, 504).await;
 }
 
 #[tokio::test]
 async fn a_response_that_its_backend_cuts_off_counts_as_502() {
-    let backend = backend(DECLARED, LARGE_BYTES, Ending::Close).await;
+    let backend = backend(CONTENT_LENGTH, LARGE_BYTES, BackendBehavior::Close).await;
     assert_counted(backend, json!({"timeout": "1h"}), GET, 502).await;
 }
 
 #[tokio::test]
 async fn a_subscription_counts_while_it_is_open() {
-    let backend = backend(EVENTS, LARGE_BYTES, Ending::Repeat).await;
+    let backend = backend(EVENTS, LARGE_BYTES, BackendBehavior::Repeat).await;
     assert_counted(backend, json!({"timeout": "1h"}), GET, 200).await;
 }
 

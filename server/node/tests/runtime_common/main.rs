@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
-use krakend_node::runtime::{ApplyError, Moves, RuntimeChoice};
-use runtime_support::{Backend, Load, Running, client, eventually, krakend_program};
+use krakend_node::runtime::{ApplyError, EngineSelection, RebindPolicy};
+use runtime_support::{
+    LoadGenerator, MockBackend, TestRuntime, client, eventually, krakend_binary,
+};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,9 +20,9 @@ use tokio::net::{TcpListener, TcpStream};
 const PATHS: &[&str] = &["/pass", "/send", "/one", "/two", "/item/7"];
 
 /// Both gateways, or the embedded one where there is no KrakenD.
-fn gateways() -> Vec<RuntimeChoice> {
-    let krakend = krakend_program().map(RuntimeChoice::Krakend);
-    [RuntimeChoice::Embedded]
+fn gateways() -> Vec<EngineSelection> {
+    let krakend = krakend_binary().map(EngineSelection::Krakend);
+    [EngineSelection::Embedded]
         .into_iter()
         .chain(krakend)
         .collect()
@@ -29,7 +31,7 @@ fn gateways() -> Vec<RuntimeChoice> {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_configuration_every_request_gets_503() {
     for gateway in gateways() {
-        let running = Running::start(gateway).await;
+        let running = TestRuntime::start(gateway).await;
         let (status, body) = running.get(&client(), "/any").await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
@@ -42,8 +44,8 @@ async fn without_a_configuration_every_request_gets_503() {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         running
             .runtime
             .apply(&backend.document("v0"))
@@ -51,7 +53,7 @@ async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
             .expect("applied");
         assert!(running.runtime.is_ready());
 
-        let load = Load::start(8, running.url(""), PATHS);
+        let load = LoadGenerator::start(8, running.url(""), PATHS);
         for version in ["v1", "v2", "v3"] {
             running
                 .runtime
@@ -61,22 +63,27 @@ async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
             let path = format!("/one/{version}.json");
             eventually("the new version serves", async || backend.calls(&path) > 20).await;
         }
-        let (good, bad) = load.stop().await;
+        let (successes, failures) = load.stop().await;
         assert!(
-            bad.is_empty(),
+            failures.is_empty(),
             "{gateway:?}: {} of {} lost: {:?}",
-            bad.len(),
-            good,
-            bad.first()
+            failures.len(),
+            successes,
+            failures.first()
         );
         running.runtime.shutdown(Duration::from_secs(10)).await;
 
-        let taken = running.runtime.take_statistics().await;
-        let counted: u64 = taken.endpoints.iter().map(|e| e.requests()).sum();
-        assert_eq!(counted, good, "{gateway:?}");
-        let calls: u64 = taken.backends.iter().map(|b| b.calls).sum();
-        assert_eq!(calls, backend.total(), "{gateway:?}: {:?}", taken.backends);
-        let item = taken
+        let snapshot = running.runtime.take_statistics().await;
+        let counted: u64 = snapshot.endpoints.iter().map(|e| e.requests()).sum();
+        assert_eq!(counted, successes, "{gateway:?}");
+        let calls: u64 = snapshot.backends.iter().map(|b| b.calls).sum();
+        assert_eq!(
+            calls,
+            backend.total(),
+            "{gateway:?}: {:?}",
+            snapshot.backends
+        );
+        let item = snapshot
             .backends
             .iter()
             .find(|b| b.url_pattern == "/item/{id}")
@@ -84,7 +91,7 @@ async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
         assert_eq!(item.calls, backend.calls("/item/7"));
         assert_eq!(item.host, format!("http://{}", backend.address));
         assert_eq!(item.latency.count() as u64, item.calls);
-        let endpoints: Vec<_> = taken
+        let endpoints: Vec<_> = snapshot
             .endpoints
             .iter()
             .map(|e| e.endpoint.as_str())
@@ -96,8 +103,8 @@ async fn three_switches_under_load_lose_no_request_and_all_are_counted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_configuration_leaves_the_old_one_serving() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         let applied = running
             .runtime
             .apply(&backend.document("v0"))
@@ -107,7 +114,7 @@ async fn a_refused_configuration_leaves_the_old_one_serving() {
         let Err(ApplyError::Refused(refusal)) = refused else {
             panic!("{refused:?}")
         };
-        if gateway != RuntimeChoice::Embedded {
+        if gateway != EngineSelection::Embedded {
             assert!(
                 refusal
                     .text
@@ -132,16 +139,16 @@ async fn a_refused_configuration_leaves_the_old_one_serving() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         running
             .runtime
             .apply(&backend.document("v0"))
             .await
             .expect("applied");
-        let kept = client();
-        assert_eq!(running.get(&kept, "/pass").await.0, StatusCode::OK);
-        let held = tokio::spawn({
+        let keep_alive = client();
+        assert_eq!(running.get(&keep_alive, "/pass").await.0, StatusCode::OK);
+        let in_flight = tokio::spawn({
             let url = running.url("/held");
             async move { runtime_support::get(&client(), &url).await }
         });
@@ -158,7 +165,7 @@ async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
         let request = Request::get(running.url("/pass"))
             .body(Full::default())
             .expect("a request");
-        let response = kept
+        let response = keep_alive
             .request(request)
             .await
             .expect("answered on the kept connection");
@@ -167,12 +174,12 @@ async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
         response.into_body().collect().await.expect("a body");
 
         backend.release();
-        let (status, _) = held.await.expect("a task").expect("answered");
+        let (status, _) = in_flight.await.expect("a task").expect("answered");
         assert_eq!(status, StatusCode::OK);
         stopping.await.expect("stopped");
-        let taken = running.runtime.take_statistics().await;
+        let snapshot = running.runtime.take_statistics().await;
         assert_eq!(
-            taken.backends.iter().map(|b| b.calls).sum::<u64>(),
+            snapshot.backends.iter().map(|b| b.calls).sum::<u64>(),
             backend.total()
         );
     }
@@ -181,8 +188,8 @@ async fn a_shutdown_answers_what_is_in_flight_and_closes_kept_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn backends_see_the_client_s_address_and_host() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         running
             .runtime
             .apply(&backend.document("v0"))
@@ -205,7 +212,7 @@ async fn backends_see_the_client_s_address_and_host() {
         runtime_support::request(&client, request)
             .await
             .expect("an answer");
-        if gateway != RuntimeChoice::Embedded {
+        if gateway != EngineSelection::Embedded {
             assert_eq!(
                 backend.last_header("x-forwarded-for").as_deref(),
                 Some("192.0.2.9")
@@ -218,8 +225,9 @@ async fn backends_see_the_client_s_address_and_host() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refused() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start_as(gateway.clone(), Moves::Everything).await;
+        let backend = MockBackend::start().await;
+        let running =
+            TestRuntime::start_with_rebind(gateway.clone(), RebindPolicy::IpAndPort).await;
         let free = || async {
             let port = krakend_test_ports::reserve();
             let listener = TcpListener::bind(("127.0.0.1", port)).await;
@@ -231,14 +239,14 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         running.runtime.apply(&document).await.expect("applied");
         assert_eq!(running.runtime.local_addr().port(), first, "{gateway:?}");
         let old = running.url("");
-        let held = tokio::spawn({
+        let in_flight = tokio::spawn({
             let url = running.url("/held");
             async move { runtime_support::get(&client(), &url).await }
         });
         eventually("a request is open", async || backend.calls("/held") == 1).await;
 
-        let (taken, _listener) = free().await;
-        let document = backend.document_with("v1", on(taken));
+        let (occupied, _listener) = free().await;
+        let document = backend.document_with("v1", on(occupied));
         let refused = running.runtime.apply(&document).await;
         let Err(ApplyError::Refused(refusal)) = refused else {
             panic!("{refused:?}")
@@ -246,28 +254,31 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         assert!(
             refusal
                 .text
-                .contains(&format!(":{taken}: the port is in use")),
+                .contains(&format!(":{occupied}: the port is in use")),
             "{refusal}"
         );
         assert_eq!(running.url(""), old);
         assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
 
         // Clients follow whenever they like: there is no moment without an answer.
-        let load = Load::start(2, old.clone(), PATHS);
+        let load = LoadGenerator::start(2, old.clone(), PATHS);
         let (second, _) = free().await;
         let document = backend.document_with("v2", on(second));
         running.runtime.apply(&document).await.expect("applied");
         assert_eq!(running.runtime.local_addr().port(), second);
         assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
-        let (good, bad) = load.stop().await;
-        let torn = bad.iter().find(|it| !it.contains("Connect"));
-        assert!(torn.is_none(), "{gateway:?}: {torn:?} beside {good}");
+        let (successes, failures) = load.stop().await;
+        let aborted = failures.iter().find(|it| !it.contains("Connect"));
+        assert!(
+            aborted.is_none(),
+            "{gateway:?}: {aborted:?} beside {successes}"
+        );
         eventually("the old port is closed", async || {
             TcpStream::connect(&old["http://".len()..]).await.is_err()
         })
         .await;
         backend.release();
-        let (status, _) = held.await.expect("a task").expect("answered");
+        let (status, _) = in_flight.await.expect("a task").expect("answered");
         assert_eq!(status, StatusCode::OK);
 
         // The same port at more addresses is no port that is taken.
@@ -286,8 +297,8 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
 #[tokio::test(flavor = "multi_thread")]
 async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_is_refused() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         let plain = backend.document("v0");
         running.runtime.apply(&plain).await.expect("applied");
         let file = |name: &str| running.directory.path().join(name);
@@ -295,11 +306,11 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         // KrakenD redirects what it does not take for HTTPS.
         let extra = json!({"security/http": {"ssl_redirect": true}});
         let extra = match gateway {
-            RuntimeChoice::Embedded => json!({}),
+            EngineSelection::Embedded => json!({}),
             _ => extra,
         };
-        let more = json!({"tls": {"keys": keys}, "extra_config": extra});
-        let document = backend.document_with("v1", more);
+        let root_keys = json!({"tls": {"keys": keys}, "extra_config": extra});
+        let document = backend.document_with("v1", root_keys);
         for refused in [
             running.runtime.check(&document).await.err(),
             running.runtime.apply(&document).await.err(),
@@ -309,12 +320,12 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         }
         assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
 
-        let made = rcgen::generate_simple_self_signed(vec!["a.test".into()]).expect("made");
-        std::fs::write(file("a.pem"), made.cert.pem()).expect("written");
-        std::fs::write(file("a.key"), made.signing_key.serialize_pem()).expect("written");
+        let generated = rcgen::generate_simple_self_signed(vec!["a.test".into()]).expect("made");
+        std::fs::write(file("a.pem"), generated.cert.pem()).expect("written");
+        std::fs::write(file("a.key"), generated.signing_key.serialize_pem()).expect("written");
         running.runtime.apply(&document).await.expect("applied");
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(made.cert.der().clone()).expect("a root");
+        roots.add(generated.cert.der().clone()).expect("a root");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -328,10 +339,13 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         let mut stream = stream.expect("over TLS");
         let request = b"GET /one HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.expect("sent");
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        let answer = String::from_utf8_lossy(&answer);
-        assert!(answer.starts_with("HTTP/1.1 200"), "{gateway:?}: {answer}");
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        let response = String::from_utf8_lossy(&response);
+        assert!(
+            response.starts_with("HTTP/1.1 200"),
+            "{gateway:?}: {response}"
+        );
         assert!(running.runtime.is_ready());
         running.runtime.shutdown(Duration::from_secs(2)).await;
     }
@@ -340,11 +354,11 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
 #[tokio::test(flavor = "multi_thread")]
 async fn options_is_served_for_the_whole_server_and_counted_under_its_path_s_endpoint() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(gateway.clone()).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(gateway.clone()).await;
         let cors = json!({"extra_config": {"security/cors": {}}});
-        for (more, status) in [(cors, 204), (json!({}), 405)] {
-            let document = backend.document_with("v0", more);
+        for (root_keys, status) in [(cors, 204), (json!({}), 405)] {
+            let document = backend.document_with("v0", root_keys);
             running.runtime.apply(&document).await.expect("applied");
             for (target, status) in [("*", 200), ("/item/7", status)] {
                 let address = running.runtime.local_addr();
@@ -371,8 +385,8 @@ async fn options_is_served_for_the_whole_server_and_counted_under_its_path_s_end
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
     for gateway in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start_with(gateway.clone(), |options| {
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start_with(gateway.clone(), |options| {
             options.drain_timeout = Duration::ZERO;
             options.krakend_stop_timeout = Duration::ZERO;
         });
@@ -383,7 +397,7 @@ async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
         };
         apply("v0").await;
         let url = running.url("/held");
-        let held = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
+        let in_flight = tokio::spawn(async move { runtime_support::get(&client(), &url).await });
         eventually("the request is in flight", async || {
             backend.calls("/held") == 1
         })
@@ -391,7 +405,7 @@ async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
         apply("v1").await;
         apply("v2").await;
         backend.release();
-        let (status, _) = held.await.expect("a task").expect("a response");
+        let (status, _) = in_flight.await.expect("a task").expect("a response");
         assert_eq!(
             (status, backend.calls("/held")),
             (StatusCode::OK, 1),
@@ -404,8 +418,8 @@ async fn a_long_request_outlasts_the_drain_timeout_and_two_versions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_stalls_in_its_body_gets_408_and_loses_its_connection() {
     for kind in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start_with(kind, |options| {
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start_with(kind, |options| {
             options.connection_limits.send_timeout = Duration::from_millis(300);
         })
         .await;
@@ -427,8 +441,8 @@ async fn a_client_that_stalls_in_its_body_gets_408_and_loses_its_connection() {
 #[tokio::test]
 async fn a_get_that_outlasts_the_write_timeout_reaches_its_backend_once() {
     for kind in gateways() {
-        let backend = Backend::start().await;
-        let running = Running::start(kind).await;
+        let backend = MockBackend::start().await;
+        let running = TestRuntime::start(kind).await;
         let document = backend.document_with("v0", json!({"write_timeout": "2s"}));
         running.runtime.apply(&document).await.expect("applied");
         // The slow request must find a pooled connection.

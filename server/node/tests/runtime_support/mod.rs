@@ -19,7 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use krakend_node::runtime::{self, Moves, Runtime, RuntimeChoice, RuntimeOptions};
+use krakend_node::runtime::{self, EngineSelection, GatewayRuntime, RebindPolicy, RuntimeOptions};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -29,54 +29,60 @@ pub type HttpClient = Client<HttpConnector, Full<Bytes>>;
 
 /// The KrakenD to test with. Where there is none: a failure with `CI=true`,
 /// elsewhere a skip that is said.
-pub fn krakend_program() -> Option<PathBuf> {
+pub fn krakend_binary() -> Option<PathBuf> {
     let built = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../deploy/reference-krakend/krakend"
     );
-    let program = std::env::var_os("KRAKEND_BIN").map_or_else(|| built.into(), PathBuf::from);
-    if program.is_file() {
-        return Some(program);
+    let binary = std::env::var_os("KRAKEND_BIN").map_or_else(|| built.into(), PathBuf::from);
+    if binary.is_file() {
+        return Some(binary);
     }
     assert!(
         std::env::var_os("CI").is_none_or(|v| v != "true"),
         "no KrakenD at {}",
-        program.display()
+        binary.display()
     );
     eprintln!(
         "skipped: no KrakenD at {}; build deploy/reference-krakend or set KRAKEND_BIN",
-        program.display()
+        binary.display()
     );
     None
 }
 
 /// Answers JSON, counts by path. `/held` waits until [`Backend::release`].
-pub struct Backend {
+pub struct MockBackend {
     pub address: SocketAddr,
     counts: Arc<Mutex<BTreeMap<String, u64>>>,
     last_headers: Arc<Mutex<Value>>,
-    held: watch::Sender<bool>,
+    is_blocked: watch::Sender<bool>,
 }
 
-impl Backend {
+impl MockBackend {
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let backend = Self {
             address: listener.local_addr().expect("an address"),
             counts: Arc::default(),
             last_headers: Arc::default(),
-            held: watch::Sender::new(true),
+            is_blocked: watch::Sender::new(true),
         };
-        let (counts, headers, held) = (
+        let (counts, headers, is_blocked) = (
             backend.counts.clone(),
             backend.last_headers.clone(),
-            backend.held.clone(),
+            backend.is_blocked.clone(),
         );
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (counts, headers, held) = (counts.clone(), headers.clone(), held.clone());
+                let (counts, headers, is_blocked) =
+                    (counts.clone(), headers.clone(), is_blocked.clone());
                 let service = service_fn(move |request| {
-                    answer(request, counts.clone(), headers.clone(), held.subscribe())
+                    respond(
+                        request,
+                        counts.clone(),
+                        headers.clone(),
+                        is_blocked.subscribe(),
+                    )
                 });
                 let connection = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service);
@@ -87,7 +93,7 @@ impl Backend {
     }
 
     pub fn release(&self) {
-        self.held.send_replace(false);
+        self.is_blocked.send_replace(false);
     }
 
     pub fn calls(&self, path: &str) -> u64 {
@@ -114,7 +120,7 @@ impl Backend {
     }
 
     /// With more keys at its root.
-    pub fn document_with(&self, name: &str, more: Value) -> Vec<u8> {
+    pub fn document_with(&self, name: &str, root_keys: Value) -> Vec<u8> {
         let mut document = json!({
             "version": 3, "name": name, "timeout": "20s", "host": [format!("http://{}", self.address)],
             "endpoints": [
@@ -127,17 +133,20 @@ impl Backend {
                 {"endpoint": "/held", "backend": [{"url_pattern": "/held"}]},
             ],
         });
-        let more = more.as_object().expect("an object").clone();
-        document.as_object_mut().expect("an object").extend(more);
+        let root_keys = root_keys.as_object().expect("an object").clone();
+        document
+            .as_object_mut()
+            .expect("an object")
+            .extend(root_keys);
         serde_json::to_vec(&document).expect("JSON")
     }
 }
 
-async fn answer(
+async fn respond(
     request: Request<Incoming>,
     counts: Arc<Mutex<BTreeMap<String, u64>>>,
     last_headers: Arc<Mutex<Value>>,
-    mut held: watch::Receiver<bool>,
+    mut is_blocked: watch::Receiver<bool>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let headers = request.headers().iter();
@@ -156,7 +165,7 @@ async fn answer(
         .expect("counts")
         .entry(path.clone())
         .or_default() += 1;
-    if path == "/held" && held.wait_for(|h| !h).await.is_err() {
+    if path == "/held" && is_blocked.wait_for(|h| !h).await.is_err() {
         return Ok(Response::new(Full::default()));
     }
     let text = json!({ "path": path, "received": received }).to_string();
@@ -165,26 +174,29 @@ async fn answer(
 }
 
 /// A runtime with its directory.
-pub struct Running {
-    pub runtime: Arc<dyn Runtime>,
+pub struct TestRuntime {
+    pub runtime: Arc<dyn GatewayRuntime>,
     pub directory: TempDir,
 }
 
-impl Running {
-    pub async fn start(kind: RuntimeChoice) -> Self {
-        Self::start_as(kind, Moves::Nothing).await
+impl TestRuntime {
+    pub async fn start(kind: EngineSelection) -> Self {
+        Self::start_with_rebind(kind, RebindPolicy::Fixed).await
     }
 
     /// One whose address the configurations may change.
-    pub async fn start_as(kind: RuntimeChoice, moves: Moves) -> Self {
-        Self::start_with(kind, |options| options.moves = moves).await
+    pub async fn start_with_rebind(kind: EngineSelection, rebind: RebindPolicy) -> Self {
+        Self::start_with(kind, |options| options.rebind = rebind).await
     }
 
-    pub async fn start_with(kind: RuntimeChoice, set: impl FnOnce(&mut RuntimeOptions)) -> Self {
+    pub async fn start_with(
+        kind: EngineSelection,
+        configure: impl FnOnce(&mut RuntimeOptions),
+    ) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let work_dir = directory.path().join("gateway");
         let mut options = RuntimeOptions::new(kind, ([127, 0, 0, 1], 0).into(), work_dir);
-        set(&mut options);
+        configure(&mut options);
         let runtime = runtime::start(options).await.expect("the runtime starts");
         Self { runtime, directory }
     }
@@ -243,21 +255,24 @@ pub async fn request(
 }
 
 /// Waits until `condition` holds; the test's patience is 20 s.
-pub async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
     while !condition().await {
-        assert!(started.elapsed() < Duration::from_secs(20), "never: {what}");
+        assert!(
+            started.elapsed() < Duration::from_secs(20),
+            "never: {description}"
+        );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Clients that ask without pause until they are told to stop.
-pub struct Load {
+pub struct LoadGenerator {
     stop: Arc<AtomicBool>,
     tasks: Vec<tokio::task::JoinHandle<(u64, Vec<String>)>>,
 }
 
-impl Load {
+impl LoadGenerator {
     pub fn start(clients: usize, base: String, paths: &'static [&'static str]) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let tasks = (0..clients)
@@ -269,13 +284,13 @@ impl Load {
     /// How many were answered well, and what went wrong.
     pub async fn stop(self) -> (u64, Vec<String>) {
         self.stop.store(true, Ordering::SeqCst);
-        let (mut good, mut bad) = (0, Vec::new());
+        let (mut successes, mut failures) = (0, Vec::new());
         for task in self.tasks {
             let (g, b) = task.await.expect("a client");
-            good += g;
-            bad.extend(b);
+            successes += g;
+            failures.extend(b);
         }
-        (good, bad)
+        (successes, failures)
     }
 }
 
@@ -286,22 +301,22 @@ async fn run_client(
     stop: Arc<AtomicBool>,
 ) -> (u64, Vec<String>) {
     let client = client();
-    let (mut good, mut bad) = (0, Vec::new());
+    let (mut successes, mut failures) = (0, Vec::new());
     for path in paths.iter().cycle().skip(n) {
         if stop.load(Ordering::SeqCst) {
             break;
         }
         let url = format!("{base}{path}");
-        let asked = match *path {
+        let built_request = match *path {
             "/send" => Request::post(url).body(Full::from(vec![b'x'; 10_000])),
             _ => Request::get(url).body(Full::default()),
         };
-        match request(&client, asked.expect("a request")).await {
-            Ok((StatusCode::OK, _)) => good += 1,
-            Ok((status, body)) => bad.push(format!("{path}: {status} {body:?}")),
-            Err(error) => bad.push(format!("{path}: {error}")),
+        match request(&client, built_request.expect("a request")).await {
+            Ok((StatusCode::OK, _)) => successes += 1,
+            Ok((status, body)) => failures.push(format!("{path}: {status} {body:?}")),
+            Err(error) => failures.push(format!("{path}: {error}")),
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    (good, bad)
+    (successes, failures)
 }

@@ -3,20 +3,23 @@
 //! The new one serves before the switch turns, and the old one ends the requests that it has. The configuration's other
 //! listeners belong to one engine at a time, so they are closed for a moment.
 
-use super::{Host, Served};
-use crate::runtime::embedded::Embedded;
-use crate::runtime::krakend::{Binary, Krakend, Listener, listeners_of};
-use crate::runtime::{Applied, ApplyError, EngineKind, Refusal, RuntimeChoice};
+use super::{ActiveEngineState, EngineHost};
+use crate::runtime::embedded::EmbeddedGateway;
+use crate::runtime::krakend::{ExtraListener, KrakendBinary, KrakendGateway, extra_listeners};
+use crate::runtime::{AppliedConfig, ApplyError, ConfigRefusedError, EngineKind, EngineSelection};
 
-impl Host {
+impl EngineHost {
     /// KrakenD where that is `engine`, else `None`; or why this node cannot have that engine.
-    pub(super) async fn reach(&self, engine: EngineKind) -> Result<Option<&Krakend>, Refusal> {
-        let running = self.switch.position();
+    pub(super) async fn resolve_engine(
+        &self,
+        engine: EngineKind,
+    ) -> Result<Option<&KrakendGateway>, ConfigRefusedError> {
+        let running = self.switch.active();
         if engine == running {
             return Ok(self.krakend.get().filter(|_| engine == EngineKind::Krakend));
         }
-        let refuse = |text| Refusal { text };
-        if self.options.kind != RuntimeChoice::Auto {
+        let refuse = |text| ConfigRefusedError { text };
+        if self.options.kind != EngineSelection::Auto {
             return Err(refuse(format!(
                 "this node's settings say `gateway: {}`, so it cannot change to {engine}: set `gateway: auto` and restart it",
                 running.name()
@@ -27,13 +30,14 @@ impl Host {
         }
         // Also where one was found before: it may have been removed since.
         let binary = match self.krakend.get() {
-            Some(krakend) => Binary::open(krakend.program()).await.ok(),
-            None => Binary::find(self.options.krakend_path.as_deref()).await,
+            Some(krakend) => KrakendBinary::open(krakend.binary_path()).await.ok(),
+            None => KrakendBinary::find(self.options.krakend_path.as_deref()).await,
         };
         let binary = binary.ok_or_else(|| {
             refuse("KrakenD is not installed on this node: put `krakend` on its PATH, or set `krakend_bin`".into())
         })?;
-        let starting = || async { Krakend::start(&self.options, binary, &self.switch.door) };
+        let starting =
+            || async { KrakendGateway::start(&self.options, binary, &self.switch.front_proxy) };
         let krakend = self.krakend.get_or_try_init(starting).await;
         krakend.map(Some).map_err(|error| refuse(error.to_string()))
     }
@@ -42,53 +46,55 @@ impl Host {
         &self,
         engine: EngineKind,
         document: &[u8],
-    ) -> Result<Applied, ApplyError> {
-        let mut served = self.served.lock().await;
-        let (old, new) = (self.krakend(), self.reach(engine).await?);
+    ) -> Result<AppliedConfig, ApplyError> {
+        let mut active = self.active.lock().await;
+        let (old, new) = (self.active_krakend(), self.resolve_engine(engine).await?);
         if old.is_some() != new.is_some() {
-            served.may_leave_for(document)?;
+            active.check_engine_change(document)?;
         }
         let applied = match (old, new) {
-            (None, Some(krakend)) => self.turn_to_krakend(krakend, document).await?,
-            (Some(krakend), None) => self.turn_to_embedded(krakend, document).await?,
+            (None, Some(krakend)) => self.switch_to_krakend(krakend, document).await?,
+            (Some(krakend), None) => self.switch_to_embedded(krakend, document).await?,
             _ => self.apply_to(new, document).await?,
         };
         if old.is_some() != new.is_some() {
-            served.knows_revoked = false;
+            active.may_have_revocations = false;
             tracing::info!(target: "gateway", "{engine} serves from now on");
         }
-        served.follow(document);
+        active.update(document);
         Ok(applied)
     }
 
-    async fn turn_to_krakend(
+    async fn switch_to_krakend(
         &self,
-        krakend: &Krakend,
+        krakend: &KrakendGateway,
         document: &[u8],
-    ) -> Result<Applied, ApplyError> {
+    ) -> Result<AppliedConfig, ApplyError> {
         krakend.check(document).await?;
         let applied = self.apply_to(Some(krakend), document).await?;
-        self.switch.turn_to(EngineKind::Krakend).await;
-        self.embedded.give_way();
-        krakend.listens().await;
+        self.switch.switch_to(EngineKind::Krakend).await;
+        self.embedded.deactivate();
+        krakend.wait_for_listeners().await;
         Ok(applied)
     }
 
-    async fn turn_to_embedded(
+    async fn switch_to_embedded(
         &self,
-        krakend: &Krakend,
+        krakend: &KrakendGateway,
         document: &[u8],
-    ) -> Result<Applied, ApplyError> {
+    ) -> Result<AppliedConfig, ApplyError> {
         // What can be known is known before a listener closes.
-        Embedded::rehearse(document)?;
-        let read = Embedded::read(document)?;
-        let ready = self.port.prepare(document).await?;
+        EmbeddedGateway::dry_run(document)?;
+        let validated = EmbeddedGateway::validate(document)?;
+        let prepared = self.port.prepare(document).await?;
         // The engine tries each of its ports once.
         krakend.close_listeners().await;
-        let applied = self.embedded.apply(read, || self.port.take(ready));
+        let applied = self
+            .embedded
+            .apply(validated, || self.port.commit(prepared));
         if applied.is_ok() {
-            self.switch.turn_to(EngineKind::Embedded).await;
-            krakend.give_way().await;
+            self.switch.switch_to(EngineKind::Embedded).await;
+            krakend.deactivate().await;
         } else {
             krakend.open_listeners().await;
         }
@@ -96,11 +102,15 @@ impl Host {
     }
 }
 
-impl Served {
+impl ActiveEngineState {
     /// Neither engine can tell the other which tokens are revoked.
-    pub(super) fn may_leave_for(&self, document: &[u8]) -> Result<(), Refusal> {
-        if self.knows_revoked && listeners_of(document).iter().any(Listener::is_revoker) {
-            return Err(Refusal {
+    pub(super) fn check_engine_change(&self, document: &[u8]) -> Result<(), ConfigRefusedError> {
+        if self.may_have_revocations
+            && extra_listeners(document)
+                .iter()
+                .any(ExtraListener::is_revoker)
+        {
+            return Err(ConfigRefusedError {
                 text: "the configuration has auth/revoker, and the other engine would accept the tokens that are revoked: \
                        change the engine with a version without auth/revoker, or set `gateway` on each node and revoke them again"
                     .into(),

@@ -8,11 +8,13 @@ use std::time::Duration;
 use krakend_bundle::krakend::STAND_IN_MARKER;
 use tokio::process::Command;
 
-use super::document::Document;
-use super::gateway::write_private;
-use crate::disk::aside;
-use crate::flexible::CREDENTIALS;
-use crate::runtime::{ApplyError, Overrides, Refusal, RuntimeChoice, StartError};
+use super::document::KrakendDocument;
+use super::gateway_process::write_private;
+use crate::disk::run_blocking;
+use crate::flexible::CREDENTIAL_VARIABLES;
+use crate::runtime::{
+    ApplyError, ConfigOverrides, ConfigRefusedError, EngineSelection, RuntimeStartError,
+};
 
 /// `version` and `check` answer within milliseconds; a program that does not
 /// is not a KrakenD.
@@ -20,31 +22,31 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A KrakenD program that answered `version`.
 #[derive(Debug, Clone)]
-pub(crate) struct Binary {
+pub(crate) struct KrakendBinary {
     pub(crate) path: PathBuf,
     pub(crate) version: String,
 }
 
-impl Binary {
+impl KrakendBinary {
     /// Asks the program at `path` for its version.
-    pub(crate) async fn open(path: &Path) -> Result<Self, StartError> {
-        let refuse = |reason: String| StartError::Krakend {
+    pub(crate) async fn open(path: &Path) -> Result<Self, RuntimeStartError> {
+        let start_error = |reason: String| RuntimeStartError::Krakend {
             path: path.to_path_buf(),
             reason,
         };
-        let mut command = scrubbed(path);
+        let mut command = scrubbed_command(path);
         command.arg("version");
-        let output = run(command).await.map_err(|e| refuse(e.to_string()))?;
+        let output = run(command).await.map_err(|e| start_error(e.to_string()))?;
         // KrakenD prints its version to standard error.
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         if text.contains(STAND_IN_MARKER) {
-            return Err(StartError::StandIn {
+            return Err(RuntimeStartError::StandIn {
                 path: path.to_path_buf(),
             });
         }
-        let version = version_in(&text)
-            .ok_or_else(|| refuse(format!("`version` said {:?}", text.trim())))?
+        let version = parse_version(&text)
+            .ok_or_else(|| start_error(format!("`version` said {:?}", text.trim())))?
             .to_owned();
         Ok(Self {
             path: path.to_path_buf(),
@@ -65,7 +67,7 @@ impl Binary {
         for path in candidates.filter(|p| p.is_file()) {
             match Self::open(&path).await {
                 Ok(binary) => return Some(binary),
-                Err(StartError::StandIn { .. }) => {}
+                Err(RuntimeStartError::StandIn { .. }) => {}
                 Err(error) => tracing::warn!(%error, "skipping a krakend program"),
             }
         }
@@ -74,15 +76,15 @@ impl Binary {
 
     /// The program that `choice` selects; `None` for the embedded gateway.
     pub(crate) async fn choose(
-        choice: &RuntimeChoice,
+        choice: &EngineSelection,
         preferred: Option<&Path>,
-    ) -> Result<Option<Self>, StartError> {
+    ) -> Result<Option<Self>, RuntimeStartError> {
         match choice {
-            RuntimeChoice::Embedded => Ok(None),
-            RuntimeChoice::Auto => Ok(Self::find(preferred).await),
-            RuntimeChoice::Krakend(path) => match Self::open(path).await {
+            EngineSelection::Embedded => Ok(None),
+            EngineSelection::Auto => Ok(Self::find(preferred).await),
+            EngineSelection::Krakend(path) => match Self::open(path).await {
                 // A link to this program may come before the real KrakenD on the PATH.
-                Err(error @ StartError::StandIn { .. }) if path == Path::new("krakend") => {
+                Err(error @ RuntimeStartError::StandIn { .. }) if path == Path::new("krakend") => {
                     Self::find(None).await.map(Some).ok_or(error)
                 }
                 opened => opened.map(Some),
@@ -98,7 +100,7 @@ impl Binary {
     ) -> Result<(), ApplyError> {
         static CANDIDATES: AtomicU64 = AtomicU64::new(0);
         // KrakenD names lines, so it gets the author's own text unless that needs translating.
-        let parsed = Document::parse(source).ok();
+        let parsed = KrakendDocument::parse(source).ok();
         let translated = parsed.map(|it| it.translated_for(&self.version));
         let translated = translated
             .transpose()?
@@ -111,21 +113,21 @@ impl Binary {
         write_private(&file, candidate).map_err(ApplyError::io(writing))?;
         let checked = self.check(&file).await;
         let removing = format!("removing {}", file.display());
-        aside(|| std::fs::remove_file(&file)).map_err(ApplyError::io(removing))?;
+        run_blocking(|| std::fs::remove_file(&file)).map_err(ApplyError::io(removing))?;
         checked
     }
 
     /// Runs `krakend check -c file`; its words come back unchanged.
     async fn check(&self, file: &Path) -> Result<(), ApplyError> {
-        let mut command = scrubbed(&self.path);
+        let mut command = scrubbed_command(&self.path);
         command.arg("check").arg("-c").arg(file);
-        let what = format!("running {} check", self.path.display());
-        let output = run(command).await.map_err(ApplyError::io(what))?;
+        let operation = format!("running {} check", self.path.display());
+        let output = run(command).await.map_err(ApplyError::io(operation))?;
         if output.status.success() {
             return Ok(());
         }
         let text = [output.stdout, output.stderr].concat();
-        Err(Refusal {
+        Err(ConfigRefusedError {
             text: String::from_utf8_lossy(&text).trim_end().to_owned(),
         }
         .into())
@@ -133,10 +135,10 @@ impl Binary {
 }
 
 /// A command with the node's environment, such as KrakenD's licence, but without the variables that the node has applied itself.
-pub(crate) fn scrubbed(path: &Path) -> Command {
+pub(crate) fn scrubbed_command(path: &Path) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
-        if is_left_out(&name.to_string_lossy()) {
+        if is_scrubbed(&name.to_string_lossy()) {
             command.env_remove(&name);
         }
     }
@@ -150,8 +152,10 @@ pub(crate) fn scrubbed(path: &Path) -> Command {
 }
 
 /// KrakenD gets a finished file: rendering or overriding it again would undo what the node wrote.
-fn is_left_out(name: &str) -> bool {
-    name == "FC_ENABLE" || CREDENTIALS.contains(&name) || Overrides::names_root_key(name)
+fn is_scrubbed(name: &str) -> bool {
+    name == "FC_ENABLE"
+        || CREDENTIAL_VARIABLES.contains(&name)
+        || ConfigOverrides::names_root_key(name)
 }
 
 async fn run(mut command: Command) -> std::io::Result<Output> {
@@ -160,7 +164,7 @@ async fn run(mut command: Command) -> std::io::Result<Output> {
         .map_err(|_| std::io::Error::new(std::io::ErrorKind::TimedOut, "no answer within 20 s"))?
 }
 
-fn version_in(text: &str) -> Option<&str> {
+fn parse_version(text: &str) -> Option<&str> {
     let rest = text
         .lines()
         .find_map(|l| l.strip_prefix("KrakenD Version:"))?;
@@ -173,13 +177,13 @@ mod tests {
 
     #[test]
     fn krakend_sees_no_credentials_and_nothing_that_would_change_its_file() {
-        for kept in [
+        for inherited in [
             "KRAKEND_LICENSE_PATH",
             "KRAKEND_SERVICE_HOST",
             "KRAKEND_BACKEND_URL",
             "PORT",
         ] {
-            assert!(!is_left_out(kept), "{kept}");
+            assert!(!is_scrubbed(inherited), "{inherited}");
         }
         for name in [
             "FC_ENABLE",
@@ -188,14 +192,14 @@ mod tests {
             "KRAKEND_TLS.DISABLED",
             "KRAKEND_NODE_JOIN_TOKEN",
         ] {
-            assert!(is_left_out(name), "{name}");
+            assert!(is_scrubbed(name), "{name}");
         }
     }
 
     #[test]
     fn the_version_is_read_from_its_line() {
         let text = "KrakenD Version: 2.13.8\nGo Version: 1.26\n";
-        assert_eq!(version_in(text), Some("2.13.8"));
-        assert_eq!(version_in("usage: krakend"), None);
+        assert_eq!(parse_version(text), Some("2.13.8"));
+        assert_eq!(parse_version("usage: krakend"), None);
     }
 }

@@ -12,16 +12,16 @@ use http_body_util::{BodyExt, Limited};
 use krakend_gateway::{Engine, NO_ROUTE, RouteTable};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use difference::{Seen, difference};
+use difference::{CapturedResponse, difference};
 
 /// Larger answers are not compared.
-const MAX_BYTES: usize = 1 << 20;
+const MAX_BODY_BYTES: usize = 1 << 20;
 /// Requests that are compared at a time; others pass by.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_COMPARISONS: usize = 16;
 
 /// One request that both have answered.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
-pub struct Compared {
+pub struct ComparisonResult {
     /// Method and pattern.
     pub endpoint: String,
     /// What differs, in words; `None` for equal answers.
@@ -29,116 +29,124 @@ pub struct Compared {
 }
 
 /// Goes on until the receiver of what it finds is gone.
-pub(crate) struct Comparison {
+pub(crate) struct ShadowComparison {
     engine: Engine,
     /// Of a hundred requests.
-    share: u8,
-    found: mpsc::Sender<Compared>,
-    places: Arc<Semaphore>,
+    percent: u8,
+    results: mpsc::Sender<ComparisonResult>,
+    permits: Arc<Semaphore>,
 }
 
 /// Where KrakenD's answer to a compared request goes.
-pub(crate) struct Theirs(oneshot::Sender<Seen>);
+pub(crate) struct KrakendResponseSender(oneshot::Sender<CapturedResponse>);
 
 /// KrakenD's answer while it is on its way to the client.
-pub(crate) struct Copying {
-    seen: Seen,
+pub(crate) struct ResponseCapture {
+    response: CapturedResponse,
     body: Vec<u8>,
-    theirs: Theirs,
+    sender: KrakendResponseSender,
 }
 
-impl Theirs {
-    pub(crate) fn answered(self, status: StatusCode, headers: &HeaderMap) -> Copying {
-        let seen = Seen {
+impl KrakendResponseSender {
+    pub(crate) fn start_capture(self, status: StatusCode, headers: &HeaderMap) -> ResponseCapture {
+        let response = CapturedResponse {
             status,
             headers: headers.clone(),
             body: Bytes::new(),
         };
-        Copying {
-            seen,
+        ResponseCapture {
+            response,
             body: Vec::new(),
-            theirs: self,
+            sender: self,
         }
     }
 }
 
-impl Copying {
+impl ResponseCapture {
     /// Nothing once it is larger than what is compared.
-    pub(crate) fn with(mut self, bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn append(mut self, bytes: &[u8]) -> Option<Self> {
         self.body.extend_from_slice(bytes);
-        (self.body.len() <= MAX_BYTES).then_some(self)
+        (self.body.len() <= MAX_BODY_BYTES).then_some(self)
     }
 
-    pub(crate) fn done(mut self) {
-        self.seen.body = self.body.into();
+    pub(crate) fn finish(mut self) {
+        self.response.body = self.body.into();
         // Nobody compares any more.
-        let _ = self.theirs.0.send(self.seen);
+        let _ = self.sender.0.send(self.response);
     }
 }
 
-impl Comparison {
+impl ShadowComparison {
     /// `share` is of a hundred requests.
-    pub(crate) fn new(engine: Engine, share: u8, found: mpsc::Sender<Compared>) -> Self {
+    pub(crate) fn new(
+        engine: Engine,
+        percent: u8,
+        results: mpsc::Sender<ComparisonResult>,
+    ) -> Self {
         Self {
             engine,
-            share,
-            found,
-            places: Arc::new(Semaphore::new(AT_ONCE)),
+            percent,
+            results,
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_COMPARISONS)),
         }
     }
 
     /// Whether nobody wants to know any more.
-    pub(crate) fn is_over(&self) -> bool {
-        self.found.is_closed()
+    pub(crate) fn is_closed(&self) -> bool {
+        self.results.is_closed()
     }
 
     /// Asks the engine as well, if this request is to be compared: a GET, whose repetition changes nothing.
-    pub(crate) fn begin(
+    pub(crate) fn mirror(
         &self,
         parts: &Parts,
         peer: SocketAddr,
         routes: Option<&RouteTable>,
-    ) -> Option<Theirs> {
-        if parts.method != Method::GET || rand::random_range(0..100) >= self.share {
+    ) -> Option<KrakendResponseSender> {
+        if parts.method != Method::GET || rand::random_range(0..100) >= self.percent {
             return None;
         }
-        let place = self.places.clone().try_acquire_owned().ok()?;
+        let permit = self.permits.clone().try_acquire_owned().ok()?;
         let pattern = routes.and_then(|it| it.endpoint_of("GET", parts.uri.path()));
         let endpoint = format!("GET {}", pattern.unwrap_or(NO_ROUTE));
-        let (theirs, answered) = oneshot::channel();
-        let (engine, found, parts) = (self.engine.clone(), self.found.clone(), parts.clone());
+        let (krakend, krakend_receiver) = oneshot::channel();
+        let (engine, results, parts) = (self.engine.clone(), self.results.clone(), parts.clone());
         tokio::spawn(async move {
-            let _place = place;
-            let ours = ask(&engine, &parts, peer).await;
+            let _permit = permit;
+            let embedded = send_to_engine(&engine, &parts, peer).await;
             // The client went away, or the answer is too large.
-            let (Some(ours), Ok(theirs)) = (ours, answered.await) else {
+            let (Some(embedded), Ok(krakend)) = (embedded, krakend_receiver.await) else {
                 return;
             };
-            let mut found_out = difference(&theirs, [&ours, &ours]);
-            if found_out.is_some() {
+            let mut mismatch = difference(&krakend, [&embedded, &embedded]);
+            if mismatch.is_some() {
                 // It may be what changes by itself.
-                let Some(again) = ask(&engine, &parts, peer).await else {
+                let Some(repeated) = send_to_engine(&engine, &parts, peer).await else {
                     return;
                 };
-                found_out = difference(&theirs, [&ours, &again]);
+                mismatch = difference(&krakend, [&embedded, &repeated]);
             }
-            let compared = Compared {
+            let result = ComparisonResult {
                 endpoint,
-                difference: found_out,
+                difference: mismatch,
             };
-            let _ = found.send(compared).await;
+            let _ = results.send(result).await;
         });
-        Some(Theirs(theirs))
+        Some(KrakendResponseSender(krakend))
     }
 }
 
-async fn ask(engine: &Engine, parts: &Parts, peer: SocketAddr) -> Option<Seen> {
+async fn send_to_engine(
+    engine: &Engine,
+    parts: &Parts,
+    peer: SocketAddr,
+) -> Option<CapturedResponse> {
     let (head, body) = engine
         .handle_without_body(parts.clone(), peer)
         .await
         .into_parts();
-    let body = Limited::new(body, MAX_BYTES).collect().await.ok()?;
-    Some(Seen {
+    let body = Limited::new(body, MAX_BODY_BYTES).collect().await.ok()?;
+    Some(CapturedResponse {
         status: head.status,
         headers: head.headers,
         body: body.to_bytes(),

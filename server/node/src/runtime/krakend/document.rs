@@ -7,12 +7,12 @@ use krakend_gateway::{ClientIpRules, coerce_like_krakend};
 use krakend_redact::without_secrets;
 use serde_json::{Map, Value};
 
-use super::{counters::backend_names, door::secure};
-use crate::runtime::Refusal;
+use super::{counters::backend_names, front_proxy::tls_termination};
+use crate::runtime::ConfigRefusedError;
 
 /// Parts of KrakenD that may refuse the node's own health check, or answer it
 /// otherwise (an allow-list of hosts does).
-const FILTERS: [&str; 8] = [
+const FILTER_NAMESPACES: [&str; 8] = [
     "security/http",
     "github_com/devopsfaith/krakend-httpsecure",
     "security/bot-detector",
@@ -23,7 +23,7 @@ const FILTERS: [&str; 8] = [
     "github_com/devopsfaith/krakend/transport/http/server/handler",
 ];
 /// Without them KrakenD logs everything to its standard output.
-const LOGGERS: [&str; 6] = [
+const LOGGER_NAMESPACES: [&str; 6] = [
     "telemetry/logging",
     "github_com/devopsfaith/krakend-gologging",
     "telemetry/gelf",
@@ -32,13 +32,14 @@ const LOGGERS: [&str; 6] = [
     "github_com/devopsfaith/krakend-logstash",
 ];
 /// Backends that take messages from their queue as soon as KrakenD starts.
-const CONSUMERS: [&str; 4] = [
+const CONSUMER_NAMESPACES: [&str; 4] = [
     "backend/amqp/consumer",
     "github.com/devopsfaith/krakend-amqp/consume",
     "backend/pubsub/subscriber",
     "github.com/devopsfaith/krakend-pubsub/subscriber",
 ];
-pub(super) const ROUTER: [&str; 2] = ["router", "github_com/luraproject/lura/router/gin"];
+pub(super) const ROUTER_NAMESPACES: [&str; 2] =
+    ["router", "github_com/luraproject/lura/router/gin"];
 
 /// Stands for a backend's host where KrakenD's counters do not tell which.
 const SEVERAL_HOSTS: &str = "(several)";
@@ -52,17 +53,17 @@ pub(crate) struct BackendName {
 
 /// A configuration as the node needs to know it.
 #[derive(Debug, Clone)]
-pub(crate) struct Document {
+pub(crate) struct KrakendDocument {
     root: Map<String, Value>,
 }
 
-impl Document {
+impl KrakendDocument {
     /// Takes a configuration that KrakenD's own check accepted.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
-        let refuse = |text: String| Refusal { text };
-        let read = serde_json::from_slice::<Value>(bytes);
-        let read = read.map(|value| coerce_like_krakend(&value).into_owned());
-        let root = match read {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ConfigRefusedError> {
+        let refuse = |text: String| ConfigRefusedError { text };
+        let parsed = serde_json::from_slice::<Value>(bytes);
+        let parsed = parsed.map(|value| coerce_like_krakend(&value).into_owned());
+        let root = match parsed {
             Ok(Value::Object(root)) => root,
             Ok(_) => return Err(refuse("the configuration is not a JSON object".into())),
             Err(e) => return Err(refuse(format!("the configuration is not JSON: {e}"))),
@@ -74,11 +75,11 @@ impl Document {
     pub(super) fn translated_for(
         &self,
         release: &str,
-    ) -> Result<(Self, TranslationReport), Refusal> {
+    ) -> Result<(Self, TranslationReport), ConfigRefusedError> {
         let mut root = Value::Object(self.root.clone());
         let translation =
             translate(&mut root, TranslationTarget::from_release(release)).map_err(|error| {
-                Refusal {
+                ConfigRefusedError {
                     text: format!(
                         "the configuration cannot be translated for KrakenD {release}: {error}"
                     ),
@@ -97,14 +98,14 @@ impl Document {
         let mut root = self.root.clone();
         root.shift_remove("async_agent");
         if let Some(extra) = root.get_mut("extra_config").and_then(Value::as_object_mut) {
-            extra.retain(|name, _| !LOGGERS.contains(&name.as_str()));
+            extra.retain(|name, _| !LOGGER_NAMESPACES.contains(&name.as_str()));
         }
         let endpoints = root.get_mut("endpoints").and_then(Value::as_array_mut);
         let endpoints = endpoints.into_iter().flatten();
         let backends = endpoints.filter_map(|it| it.get_mut("backend")?.as_array_mut());
         let backends = backends.flatten();
         for extra in backends.filter_map(|it| it.get_mut("extra_config")?.as_object_mut()) {
-            extra.retain(|name, _| !CONSUMERS.contains(&name.as_str()));
+            extra.retain(|name, _| !CONSUMER_NAMESPACES.contains(&name.as_str()));
         }
         Self { root }
     }
@@ -128,8 +129,11 @@ impl Document {
     /// that KrakenD serves.
     pub(crate) fn expects_health_200(&self) -> bool {
         let extra = self.root.get("extra_config");
-        let filtered =
-            extra.is_some_and(|extra| FILTERS.iter().any(|name| extra.get(name).is_some()));
+        let filtered = extra.is_some_and(|extra| {
+            FILTER_NAMESPACES
+                .iter()
+                .any(|name| extra.get(name).is_some())
+        });
         !filtered && self.health_path().is_some()
     }
 
@@ -140,8 +144,8 @@ impl Document {
     }
 
     /// Whether KrakenD must hear that requests came over TLS, which the front door ends.
-    pub(crate) fn is_secure(&self) -> bool {
-        secure::is_told(&self.root)
+    pub(crate) fn needs_forwarded_proto(&self) -> bool {
+        tls_termination::needs_forwarded_proto(&self.root)
     }
 
     /// Pattern and host of each backend as they were written, by its names in KrakenD's figures, without their secrets:
@@ -181,16 +185,16 @@ impl Document {
     }
 
     fn host_of(&self, backend: &Value) -> String {
-        let own = backend
+        let backend_hosts = backend
             .get("host")
             .and_then(Value::as_array)
             .filter(|h| !h.is_empty());
-        let hosts = own.or_else(|| self.root.get("host").and_then(Value::as_array));
+        let hosts = backend_hosts.or_else(|| self.root.get("host").and_then(Value::as_array));
         match hosts.map(Vec::as_slice) {
-            Some([Value::String(one)]) if one.contains("://") => {
-                one.trim_end_matches('/').to_owned()
+            Some([Value::String(host)]) if host.contains("://") => {
+                host.trim_end_matches('/').to_owned()
             }
-            Some([Value::String(one)]) => format!("http://{}", one.trim_end_matches('/')),
+            Some([Value::String(host)]) => format!("http://{}", host.trim_end_matches('/')),
             Some([_, _, ..]) => SEVERAL_HOSTS.to_owned(),
             _ => String::new(),
         }
@@ -198,7 +202,9 @@ impl Document {
 
     fn router(&self) -> Option<&Map<String, Value>> {
         let extra = self.root.get("extra_config")?;
-        ROUTER.iter().find_map(|key| extra.get(key)?.as_object())
+        ROUTER_NAMESPACES
+            .iter()
+            .find_map(|key| extra.get(key)?.as_object())
     }
 }
 
@@ -210,7 +216,9 @@ mod tests {
     fn a_trial_takes_no_messages_from_the_gateway_that_serves() {
         let source = br#"{"async_agent":[{"name":"a"}],"endpoints":[{"endpoint":"/e","backend":[
             {"extra_config":{"backend/amqp/consumer":{"name":"q"},"qos/http-cache":{}}}]}]}"#;
-        let trial = Document::parse(source).expect("an object").for_trial();
+        let trial = KrakendDocument::parse(source)
+            .expect("an object")
+            .for_trial();
         let trial = serde_json::to_string(trial.root()).expect("JSON");
         assert!(!trial.contains("async_agent") && !trial.contains("amqp"));
         assert!(trial.contains("qos/http-cache"), "{trial}");
@@ -223,7 +231,9 @@ mod tests {
             {"url_pattern":"c","host":["http://x/"]},
             {"url_pattern":"/d?api_key=x1","host":["http://me:x2@z"]}]},
             {"endpoint":"/f","method":"POST","backend":[{"url_pattern":"/c","host":["http://y"]}]}]}"#;
-        let names = Document::parse(source).expect("an object").backend_names();
+        let names = KrakendDocument::parse(source)
+            .expect("an object")
+            .backend_names();
         let name = |key: &str| (names[key].url_pattern.as_str(), names[key].host.as_str());
         assert_eq!(
             name("get /e/:id /a/:id/b.:ext"),

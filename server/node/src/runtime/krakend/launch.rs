@@ -11,70 +11,70 @@ use krakend_gateway::RouteTable;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
-use super::binary::Binary;
-use super::collect::Counters;
-use super::counters::Source;
-use super::document::Document;
-use super::gateway::GatewayProcess;
-use super::live::{Live, LiveParts};
-use super::log::LastLines;
+use super::binary::KrakendBinary;
+use super::counters::MetricsSource;
+use super::document::KrakendDocument;
+use super::gateway_process::GatewayProcess;
+use super::instance::{KrakendInstance, KrakendInstanceParts};
+use super::log::ProcessOutputTail;
 use super::plugins;
-use crate::runtime::process::listens;
+use super::scrape::MetricsScraper;
+use crate::runtime::process::is_listening;
 use crate::runtime::{ApplyError, specs};
 
 /// Between asking for a spare port and KrakenD's taking it, another program may.
-const PORT_ATTEMPTS: usize = 5;
-const PORT_TAKEN: &str = "bind: address already in use";
-const PROBE_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PORT_ATTEMPTS: usize = 5;
+const PORT_IN_USE_MESSAGE: &str = "bind: address already in use";
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts KrakenD processes.
-pub(crate) struct Launcher {
-    pub(crate) program: PathBuf,
+pub(crate) struct KrakendLauncher {
+    pub(crate) binary_path: PathBuf,
     /// As the program last reported it.
     installed_version: Mutex<String>,
     pub(crate) work_dir: PathBuf,
     pub(crate) health_timeout: Duration,
-    pub(crate) abandon: CancellationToken,
-    started: AtomicU64,
+    pub(crate) cancel: CancellationToken,
+    launch_count: AtomicU64,
 }
 
 /// Why one attempt failed.
-enum Failed {
+enum LaunchError {
     /// Another program has the port: try the next.
-    PortTaken(ApplyError),
-    Final(ApplyError),
+    PortInUse(ApplyError),
+    Fatal(ApplyError),
 }
 
-impl Launcher {
+impl KrakendLauncher {
     pub(crate) fn new(
-        binary: Binary,
+        binary: KrakendBinary,
         work_dir: PathBuf,
         health_timeout: Duration,
-        abandon: CancellationToken,
+        cancel: CancellationToken,
     ) -> Self {
         Self {
-            program: binary.path,
+            binary_path: binary.path,
             installed_version: Mutex::new(binary.version),
             work_dir,
             health_timeout,
-            abandon,
-            started: AtomicU64::new(0),
+            cancel,
+            launch_count: AtomicU64::new(0),
         }
     }
 
     /// The program as it is installed at this moment. An upgrade replaces it under a running node.
-    pub(crate) async fn installed(&self) -> Result<Binary, ApplyError> {
-        let binary = Binary::open(&self.program)
+    pub(crate) async fn installed_binary(&self) -> Result<KrakendBinary, ApplyError> {
+        let binary = KrakendBinary::open(&self.binary_path)
             .await
             .map_err(std::io::Error::other);
         let binary = binary.map_err(ApplyError::io("reading KrakenD's version"))?;
-        let mut known = self
+        let mut cached_version = self
             .installed_version
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if *known != binary.version {
-            tracing::info!(target: "gateway", "{} has changed from KrakenD {known} to {}", self.program.display(), binary.version);
-            known.clone_from(&binary.version);
+        if *cached_version != binary.version {
+            tracing::info!(target: "gateway", "{} has changed from KrakenD {cached_version} to {}", self.binary_path.display(), binary.version);
+            cached_version.clone_from(&binary.version);
         }
         Ok(binary)
     }
@@ -90,44 +90,47 @@ impl Launcher {
     pub(crate) async fn launch(
         &self,
         source: &[u8],
-        document: &Document,
-    ) -> Result<Arc<Live>, ApplyError> {
-        self.run(Some(source), document, LastLines::default).await
+        document: &KrakendDocument,
+    ) -> Result<Arc<KrakendInstance>, ApplyError> {
+        self.run(Some(source), document, ProcessOutputTail::default)
+            .await
     }
 
     /// Starts a KrakenD that serves nobody, to see that it does start and to hear about its plugins.
-    pub(crate) async fn try_out(&self, document: &Document) -> Result<(), ApplyError> {
+    pub(crate) async fn dry_run(&self, document: &KrakendDocument) -> Result<(), ApplyError> {
         let document = document.for_trial();
-        let live = self.run(None, &document, LastLines::of_trial).await?;
-        live.process.kill().await;
-        live.process.silence().await;
-        Ok(plugins::judge(
+        let instance = self
+            .run(None, &document, ProcessOutputTail::for_trial)
+            .await?;
+        instance.process.kill().await;
+        instance.process.wait_for_output().await;
+        Ok(plugins::check_loaded(
             &document,
-            &live.process.last_lines.to_vec(),
+            &instance.process.output.to_vec(),
         )?)
     }
 
     /// Starts a KrakenD that answers these requests alone.
-    pub(crate) async fn try_specs(
+    pub(crate) async fn run_specs(
         &self,
-        document: &Document,
+        document: &KrakendDocument,
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
-        let live = self
-            .run(None, &document.for_trial(), LastLines::of_trial)
+        let instance = self
+            .run(None, &document.for_trial(), ProcessOutputTail::for_trial)
             .await?;
-        let held = specs::hold(specs, ([127, 0, 0, 1], live.port).into()).await;
-        live.process.kill().await;
-        Ok(held?)
+        let result = specs::run(specs, ([127, 0, 0, 1], instance.port).into()).await;
+        instance.process.kill().await;
+        Ok(result?)
     }
 
     async fn run(
         &self,
         source: Option<&[u8]>,
-        document: &Document,
-        lines: fn() -> LastLines,
-    ) -> Result<Arc<Live>, ApplyError> {
-        let binary = self.installed().await?;
+        document: &KrakendDocument,
+        lines: fn() -> ProcessOutputTail,
+    ) -> Result<Arc<KrakendInstance>, ApplyError> {
+        let binary = self.installed_binary().await?;
         let (document, translation) = document.translated_for(&binary.version)?;
         for warning in translation.warnings.iter().filter(|_| source.is_some()) {
             tracing::warn!(target: "gateway", "{warning}");
@@ -135,30 +138,32 @@ impl Launcher {
         let mut attempt = 1;
         loop {
             match self.attempt(&binary, source, &document, lines()).await {
-                Ok(live) => return Ok(live),
-                Err(Failed::PortTaken(_)) if attempt < PORT_ATTEMPTS => attempt += 1,
-                Err(Failed::PortTaken(error) | Failed::Final(error)) => return Err(error),
+                Ok(instance) => return Ok(instance),
+                Err(LaunchError::PortInUse(_)) if attempt < MAX_PORT_ATTEMPTS => attempt += 1,
+                Err(LaunchError::PortInUse(error) | LaunchError::Fatal(error)) => {
+                    return Err(error);
+                }
             }
         }
     }
 
     async fn attempt(
         &self,
-        binary: &Binary,
+        binary: &KrakendBinary,
         source: Option<&[u8]>,
-        document: &Document,
-        lines: LastLines,
-    ) -> Result<Arc<Live>, Failed> {
-        let io = |what: &str| {
-            let what = what.to_owned();
-            |e| Failed::Final(ApplyError::io(what)(e))
+        document: &KrakendDocument,
+        lines: ProcessOutputTail,
+    ) -> Result<Arc<KrakendInstance>, LaunchError> {
+        let io = |operation: &str| {
+            let operation = operation.to_owned();
+            |e| LaunchError::Fatal(ApplyError::io(operation)(e))
         };
-        let spare = spare_ports(1 + document.ports());
+        let spare = spare_ports(1 + document.port_count());
         let mut ports = spare.map_err(io("finding spare ports for the gateway"))?;
         let port = ports.remove(0);
-        let counters = Source::of(&binary.version, document.backends().count());
+        let counters = MetricsSource::select(&binary.version, document.backends().count());
         let rendered = document.render(counters, &ports);
-        let number = self.started.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.launch_count.fetch_add(1, Ordering::Relaxed) + 1;
         let file = self.work_dir.join(format!("gateway-{number}.json"));
         let process = GatewayProcess::spawn(
             binary,
@@ -166,10 +171,10 @@ impl Launcher {
             &rendered.bytes,
             port,
             lines,
-            self.abandon.child_token(),
+            self.cancel.child_token(),
         )
         .map_err(io("starting the gateway"))?;
-        let live = Live::new(LiveParts {
+        let instance = KrakendInstance::new(KrakendInstanceParts {
             process,
             file: file.clone(),
             port,
@@ -178,74 +183,84 @@ impl Launcher {
             version: binary.version.clone(),
             rendered: rendered.bytes,
             routes: source.and_then(routes_of),
-            rules: document.client_ip_rules(),
-            is_secure: document.is_secure(),
+            client_ip_rules: document.client_ip_rules(),
+            needs_forwarded_proto: document.needs_forwarded_proto(),
             health_path: document.health_path(),
             expects_health_200: document.expects_health_200(),
             listeners: rendered.listeners,
-            counters: (rendered.counters).map(|it| Counters::new(it, document.backend_names())),
+            counters: (rendered.counters)
+                .map(|it| MetricsScraper::new(it, document.backend_names())),
         });
-        match self.wait_until_healthy(&live).await {
-            Ok(()) => Ok(Arc::new(live)),
-            Err(failed) => {
-                live.process.kill().await;
-                Err(failed)
+        match self.wait_until_healthy(&instance).await {
+            Ok(()) => Ok(Arc::new(instance)),
+            Err(error) => {
+                instance.process.kill().await;
+                Err(error)
             }
         }
     }
 
-    async fn wait_until_healthy(&self, live: &Live) -> Result<(), Failed> {
+    async fn wait_until_healthy(&self, instance: &KrakendInstance) -> Result<(), LaunchError> {
         let started = Instant::now();
         while started.elapsed() < self.health_timeout {
-            if live.process.has_exited() {
-                return Err(ended(live).await);
+            if instance.process.has_exited() {
+                return Err(early_exit_error(instance).await);
             }
-            if live.is_healthy().await && is_ours(live) {
-                return match lost_port(live) {
-                    Some(failed) => Err(failed),
+            if instance.is_healthy().await && owns_port(instance) {
+                return match port_conflict(instance) {
+                    Some(error) => Err(error),
                     None => Ok(()),
                 };
             }
-            tokio::time::sleep(PROBE_PAUSE).await;
+            tokio::time::sleep(PROBE_INTERVAL).await;
         }
         let reason = format!(
             "did not answer its health check within {} ms",
             self.health_timeout.as_millis()
         );
-        Err(Failed::Final(not_healthy(live, reason)))
+        Err(LaunchError::Fatal(not_healthy(instance, reason)))
     }
 }
 
 /// Whether the answers come from our process. Another program may have taken the port first; ours ends then.
-fn is_ours(live: &Live) -> bool {
-    !live.process.has_exited() && listens(live.process.pid, live.port) != Some(false)
+fn owns_port(instance: &KrakendInstance) -> bool {
+    !instance.process.has_exited()
+        && is_listening(instance.process.pid, instance.port) != Some(false)
 }
 
 /// KrakenD goes on without a listener whose port was taken.
-fn lost_port(live: &Live) -> Option<Failed> {
-    let taken = |port: &u16| {
-        let line = format!(":{port}: {PORT_TAKEN}");
-        live.process.last_lines.any_contains(&line)
+fn port_conflict(instance: &KrakendInstance) -> Option<LaunchError> {
+    let is_in_use = |port: &u16| {
+        let line = format!(":{port}: {PORT_IN_USE_MESSAGE}");
+        instance.process.output.any_contains(&line)
     };
-    let lost = live.ports.iter().any(taken);
-    lost.then(|| Failed::PortTaken(not_healthy(live, "lost a port to another program".into())))
+    let has_conflict = instance.ports.iter().any(is_in_use);
+    has_conflict.then(|| {
+        LaunchError::PortInUse(not_healthy(
+            instance,
+            "lost a port to another program".into(),
+        ))
+    })
 }
 
-async fn ended(live: &Live) -> Failed {
-    let status = live.process.silence().await;
-    let how = status.map_or_else(|| "in an unknown way".to_owned(), |s| s.to_string());
-    let error = not_healthy(live, format!("ended before it was healthy ({how})"));
-    if live.process.last_lines.any_contains(PORT_TAKEN) {
-        Failed::PortTaken(error)
+async fn early_exit_error(instance: &KrakendInstance) -> LaunchError {
+    let status = instance.process.wait_for_output().await;
+    let exit_status = status.map_or_else(|| "in an unknown way".to_owned(), |s| s.to_string());
+    let error = not_healthy(
+        instance,
+        format!("ended before it was healthy ({exit_status})"),
+    );
+    if instance.process.output.any_contains(PORT_IN_USE_MESSAGE) {
+        LaunchError::PortInUse(error)
     } else {
-        Failed::Final(error)
+        LaunchError::Fatal(error)
     }
 }
 
-fn not_healthy(live: &Live, reason: String) -> ApplyError {
+fn not_healthy(instance: &KrakendInstance, reason: String) -> ApplyError {
     ApplyError::NotHealthy {
         reason,
-        last_lines: live.process.last_lines.without_trace(),
+        last_lines: instance.process.output.without_trace(),
     }
 }
 
@@ -261,9 +276,9 @@ fn routes_of(source: &[u8]) -> Option<RouteTable> {
 
 /// So many loopback ports that were free a moment ago.
 fn spare_ports(count: usize) -> std::io::Result<Vec<u16>> {
-    let held: std::io::Result<Vec<_>> = (0..count)
+    let listeners: std::io::Result<Vec<_>> = (0..count)
         .map(|_| TcpListener::bind(("127.0.0.1", 0)))
         .collect();
-    let ports = held?.into_iter().map(|it| Ok(it.local_addr()?.port()));
+    let ports = listeners?.into_iter().map(|it| Ok(it.local_addr()?.port()));
     ports.collect()
 }

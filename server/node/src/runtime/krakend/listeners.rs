@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 use tokio::net::TcpListener;
 
 /// The default of `telemetry/metrics`.
-const METRICS_ADDRESS: &str = ":8090";
+const DEFAULT_METRICS_ADDRESS: &str = ":8090";
 /// The default of an OpenTelemetry exporter for Prometheus.
-const EXPORTER_PORT: u16 = 9090;
+const DEFAULT_EXPORTER_PORT: u16 = 9090;
 
 pub(super) const METRICS: [&str; 2] = [
     "telemetry/metrics",
@@ -26,17 +26,17 @@ const REVOKER: [&str; 2] = ["auth/revoker", "github_com/devopsfaith/bloomfilter"
 
 /// One of them, as its author wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listener {
+pub(crate) struct ExtraListener {
     /// The namespace that opens it.
     pub(crate) namespace: &'static str,
     /// Empty for all addresses.
     pub(crate) host: String,
     pub(crate) port: u16,
     /// How long a revoked token stays so, at most; zero for all but `auth/revoker`.
-    pub(crate) remembers: Duration,
+    pub(crate) revocation_ttl: Duration,
 }
 
-impl Listener {
+impl ExtraListener {
     pub(crate) fn address(&self) -> (String, u16) {
         (self.host.clone(), self.port)
     }
@@ -48,14 +48,14 @@ impl Listener {
     /// As Go does: no host means every address, of both families where there are two.
     pub(crate) async fn bind(&self) -> std::io::Result<TcpListener> {
         if matches!(self.host.as_str(), "" | "0.0.0.0") {
-            let every = (krakend_gossip::wildcard_address(), self.port).into();
-            return TcpListener::bind(krakend_gateway::dual_stack(every)).await;
+            let wildcard = (krakend_gossip::wildcard_address(), self.port).into();
+            return TcpListener::bind(krakend_gateway::dual_stack(wildcard)).await;
         }
         TcpListener::bind((self.host.as_str(), self.port)).await
     }
 }
 
-impl fmt::Display for Listener {
+impl fmt::Display for ExtraListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{} for {}", self.host, self.port, self.namespace)
     }
@@ -63,9 +63,12 @@ impl fmt::Display for Listener {
 
 /// Gives each listener in a configuration's `extra_config` the loopback port that `spare` says. One that takes any port, or
 /// whose address KrakenD cannot read either, stays as it is.
-pub(super) fn redirect(extra: &mut Map<String, Value>, mut spare: impl FnMut(Listener) -> u16) {
+pub(super) fn redirect(
+    extra: &mut Map<String, Value>,
+    mut assign_port: impl FnMut(ExtraListener) -> u16,
+) {
     for section in sections(extra, &METRICS) {
-        redirect_metrics(section, &mut spare);
+        redirect_metrics(section, &mut assign_port);
     }
     for section in sections(extra, &[OPEN_TELEMETRY]) {
         let exporters = member(section, "exporters").and_then(Value::as_object_mut);
@@ -77,8 +80,8 @@ pub(super) fn redirect(extra: &mut Map<String, Value>, mut spare: impl FnMut(Lis
             .filter_map(Value::as_object_mut)
         {
             let host = text(exporter, "host").unwrap_or_default();
-            let port = port(exporter).unwrap_or(EXPORTER_PORT);
-            let port = spare(listener(OPEN_TELEMETRY, host, port));
+            let port = port(exporter).unwrap_or(DEFAULT_EXPORTER_PORT);
+            let port = assign_port(listener(OPEN_TELEMETRY, host, port));
             set(exporter, "host", json!("127.0.0.1"));
             set(exporter, "port", json!(port));
         }
@@ -87,33 +90,36 @@ pub(super) fn redirect(extra: &mut Map<String, Value>, mut spare: impl FnMut(Lis
         let exporters = member(section, "exporters").and_then(Value::as_object_mut);
         let prometheus = exporters.and_then(|it| member(it, "prometheus"));
         if let Some(exporter) = prometheus.and_then(Value::as_object_mut) {
-            redirect_port(exporter, OPEN_CENSUS[0], &mut spare);
+            redirect_port(exporter, OPEN_CENSUS[0], &mut assign_port);
         }
     }
     for section in sections(extra, &REVOKER) {
         let seconds = member(section, "ttl").and_then(|ttl| ttl.as_u64());
         // Its filter has three parts, and gives one up after each such time.
-        let remembers = Duration::from_secs(seconds.unwrap_or(0).saturating_mul(3));
+        let revocation_ttl = Duration::from_secs(seconds.unwrap_or(0).saturating_mul(3));
         redirect_port(section, REVOKER[0], &mut |listener| {
-            spare(Listener {
-                remembers,
+            assign_port(ExtraListener {
+                revocation_ttl,
                 ..listener
             })
         });
     }
 }
 
-fn redirect_metrics(section: &mut Map<String, Value>, spare: &mut impl FnMut(Listener) -> u16) {
+fn redirect_metrics(
+    section: &mut Map<String, Value>,
+    assign_port: &mut impl FnMut(ExtraListener) -> u16,
+) {
     if section.get("endpoint_disabled") == Some(&json!(true)) {
         return;
     }
     let address = section.get("listen_address").and_then(Value::as_str);
-    let (host, port) = match address.unwrap_or(METRICS_ADDRESS).rsplit_once(':') {
+    let (host, port) = match address.unwrap_or(DEFAULT_METRICS_ADDRESS).rsplit_once(':') {
         Some((host, port)) => (host.trim_matches(['[', ']']).to_owned(), port.parse()),
         None => return,
     };
     if let Some(port) = port.ok().filter(|port| *port > 0) {
-        let port = spare(listener(METRICS[0], host, port));
+        let port = assign_port(listener(METRICS[0], host, port));
         section.insert("listen_address".into(), json!(format!("127.0.0.1:{port}")));
     }
 }
@@ -122,20 +128,20 @@ fn redirect_metrics(section: &mut Map<String, Value>, spare: &mut impl FnMut(Lis
 fn redirect_port(
     section: &mut Map<String, Value>,
     namespace: &'static str,
-    spare: &mut impl FnMut(Listener) -> u16,
+    assign_port: &mut impl FnMut(ExtraListener) -> u16,
 ) {
     if let Some(port) = port(section) {
-        let port = spare(listener(namespace, String::new(), port));
+        let port = assign_port(listener(namespace, String::new(), port));
         set(section, "port", json!(port));
     }
 }
 
-fn listener(namespace: &'static str, host: String, port: u16) -> Listener {
-    Listener {
+fn listener(namespace: &'static str, host: String, port: u16) -> ExtraListener {
+    ExtraListener {
         namespace,
         host,
         port,
-        remembers: Duration::ZERO,
+        revocation_ttl: Duration::ZERO,
     }
 }
 
@@ -144,10 +150,10 @@ fn sections<'a>(
     extra: &'a mut Map<String, Value>,
     names: &[&str],
 ) -> impl Iterator<Item = &'a mut Map<String, Value>> {
-    let named = extra
+    let matching = extra
         .iter_mut()
         .filter(|(name, _)| names.contains(&name.as_str()));
-    named.filter_map(|(_, section)| section.as_object_mut())
+    matching.filter_map(|(_, section)| section.as_object_mut())
 }
 
 /// Go reads JSON without regard to upper and lower case.
@@ -176,21 +182,21 @@ fn port(section: &mut Map<String, Value>) -> Option<u16> {
 mod tests {
     use super::*;
 
-    fn moved(extra: Value) -> (Vec<(&'static str, String, u16)>, Value) {
+    fn redirected(extra: Value) -> (Vec<(&'static str, String, u16)>, Value) {
         let Value::Object(mut extra) = extra else {
             panic!("{extra}")
         };
-        let mut found = Vec::new();
+        let mut listeners = Vec::new();
         redirect(&mut extra, |listener| {
-            found.push((listener.namespace, listener.host, listener.port));
-            4000 + found.len() as u16
+            listeners.push((listener.namespace, listener.host, listener.port));
+            4000 + listeners.len() as u16
         });
-        (found, Value::Object(extra))
+        (listeners, Value::Object(extra))
     }
 
     #[test]
     fn every_listener_moves_whatever_its_namespace_is_called() {
-        let (found, extra) = moved(json!({
+        let (listeners, extra) = redirected(json!({
             "telemetry/metrics": {},
             "github_com/devopsfaith/krakend-opencensus": {"exporters": {"prometheus": {"port": 9091}}},
             "telemetry/opentelemetry": {"exporters": {"prometheus": [
@@ -198,7 +204,7 @@ mod tests {
             "auth/revoker": {"N": 10, "Port": 1234},
         }));
         assert_eq!(
-            found,
+            listeners,
             [
                 (METRICS[0], String::new(), 8090),
                 (OPEN_TELEMETRY, String::new(), 9090),
@@ -228,6 +234,6 @@ mod tests {
             "auth/revoker": {"port": "1234"},
             "telemetry/opentelemetry": "x",
         });
-        assert_eq!(moved(extra.clone()), (vec![], extra));
+        assert_eq!(redirected(extra.clone()), (vec![], extra));
     }
 }

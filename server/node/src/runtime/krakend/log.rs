@@ -7,23 +7,23 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
 
 /// Enough for a Go panic with its stack.
-const KEPT_LINES: usize = 200;
+const MAX_LINES: usize = 200;
 /// Longer lines are cut off there.
 const MAX_LINE_BYTES: usize = 16 * 1024;
 
 /// Of a trial: several for each endpoint.
-const KEPT_LINES_OF_TRIAL: usize = 200_000;
+const MAX_TRIAL_LINES: usize = 200_000;
 
 /// The last lines of one process, oldest first.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LastLines {
+pub(crate) struct ProcessOutputTail {
     lines: Arc<Mutex<VecDeque<String>>>,
     /// Of a process that serves nobody: its lines are kept and not logged.
     is_trial: bool,
 }
 
-impl LastLines {
-    pub(crate) fn of_trial() -> Self {
+impl ProcessOutputTail {
+    pub(crate) fn for_trial() -> Self {
         Self {
             is_trial: true,
             ..Self::default()
@@ -31,13 +31,13 @@ impl LastLines {
     }
 
     fn push(&self, line: String) {
-        let most = if self.is_trial {
-            KEPT_LINES_OF_TRIAL
+        let capacity = if self.is_trial {
+            MAX_TRIAL_LINES
         } else {
-            KEPT_LINES
+            MAX_LINES
         };
         let mut lines = self.lines.lock().unwrap_or_else(|e| e.into_inner());
-        if lines.len() == most {
+        if lines.len() == capacity {
             lines.pop_front();
         }
         lines.push_back(line);
@@ -52,8 +52,8 @@ impl LastLines {
     pub(crate) fn without_trace(&self) -> Vec<String> {
         let mut lines = self.to_vec();
         let trace = lines.iter().position(|it| it.starts_with("goroutine "));
-        if let Some(at) = trace.filter(|at| *at > 0) {
-            lines.truncate(at);
+        if let Some(index) = trace.filter(|index| *index > 0) {
+            lines.truncate(index);
         }
         while lines.last().is_some_and(String::is_empty) {
             lines.pop();
@@ -69,7 +69,11 @@ impl LastLines {
 
 /// Reads `output` to its end, line by line. It must never stop earlier: a
 /// gateway whose pipe is full or closed stops serving.
-pub(crate) async fn follow(output: impl AsyncRead + Unpin, pid: u32, last: LastLines) {
+pub(crate) async fn capture_output(
+    output: impl AsyncRead + Unpin,
+    pid: u32,
+    tail: ProcessOutputTail,
+) {
     let mut output = BufReader::new(output);
     let mut line = Vec::new();
     while let Ok(chunk) = output.fill_buf().await {
@@ -78,30 +82,30 @@ pub(crate) async fn follow(output: impl AsyncRead + Unpin, pid: u32, last: LastL
         }
         let end = chunk.iter().position(|&b| b == b'\n');
         let piece = &chunk[..end.unwrap_or(chunk.len())];
-        let room = MAX_LINE_BYTES - line.len();
-        line.extend_from_slice(&piece[..piece.len().min(room)]);
-        let used = end.map_or(chunk.len(), |at| at + 1);
+        let remaining = MAX_LINE_BYTES - line.len();
+        line.extend_from_slice(&piece[..piece.len().min(remaining)]);
+        let used = end.map_or(chunk.len(), |index| index + 1);
         output.consume(used);
         if end.is_some() {
-            finish_line(&mut line, pid, &last);
+            finish_line(&mut line, pid, &tail);
         }
     }
     if !line.is_empty() {
-        finish_line(&mut line, pid, &last);
+        finish_line(&mut line, pid, &tail);
     }
 }
 
-fn finish_line(line: &mut Vec<u8>, pid: u32, last: &LastLines) {
+fn finish_line(line: &mut Vec<u8>, pid: u32, tail: &ProcessOutputTail) {
     let text = String::from_utf8_lossy(line).trim_end().to_owned();
     line.clear();
-    if !last.is_trial {
+    if !tail.is_trial {
         emit(pid, &text);
     }
-    last.push(text);
+    tail.push(text);
 }
 
 fn emit(pid: u32, line: &str) {
-    match level(line) {
+    match parse_level(line) {
         Level::ERROR => tracing::error!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
         Level::WARN => tracing::warn!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
         Level::DEBUG => tracing::debug!(target: krakend_log::GATEWAY_OUTPUT_TARGET, pid, "{line}"),
@@ -110,7 +114,7 @@ fn emit(pid: u32, line: &str) {
 }
 
 /// KrakenD's word for it stands before a colon, or with `telemetry/logging` after an arrow. Its access log has none.
-fn level(line: &str) -> Level {
+fn parse_level(line: &str) -> Level {
     let after_arrow = line.split_once("\u{25b6} ").map(|(_, rest)| rest);
     let before_colon = line
         .split_once(": ")
@@ -120,9 +124,9 @@ fn level(line: &str) -> Level {
         .unwrap_or_default()
         .trim_start()
     {
-        word if word.starts_with("DEBUG") => Level::DEBUG,
-        word if word.starts_with("WARN") => Level::WARN,
-        word if word.starts_with("ERROR") || word.starts_with("CRIT") => Level::ERROR,
+        token if token.starts_with("DEBUG") => Level::DEBUG,
+        token if token.starts_with("WARN") => Level::WARN,
+        token if token.starts_with("ERROR") || token.starts_with("CRIT") => Level::ERROR,
         _ => Level::INFO,
     }
 }
@@ -133,7 +137,7 @@ mod tests {
 
     #[test]
     fn lines_keep_the_level_that_krakend_gave_them() {
-        for (line, wanted) in [
+        for (line, expected) in [
             (
                 "2026/12/24 08:50:11 KRAKEND DEBUG: [BACKEND: GET /e] x",
                 Level::DEBUG,
@@ -156,29 +160,29 @@ mod tests {
             ),
             ("", Level::INFO),
         ] {
-            assert_eq!(level(line), wanted, "{line}");
+            assert_eq!(parse_level(line), expected, "{line}");
         }
     }
 
     #[tokio::test]
     async fn only_the_last_lines_are_kept_and_overlong_ones_and_traces_are_cut() {
         let mut text = String::new();
-        for n in 0..KEPT_LINES + 5 {
+        for n in 0..MAX_LINES + 5 {
             text.push_str(&format!("line {n}\n"));
         }
-        let last = LastLines::default();
-        follow(text.as_bytes(), 1, last.clone()).await;
-        let lines = last.to_vec();
-        assert_eq!(lines.len(), KEPT_LINES);
+        let tail = ProcessOutputTail::default();
+        capture_output(text.as_bytes(), 1, tail.clone()).await;
+        let lines = tail.to_vec();
+        assert_eq!(lines.len(), MAX_LINES);
         assert_eq!(lines[0], "line 5");
 
-        let panic = LastLines::default();
+        let panic = ProcessOutputTail::default();
         let text = "INFO: starts\npanic: no route\n\ngoroutine 1 [running]:\nmain.main()\n";
-        follow(text.as_bytes(), 1, panic.clone()).await;
+        capture_output(text.as_bytes(), 1, panic.clone()).await;
         assert_eq!(panic.without_trace(), ["INFO: starts", "panic: no route"]);
 
-        let long = LastLines::default();
-        follow("x".repeat(MAX_LINE_BYTES * 2).as_bytes(), 1, long.clone()).await;
+        let long = ProcessOutputTail::default();
+        capture_output("x".repeat(MAX_LINE_BYTES * 2).as_bytes(), 1, long.clone()).await;
         assert_eq!(long.to_vec()[0].len(), MAX_LINE_BYTES);
     }
 }

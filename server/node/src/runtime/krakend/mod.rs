@@ -6,22 +6,22 @@
 //! is started again with growing pauses.
 
 mod binary;
-mod collect;
 mod compare;
 mod counters;
 mod document;
-mod door;
-mod gateway;
+mod front_proxy;
+mod gateway_process;
+mod instance;
 mod launch;
-mod leftover;
 mod listeners;
-mod live;
 mod log;
+mod orphans;
 mod plugins;
+mod proxy_state;
 mod relay;
 mod render;
-mod shared;
-mod supervise;
+mod scrape;
+mod supervisor;
 
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -34,108 +34,108 @@ use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, parse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use binary::Binary;
-pub use compare::Compared;
-use compare::Comparison;
-use document::Document;
-pub(crate) use door::{DoorBody, FrontDoor};
-use launch::Launcher;
-pub(crate) use leftover::{clear as clear_leftovers, kill_gateways};
-pub(crate) use listeners::Listener;
-pub(crate) use relay::EngineRevoker;
-use supervise::Supervisor;
+pub(crate) use binary::KrakendBinary;
+pub use compare::ComparisonResult;
+use compare::ShadowComparison;
+use document::KrakendDocument;
+pub(crate) use front_proxy::{FrontProxy, FrontProxyBody};
+use launch::KrakendLauncher;
+pub(crate) use listeners::ExtraListener;
+pub(crate) use orphans::{clear as clear_leftovers, kill_gateways};
+pub(crate) use relay::EmbeddedRevokerListener;
+use supervisor::KrakendSupervisor;
 
-use super::{Applied, ApplyError, RuntimeKind, RuntimeOptions, StartError};
-use crate::disk::aside;
+use super::{ActiveEngine, AppliedConfig, ApplyError, RuntimeOptions, RuntimeStartError};
+use crate::disk::run_blocking;
 
 /// How often KrakenD's counters are read where they are few: a gateway that is killed takes at
 /// most so much of them along.
-const COLLECT_EVERY: Duration = Duration::from_secs(2);
+const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
 /// Compared requests of which nobody has been told yet.
-const COMPARED_AT_ONCE: usize = 64;
+const COMPARISON_QUEUE_CAPACITY: usize = 64;
 /// So long a sample waits for them.
-const COLLECT_WITHIN: Duration = Duration::from_millis(250);
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// See the module.
-pub(crate) struct Krakend {
-    supervisor: Arc<Supervisor>,
-    abandon: CancellationToken,
+pub(crate) struct KrakendGateway {
+    supervisor: Arc<KrakendSupervisor>,
+    cancel: CancellationToken,
 }
 
-impl Krakend {
+impl KrakendGateway {
     /// Ready to serve behind `door`; no process runs yet.
     pub(crate) fn start(
         options: &RuntimeOptions,
-        binary: Binary,
-        door: &FrontDoor,
-    ) -> Result<Self, StartError> {
-        let dir_error = |source| StartError::WorkDir {
+        binary: KrakendBinary,
+        proxy: &FrontProxy,
+    ) -> Result<Self, RuntimeStartError> {
+        let dir_error = |source| RuntimeStartError::WorkDir {
             path: options.work_dir.clone(),
             source,
         };
-        aside(|| {
+        run_blocking(|| {
             make_private_dir(&options.work_dir)?;
-            leftover::clear(&options.work_dir)
+            orphans::clear(&options.work_dir)
         })
         .map_err(dir_error)?;
-        let abandon = CancellationToken::new();
-        let launcher = Launcher::new(
+        let cancel = CancellationToken::new();
+        let launcher = KrakendLauncher::new(
             binary,
             options.work_dir.clone(),
             options.krakend_health_timeout,
-            abandon.clone(),
+            cancel.clone(),
         );
-        let supervisor = Supervisor::new(
-            Arc::clone(&door.0),
+        let supervisor = KrakendSupervisor::new(
+            Arc::clone(&proxy.0),
             launcher,
             options.drain_timeout,
             options.krakend_stop_timeout,
         );
-        tokio::spawn(collect_regularly(Arc::clone(&supervisor), abandon.clone()));
-        Ok(Self {
-            supervisor,
-            abandon,
-        })
+        tokio::spawn(collect_periodically(
+            Arc::clone(&supervisor),
+            cancel.clone(),
+        ));
+        Ok(Self { supervisor, cancel })
     }
 
-    pub(crate) fn kind(&self) -> RuntimeKind {
+    pub(crate) fn kind(&self) -> ActiveEngine {
         let serving = self
             .supervisor
-            .shared
+            .proxy
             .current()
-            .map(|live| live.version.clone());
-        RuntimeKind::Krakend {
+            .map(|instance| instance.version.clone());
+        ActiveEngine::Krakend {
             version: serving.unwrap_or_else(|| self.supervisor.launcher.installed_version()),
         }
     }
 
-    pub(crate) fn program(&self) -> &Path {
-        &self.supervisor.launcher.program
+    pub(crate) fn binary_path(&self) -> &Path {
+        &self.supervisor.launcher.binary_path
     }
 
     /// KrakenD's own check, and whether the plugins load.
     pub(crate) async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
-        match plugins::are_named(&parsed) {
-            true => self.supervisor.launcher.try_out(&parsed).await,
+        match plugins::are_configured(&parsed) {
+            true => self.supervisor.launcher.dry_run(&parsed).await,
             false => Ok(()),
         }
     }
 
     /// The check, and a start: some configurations pass the one and end the other.
-    pub(crate) async fn rehearse(&self, document: &[u8]) -> Result<(), ApplyError> {
+    pub(crate) async fn dry_run(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
-        self.supervisor.launcher.try_out(&parsed).await
+        self.supervisor.launcher.dry_run(&parsed).await
     }
 
-    pub(crate) async fn try_specs(
+    pub(crate) async fn run_specs(
         &self,
         document: &[u8],
         specs: &[(String, TestSpec)],
     ) -> Result<(), ApplyError> {
         self.supervisor
             .launcher
-            .try_specs(&Document::parse(document)?, specs)
+            .run_specs(&KrakendDocument::parse(document)?, specs)
             .await
     }
 
@@ -143,13 +143,13 @@ impl Krakend {
     pub(crate) async fn apply(
         &self,
         document: &[u8],
-        ready: impl FnOnce() + Send,
-    ) -> Result<Applied, ApplyError> {
-        self.supervisor.apply(document, ready).await
+        on_ready: impl FnOnce() + Send,
+    ) -> Result<AppliedConfig, ApplyError> {
+        self.supervisor.apply(document, on_ready).await
     }
 
-    pub(crate) async fn restart(&self) -> Result<Applied, ApplyError> {
-        self.supervisor.renew().await
+    pub(crate) async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
+        self.supervisor.restart_gracefully().await
     }
 
     /// Comes back when the ports of the configuration's other listeners are free.
@@ -158,81 +158,84 @@ impl Krakend {
     }
 
     pub(crate) async fn open_listeners(&self) {
-        if let Some(live) = self.supervisor.shared.current() {
-            self.supervisor.relays.follow(&live).await;
+        if let Some(instance) = self.supervisor.proxy.current() {
+            self.supervisor.relays.retarget(&instance).await;
         }
     }
 
     /// Comes back when the configuration's other listeners are open, or have had their time.
-    pub(crate) async fn listens(&self) {
-        self.supervisor.relays.listen().await;
+    pub(crate) async fn wait_for_listeners(&self) {
+        self.supervisor.relays.wait_until_bound().await;
     }
 
     /// Gives its configuration up. The process ends after its requests.
-    pub(crate) async fn give_way(&self) {
-        self.supervisor.give_way().await;
+    pub(crate) async fn deactivate(&self) {
+        self.supervisor.deactivate().await;
     }
 
     pub(crate) fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])> {
-        let live = self.supervisor.shared.current()?;
-        Some((live.file.clone(), live.digest))
+        let instance = self.supervisor.proxy.current()?;
+        Some((instance.file.clone(), instance.digest))
     }
 
-    pub(crate) fn source_of(
+    pub(crate) fn recover_source(
         &self,
-        found: Vec<u8>,
+        edited: Vec<u8>,
         source: Option<&[u8]>,
     ) -> Result<Vec<u8>, String> {
-        let live = self.supervisor.shared.current();
-        let (Some(live), Some(source)) = (live, source) else {
-            return Ok(found);
+        let instance = self.supervisor.proxy.current();
+        let (Some(instance), Some(source)) = (instance, source) else {
+            return Ok(edited);
         };
         let mut source: serde_json::Value =
             serde_json::from_slice(source).map_err(|error| error.to_string())?;
         // An edit below a short name must not end up beside the long name that it was translated from.
         let syntaxes = [
             SyntaxVersion::from_document(&source),
-            Some(SyntaxVersion::from_release(&live.version)),
+            Some(SyntaxVersion::from_release(&instance.version)),
         ];
         if syntaxes.contains(&Some(SyntaxVersion::V4)) {
             shorten_namespaces(&mut source);
         }
-        render::unrender(&found, &live.rendered, source.to_string().as_bytes())
+        render::recover_source(&edited, &instance.rendered, source.to_string().as_bytes())
     }
 
     pub(crate) fn rendered_digest(&self) -> Option<[u8; 32]> {
-        self.supervisor.shared.current().map(|live| live.digest)
+        self.supervisor
+            .proxy
+            .current()
+            .map(|instance| instance.digest)
     }
 
     /// Adds what KrakenD has counted to the statistics.
     pub(crate) async fn collect(&self) {
-        let shared = &self.supervisor.shared;
-        if let Some(live) = shared.current() {
+        let shared = &self.supervisor.proxy;
+        if let Some(instance) = shared.current() {
             // A gateway that answers late holds up no sample: what it counted comes with the next one.
-            let collecting = live.collect(&shared.statistics);
-            let _ = tokio::time::timeout(COLLECT_WITHIN, collecting).await;
+            let collecting = instance.collect(&shared.statistics);
+            let _ = tokio::time::timeout(COLLECT_TIMEOUT, collecting).await;
         }
     }
 
     pub(crate) fn compare(
         &self,
         document: &[u8],
-        share: u8,
-    ) -> Result<mpsc::Receiver<Compared>, String> {
+        percent: u8,
+    ) -> Result<mpsc::Receiver<ComparisonResult>, String> {
         let config = parse(document, CheckStrictness::Strict);
         let (config, _) = config.map_err(|report| report.to_string())?;
         let engine = Engine::without_telemetry(GatewayStatistics::new());
         let applied = engine.apply(Arc::new(config));
         applied.map_err(|error| error.to_string())?;
-        let (found, receiver) = mpsc::channel(COMPARED_AT_ONCE);
-        let comparison = Comparison::new(engine, share, found);
-        self.supervisor.shared.compare(Some(comparison));
+        let (sender, receiver) = mpsc::channel(COMPARISON_QUEUE_CAPACITY);
+        let comparison = ShadowComparison::new(engine, percent, sender);
+        self.supervisor.proxy.set_comparison(Some(comparison));
         Ok(receiver)
     }
 
     pub(crate) fn process_id(&self) -> Option<u32> {
-        let live = self.supervisor.shared.current()?;
-        Some(live.process.pid)
+        let instance = self.supervisor.proxy.current()?;
+        Some(instance.process.pid)
     }
 
     pub(crate) fn restarts(&self) -> u32 {
@@ -242,31 +245,31 @@ impl Krakend {
     /// After the public port has closed.
     pub(crate) async fn stop(&self) {
         self.supervisor.stop().await;
-        self.abandon.cancel();
+        self.cancel.cancel();
     }
 }
 
 /// What a configuration opens beside the gateway's own port, on either engine.
-pub(crate) fn listeners_of(document: &[u8]) -> Vec<Listener> {
-    Document::parse(document).map_or_else(|_| Vec::new(), |it| it.listeners())
+pub(crate) fn extra_listeners(document: &[u8]) -> Vec<ExtraListener> {
+    KrakendDocument::parse(document).map_or_else(|_| Vec::new(), |it| it.listeners())
 }
 
-impl Drop for Krakend {
+impl Drop for KrakendGateway {
     fn drop(&mut self) {
-        self.abandon.cancel();
+        self.cancel.cancel();
     }
 }
 
-async fn collect_regularly(supervisor: Arc<Supervisor>, abandon: CancellationToken) {
-    let mut ticks = tokio::time::interval(COLLECT_EVERY);
+async fn collect_periodically(supervisor: Arc<KrakendSupervisor>, cancel: CancellationToken) {
+    let mut ticks = tokio::time::interval(COLLECT_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = abandon.cancelled() => return,
+            () = cancel.cancelled() => return,
         }
-        if let Some(live) = supervisor.shared.current() {
-            live.collect(&supervisor.shared.statistics).await;
+        if let Some(instance) = supervisor.proxy.current() {
+            instance.collect(&supervisor.proxy.statistics).await;
         }
     }
 }

@@ -3,52 +3,55 @@
 
 use serde_json::Value;
 
-use super::document::Document;
-use crate::runtime::Refusal;
+use super::document::KrakendDocument;
+use crate::runtime::ConfigRefusedError;
 
-const SERVER: [&str; 2] = [
+const SERVER_NAMESPACES: [&str; 2] = [
     "plugin/http-server",
     "github_com/devopsfaith/krakend/transport/http/server/handler",
 ];
-const CLIENT: [&str; 2] = [
+const CLIENT_NAMESPACES: [&str; 2] = [
     "plugin/http-client",
     "github.com/devopsfaith/krakend/transport/http/client/executor",
 ];
-const MODIFIER: [&str; 2] = [
+const MODIFIER_NAMESPACES: [&str; 2] = [
     "plugin/req-resp-modifier",
     "github.com/devopsfaith/krakend/proxy/plugin",
 ];
 
 /// What KrakenD writes about a named server or client plugin that it does not use.
-const UNUSED: [&str; 4] = [
+const UNUSED_PLUGIN_MESSAGES: [&str; 4] = [
     "No plugins registered for the module",
     "No plugin registered as",
     "Wrong plugin handler type",
     "Error getting the plugin handler",
 ];
 /// What it writes about an endpoint's or backend's modifiers that it uses.
-const USED_MODIFIERS: &str = "[Modifier Plugins] Adding";
+const MODIFIER_ADDED_MESSAGE: &str = "[Modifier Plugins] Adding";
 /// Each file is tried as each kind of plugin; that it is none of the other kinds is no fault.
-const OTHER_KIND: &str = "not found in plugin";
+const OTHER_KIND_MESSAGE: &str = "not found in plugin";
 
 /// Refuses a configuration whose plugins are not all in use; `lines` is all that KrakenD wrote at debug level while it
 /// started from it.
-pub(super) fn judge(document: &Document, lines: &[String]) -> Result<(), Refusal> {
+pub(super) fn check_loaded(
+    document: &KrakendDocument,
+    lines: &[String],
+) -> Result<(), ConfigRefusedError> {
     let unused = lines
         .iter()
-        .filter(|line| UNUSED.iter().any(|it| line.contains(it)));
+        .filter(|line| UNUSED_PLUGIN_MESSAGES.iter().any(|it| line.contains(it)));
     let mut findings: Vec<String> = unused.cloned().collect();
-    let modified = named(document, &MODIFIER);
+    let modified = configured_names(document, &MODIFIER_NAMESPACES);
     let used = lines
         .iter()
-        .filter(|line| line.contains(USED_MODIFIERS))
+        .filter(|line| line.contains(MODIFIER_ADDED_MESSAGE))
         .count();
     if used < modified.len() {
-        let idle = modified.len() - used;
+        let ineffective = modified.len() - used;
         findings.push(format!(
-            "{idle} of {} sections `{}` have no effect: no plugin is registered under the names there ({})",
+            "{ineffective} of {} sections `{}` have no effect: no plugin is registered under the names there ({})",
             modified.len(),
-            MODIFIER[0],
+            MODIFIER_NAMESPACES[0],
             distinct(modified).join(", ")
         ));
     }
@@ -59,10 +62,10 @@ pub(super) fn judge(document: &Document, lines: &[String]) -> Result<(), Refusal
     let broken = lines
         .iter()
         .filter(broken)
-        .filter(|line| !line.contains(OTHER_KIND));
+        .filter(|line| !line.contains(OTHER_KIND_MESSAGE));
     findings.extend(broken.cloned());
     let findings = findings.join("\n");
-    Err(Refusal {
+    Err(ConfigRefusedError {
         text: format!(
             "a plugin that the configuration names does not load, and KrakenD would serve without it:\n{findings}"
         ),
@@ -70,14 +73,14 @@ pub(super) fn judge(document: &Document, lines: &[String]) -> Result<(), Refusal
 }
 
 /// Whether it names any.
-pub(super) fn are_named(document: &Document) -> bool {
-    [&SERVER, &CLIENT, &MODIFIER]
+pub(super) fn are_configured(document: &KrakendDocument) -> bool {
+    [&SERVER_NAMESPACES, &CLIENT_NAMESPACES, &MODIFIER_NAMESPACES]
         .iter()
-        .any(|names| !named(document, *names).is_empty())
+        .any(|names| !configured_names(document, *names).is_empty())
 }
 
 /// The names in each section of a kind, wherever it stands.
-fn named(document: &Document, namespaces: &[&str]) -> Vec<Vec<String>> {
+fn configured_names(document: &KrakendDocument, namespaces: &[&str]) -> Vec<Vec<String>> {
     let root = document.root().get("extra_config");
     let endpoints = document.root().get("endpoints").and_then(Value::as_array);
     let endpoints = endpoints.into_iter().flatten();
@@ -114,33 +117,34 @@ mod tests {
             "backend": [{"extra_config": {"plugin/http-client": {"name": "caller"}}}]}]}"#;
 
     /// As KrakenD 2.13 writes them.
-    const GOOD: &str = r#"KRAKEND DEBUG: [SERVICE: Executor Plugin] plugin #1 (gate.so): plugin: symbol ClientRegisterer not found in plugin gate
+    const SUCCESS_OUTPUT: &str = r#"KRAKEND DEBUG: [SERVICE: Executor Plugin] plugin #1 (gate.so): plugin: symbol ClientRegisterer not found in plugin gate
 KRAKEND INFO: [SERVICE: Handler Plugin] Total plugins loaded: 1
 KRAKEND DEBUG: [ENDPOINT: /a][Modifier Plugins] Adding 1 request and 0 response modifiers
 KRAKEND DEBUG: [BACKEND: GET /a -> /b] Injecting plugin caller
 KRAKEND INFO: [PLUGIN: Server] Injecting plugin gate"#;
 
-    fn judged(text: &str) -> Result<(), String> {
-        let document = Document::parse(DOCUMENT).expect("an object");
-        assert!(are_named(&document));
+    fn check_output(text: &str) -> Result<(), String> {
+        let document = KrakendDocument::parse(DOCUMENT).expect("an object");
+        assert!(are_configured(&document));
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        judge(&document, &lines).map_err(|refusal| refusal.text)
+        check_loaded(&document, &lines).map_err(|refusal| refusal.text)
     }
 
     #[test]
     fn a_named_plugin_that_is_not_in_use_is_refused_with_krakend_s_reason() {
-        assert_eq!(judged(GOOD), Ok(()));
+        assert_eq!(check_output(SUCCESS_OUTPUT), Ok(()));
         let broken = r#"KRAKEND DEBUG: [SERVICE: Executor Plugin] plugin #0 (caller.so): plugin.Open("caller.so"): plugin was built with a different version of package fmt"#;
-        let lost = GOOD.replace("Injecting plugin caller", "No plugin registered as caller");
-        let text = judged(&format!("{broken}\n{lost}")).expect_err("refused");
+        let lost =
+            SUCCESS_OUTPUT.replace("Injecting plugin caller", "No plugin registered as caller");
+        let text = check_output(&format!("{broken}\n{lost}")).expect_err("refused");
         assert!(text.contains("No plugin registered as caller"), "{text}");
         assert!(
             text.contains("a different version of package fmt"),
             "{text}"
         );
         assert!(!text.contains("symbol ClientRegisterer"), "{text}");
-        let silent = GOOD.replace("[Modifier Plugins] Adding", "");
-        let text = judged(&silent).expect_err("refused");
+        let silent = SUCCESS_OUTPUT.replace("[Modifier Plugins] Adding", "");
+        let text = check_output(&silent).expect_err("refused");
         assert!(
             text.contains("1 of 1") && text.contains("(shape)"),
             "{text}"
@@ -150,7 +154,7 @@ KRAKEND INFO: [PLUGIN: Server] Injecting plugin gate"#;
     #[test]
     fn a_configuration_without_plugins_needs_no_trial() {
         let document =
-            Document::parse(br#"{"endpoints": [{"backend": [{}]}]}"#).expect("an object");
-        assert!(!are_named(&document));
+            KrakendDocument::parse(br#"{"endpoints": [{"backend": [{}]}]}"#).expect("an object");
+        assert!(!are_configured(&document));
     }
 }

@@ -2,30 +2,30 @@
 
 use serde_json::{Map, Value, json};
 
-use super::counters::Source;
-use super::document::{Document, ROUTER};
-use super::door::secure;
-use super::listeners::{self, Listener, METRICS, OPEN_TELEMETRY};
+use super::counters::MetricsSource;
+use super::document::{KrakendDocument, ROUTER_NAMESPACES};
+use super::front_proxy::tls_termination;
+use super::listeners::{self, ExtraListener, METRICS, OPEN_TELEMETRY};
 
 /// Longer than the front door keeps its connections: else KrakenD could close one just as a request goes out on it.
 const IDLE_TIMEOUT: &str = "180s";
 /// How often the page of an old KrakenD starts its latency histograms anew.
 const COLLECTION_TIME: &str = "10s";
 /// The node's own exporter among the user's.
-const EXPORTER: &str = "krakend-node";
+const EXPORTER_NAME: &str = "krakend-node";
 
 /// See the module.
-pub(crate) struct Rendered {
+pub(crate) struct RenderedConfig {
     pub(crate) bytes: Vec<u8>,
     /// Where it tells what it counts.
-    pub(crate) counters: Option<(Source, u16)>,
+    pub(crate) counters: Option<(MetricsSource, u16)>,
     /// The configuration's own listeners, and where they are.
-    pub(crate) listeners: Vec<(Listener, u16)>,
+    pub(crate) listeners: Vec<(ExtraListener, u16)>,
 }
 
-impl Document {
+impl KrakendDocument {
     /// What it opens beside the gateway's own port.
-    pub(crate) fn listeners(&self) -> Vec<Listener> {
+    pub(crate) fn listeners(&self) -> Vec<ExtraListener> {
         let mut listeners = Vec::new();
         let extra = self.root().get("extra_config").and_then(Value::as_object);
         if let Some(extra) = extra {
@@ -38,15 +38,15 @@ impl Document {
     }
 
     /// How many spare ports [`Document::render`] takes.
-    pub(crate) fn ports(&self) -> usize {
+    pub(crate) fn port_count(&self) -> usize {
         self.listeners().len() + 1
     }
 
     /// KrakenD listens on loopback behind the front door, everything else on the spare `ports`; it shows its counters, and
     /// takes the client's address from the front door alone.
-    pub(crate) fn render(&self, source: Option<Source>, ports: &[u16]) -> Rendered {
+    pub(crate) fn render(&self, source: Option<MetricsSource>, ports: &[u16]) -> RenderedConfig {
         let mut root = self.root().clone();
-        secure::render(&mut root);
+        tls_termination::render(&mut root);
         root.insert("listen_ip".into(), json!("127.0.0.1"));
         root.insert("idle_timeout".into(), json!(IDLE_TIMEOUT));
         let extra = object_at(&mut root, "extra_config");
@@ -58,24 +58,24 @@ impl Document {
             listeners.push((listener, port));
             port
         });
-        let own = spare.next().unwrap_or_default();
+        let metrics_port = spare.next().unwrap_or_default();
         let counters = source.map(|source| match source {
-            Source::Exporter => (source, add_exporter(extra, own)),
-            Source::Page => (source, add_page(extra, own, &listeners)),
+            MetricsSource::Exporter => (source, add_exporter(extra, metrics_port)),
+            MetricsSource::StatsPage => (source, add_stats_page(extra, metrics_port, &listeners)),
         });
 
-        for router in under(extra, &ROUTER) {
+        for router in sections_or_insert(extra, &ROUTER_NAMESPACES) {
             router.insert("forwarded_by_client_ip".into(), json!(true));
             router.insert(
                 "remote_ip_headers".into(),
-                json!([super::door::headers::CLIENT_ADDRESS]),
+                json!([super::front_proxy::headers::CLIENT_ADDRESS]),
             );
             router.insert("trusted_proxies".into(), json!(["127.0.0.1"]));
         }
 
         let mut bytes = serde_json::to_vec_pretty(&root).unwrap_or_default();
         bytes.push(b'\n');
-        Rendered {
+        RenderedConfig {
             bytes,
             counters,
             listeners,
@@ -85,7 +85,7 @@ impl Document {
 
 /// Beside the user's exporters, where there are some: what they get stays as it is.
 fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
-    let exporter = json!({"name": EXPORTER, "host": "127.0.0.1", "port": port});
+    let exporter = json!({"name": EXPORTER_NAME, "host": "127.0.0.1", "port": port});
     if let Some(section) = extra.get_mut(OPEN_TELEMETRY).and_then(Value::as_object_mut) {
         let exporters = entry(section, "exporters", json!({}));
         if let Some(exporters) = exporters.as_object_mut()
@@ -95,13 +95,13 @@ fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
         }
         return port;
     }
-    let nothing =
+    let disabled =
         json!({"disable_metrics": true, "disable_traces": true, "disable_propagation": true});
     let section = json!({
         "trace_sample_rate": 0,
         "layers": {
-            "global": nothing,
-            "proxy": nothing,
+            "global": disabled,
+            "proxy": disabled,
             "backend": {"metrics": {"disable_stage": false}, "traces": {"disable_stage": true}},
         },
         "exporters": {"prometheus": [exporter]},
@@ -111,10 +111,14 @@ fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
 }
 
 /// The user's page, or one of the node's own.
-fn add_page(extra: &mut Map<String, Value>, own: u16, listeners: &[(Listener, u16)]) -> u16 {
-    let users = listeners.iter().find(|(it, _)| it.namespace == METRICS[0]);
-    let port = users.map_or(own, |(_, port)| *port);
-    for metrics in under(extra, &METRICS) {
+fn add_stats_page(
+    extra: &mut Map<String, Value>,
+    metrics_port: u16,
+    listeners: &[(ExtraListener, u16)],
+) -> u16 {
+    let user_listener = listeners.iter().find(|(it, _)| it.namespace == METRICS[0]);
+    let port = user_listener.map_or(metrics_port, |(_, port)| *port);
+    for metrics in sections_or_insert(extra, &METRICS) {
         metrics.insert("listen_address".into(), json!(format!("127.0.0.1:{port}")));
         metrics.insert("collection_time".into(), json!(COLLECTION_TIME));
         metrics.insert("endpoint_disabled".into(), json!(false));
@@ -124,7 +128,7 @@ fn add_page(extra: &mut Map<String, Value>, own: u16, listeners: &[(Listener, u1
 }
 
 /// What stands under any of a namespace's names; an empty section where there is none.
-fn under<'a>(
+fn sections_or_insert<'a>(
     extra: &'a mut Map<String, Value>,
     names: &[&str],
 ) -> impl Iterator<Item = &'a mut Map<String, Value>> {
@@ -134,18 +138,18 @@ fn under<'a>(
     {
         extra.insert(names[0].into(), json!({}));
     }
-    let named = extra
+    let matching = extra
         .iter_mut()
         .filter(|(name, _)| names.contains(&name.as_str()));
-    named.filter_map(|(_, section)| section.as_object_mut())
+    matching.filter_map(|(_, section)| section.as_object_mut())
 }
 
-fn entry<'a>(section: &'a mut Map<String, Value>, name: &str, missing: Value) -> &'a mut Value {
-    let known = section.keys().find(|key| key.eq_ignore_ascii_case(name));
-    let key = known.cloned().unwrap_or_else(|| name.to_owned());
+fn entry<'a>(section: &'a mut Map<String, Value>, name: &str, default: Value) -> &'a mut Value {
+    let existing = section.keys().find(|key| key.eq_ignore_ascii_case(name));
+    let key = existing.cloned().unwrap_or_else(|| name.to_owned());
     let slot = section.entry(key).or_insert(Value::Null);
     if slot.is_null() {
-        *slot = missing;
+        *slot = default;
     }
     slot
 }
@@ -163,23 +167,31 @@ fn object_at<'a>(root: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<Str
 
 /// The configuration that a gateway's file stands for: `source`, and whatever somebody has changed in `found` since the file
 /// was `rendered` from it. What the node itself wrote differs in neither.
-pub(super) fn unrender(found: &[u8], rendered: &[u8], source: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) fn recover_source(
+    current: &[u8],
+    rendered: &[u8],
+    source: &[u8],
+) -> Result<Vec<u8>, String> {
     let value = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
-    let found = value(found).filter(Value::is_object);
-    let found = found.ok_or("the gateway's file is not a JSON object")?;
-    let merged = merge(value(source), value(rendered).as_ref(), Some(&found));
+    let current = value(current).filter(Value::is_object);
+    let current = current.ok_or("the gateway's file is not a JSON object")?;
+    let merged = merge(value(source), value(rendered).as_ref(), Some(&current));
     let mut bytes =
         serde_json::to_vec_pretty(&merged.unwrap_or_default()).map_err(|e| e.to_string())?;
     bytes.push(b'\n');
     Ok(bytes)
 }
 
-fn merge(source: Option<Value>, rendered: Option<&Value>, found: Option<&Value>) -> Option<Value> {
-    if rendered == found {
+fn merge(
+    source: Option<Value>,
+    rendered: Option<&Value>,
+    current: Option<&Value>,
+) -> Option<Value> {
+    if rendered == current {
         return source;
     }
-    let (Some(Value::Object(before)), Some(Value::Object(now))) = (rendered, found) else {
-        return found.cloned();
+    let (Some(Value::Object(before)), Some(Value::Object(after))) = (rendered, current) else {
+        return current.cloned();
     };
     let mut merged = match source {
         Some(Value::Object(source)) => source,
@@ -187,9 +199,9 @@ fn merge(source: Option<Value>, rendered: Option<&Value>, found: Option<&Value>)
     };
     let keys = before
         .keys()
-        .chain(now.keys().filter(|key| !before.contains_key(*key)));
+        .chain(after.keys().filter(|key| !before.contains_key(*key)));
     for key in keys {
-        match merge(merged.get(key).cloned(), before.get(key), now.get(key)) {
+        match merge(merged.get(key).cloned(), before.get(key), after.get(key)) {
             Some(value) => drop(merged.insert(key.clone(), value)),
             None => drop(merged.shift_remove(key)),
         }
@@ -205,9 +217,9 @@ mod tests {
         serde_json::from_slice(bytes).expect("JSON")
     }
 
-    fn render(source: &[u8], counters: Source) -> Rendered {
-        let document = Document::parse(source).expect("an object");
-        let ports: Vec<u16> = (4001..).take(document.ports()).collect();
+    fn render(source: &[u8], counters: MetricsSource) -> RenderedConfig {
+        let document = KrakendDocument::parse(source).expect("an object");
+        let ports: Vec<u16> = (4001..).take(document.port_count()).collect();
         document.render(Some(counters), &ports)
     }
 
@@ -217,14 +229,14 @@ mod tests {
             "telemetry/metrics":{"listen_address":":8090","proxy_disabled":true},
             "telemetry/opentelemetry":{"exporters":{"Prometheus":[{"name":"mine","port":9000}]}},
             "router":{"health_path":"/up"}}}"#;
-        let rendered = render(source, Source::Exporter);
-        assert_eq!(rendered.counters, Some((Source::Exporter, 4003)));
-        let wanted: Vec<_> = rendered
+        let rendered = render(source, MetricsSource::Exporter);
+        assert_eq!(rendered.counters, Some((MetricsSource::Exporter, 4003)));
+        let expected: Vec<_> = rendered
             .listeners
             .iter()
             .map(|(it, port)| (it.port, *port))
             .collect();
-        assert_eq!(wanted, [(8090, 4001), (9000, 4002)]);
+        assert_eq!(expected, [(8090, 4001), (9000, 4002)]);
         let file = value(&rendered.bytes);
         let extra = &file["extra_config"];
         assert_eq!(
@@ -235,7 +247,7 @@ mod tests {
             extra["telemetry/opentelemetry"],
             json!({"exporters": {"Prometheus": [
                 {"name": "mine", "port": 4002, "host": "127.0.0.1"},
-                {"name": EXPORTER, "port": 4003, "host": "127.0.0.1"}]}})
+                {"name": EXPORTER_NAME, "port": 4003, "host": "127.0.0.1"}]}})
         );
         assert_eq!(file["name"], "n");
         assert_eq!(extra["router"]["health_path"], "/up");
@@ -243,19 +255,19 @@ mod tests {
     }
 
     #[test]
-    fn an_old_krakend_shows_its_page_where_the_user_s_is() {
+    fn an_old_krakend_is_scraped_on_the_user_s_stats_page() {
         let with = br#"{"extra_config":{"github_com/devopsfaith/krakend-metrics":{"collection_time":"1m"}}}"#;
-        let rendered = render(with, Source::Page);
-        assert_eq!(rendered.counters, Some((Source::Page, 4001)));
+        let rendered = render(with, MetricsSource::StatsPage);
+        assert_eq!(rendered.counters, Some((MetricsSource::StatsPage, 4001)));
         assert_eq!(rendered.listeners[0].0.port, 8090);
-        let rendered = render(b"{}", Source::Page);
-        assert_eq!(rendered.counters, Some((Source::Page, 4001)));
+        let rendered = render(b"{}", MetricsSource::StatsPage);
+        assert_eq!(rendered.counters, Some((MetricsSource::StatsPage, 4001)));
         let metrics = &value(&rendered.bytes)["extra_config"]["telemetry/metrics"];
         assert_eq!(metrics["listen_address"], "127.0.0.1:4001");
     }
 
     #[test]
-    fn what_the_node_wrote_into_a_file_is_taken_back_and_what_somebody_changed_stays() {
+    fn recovering_the_source_reverts_the_node_s_changes_and_keeps_manual_edits() {
         let sources: [&[u8]; 6] = [
             br#"{"version":3,"name":"n"}"#,
             br#"{"version":3,"tls":{"public_key":"a","private_key":"b"},"extra_config":{"security/http":{"ssl_redirect":true}}}"#,
@@ -265,21 +277,24 @@ mod tests {
             br#"{"version":3,"extra_config":{"telemetry/opentelemetry":{"exporters":{"prometheus":[{"name":"mine"}]}}}}"#,
         ];
         for source in sources {
-            let rendered = render(source, Source::Exporter).bytes;
-            let back = unrender(&rendered, &rendered, source).expect("JSON");
-            assert_eq!(value(&back), value(source));
+            let rendered = render(source, MetricsSource::Exporter).bytes;
+            let recovered = recover_source(&rendered, &rendered, source).expect("JSON");
+            assert_eq!(value(&recovered), value(source));
             let mut edited = value(&rendered);
             edited["timeout"] = "9s".into();
             edited["extra_config"]["router"]["auto_options"] = true.into();
             edited.as_object_mut().expect("an object").remove("version");
-            let found = serde_json::to_vec(&edited).expect("JSON");
-            let back = unrender(&found, &rendered, source).expect("JSON");
-            let mut wanted = value(source);
-            wanted["timeout"] = "9s".into();
-            wanted["extra_config"]["router"]["auto_options"] = true.into();
-            wanted.as_object_mut().expect("an object").remove("version");
-            assert_eq!(value(&back), wanted);
+            let current = serde_json::to_vec(&edited).expect("JSON");
+            let recovered = recover_source(&current, &rendered, source).expect("JSON");
+            let mut expected = value(source);
+            expected["timeout"] = "9s".into();
+            expected["extra_config"]["router"]["auto_options"] = true.into();
+            expected
+                .as_object_mut()
+                .expect("an object")
+                .remove("version");
+            assert_eq!(value(&recovered), expected);
         }
-        assert!(unrender(b"[]", b"{}", b"{}").is_err());
+        assert!(recover_source(b"[]", b"{}", b"{}").is_err());
     }
 }

@@ -11,7 +11,7 @@ const EXTENSION: &str = "sample";
 const CHECKSUM_BYTES: usize = 4;
 
 /// Sequences, and the bytes of their files.
-pub type Files = BTreeMap<u64, u64>;
+pub type SampleFileSizes = BTreeMap<u64, u64>;
 
 pub fn name(seq: u64) -> String {
     format!("{seq}.{EXTENSION}")
@@ -44,37 +44,37 @@ pub fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// What earlier runs left, the oldest run first.
-pub fn scan(directory: &Path) -> Result<VecDeque<(Uuid, Files)>, DiskError> {
-    let mut found = Vec::new();
+pub fn scan(directory: &Path) -> Result<VecDeque<(Uuid, SampleFileSizes)>, DiskError> {
+    let mut runs = Vec::new();
     let entries = std::fs::read_dir(directory).map_err(DiskError::at(directory))?;
     for entry in entries.flatten() {
         let name = entry.file_name();
         let Some(stream) = name.to_str().and_then(|name| Uuid::parse_str(name).ok()) else {
             continue;
         };
-        let seqs = sequences(&entry.path());
+        let seqs = scan_stream(&entry.path());
         if seqs.is_empty() {
             let _ = std::fs::remove_dir_all(entry.path());
             continue;
         }
-        found.push((began_ms(&entry.path(), &seqs), stream, seqs));
+        runs.push((stream_start_ms(&entry.path(), &seqs), stream, seqs));
     }
-    found.sort_by_key(|(began, stream, _)| (*began, *stream));
-    let streams = found.into_iter().map(|(_, stream, seqs)| (stream, seqs));
+    runs.sort_by_key(|(start_ms, stream, _)| (*start_ms, *stream));
+    let streams = runs.into_iter().map(|(_, stream, seqs)| (stream, seqs));
     Ok(streams.collect())
 }
 
 /// What a crash left half written goes.
-fn sequences(directory: &Path) -> Files {
+fn scan_stream(directory: &Path) -> SampleFileSizes {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let seq = |path: &Path| -> Option<u64> {
-        let known = path
+        let is_sample = path
             .extension()
             .is_some_and(|extension| extension == EXTENSION);
-        known.then(|| path.file_stem()?.to_str()?.parse().ok())?
+        is_sample.then(|| path.file_stem()?.to_str()?.parse().ok())?
     };
     let file = |entry: std::fs::DirEntry| match seq(&entry.path()) {
-        Some(seq) => Some((seq, entry.metadata().map_or(0, |facts| facts.len()))),
+        Some(seq) => Some((seq, entry.metadata().map_or(0, |metadata| metadata.len()))),
         None => {
             let _ = std::fs::remove_file(entry.path());
             None
@@ -84,7 +84,7 @@ fn sequences(directory: &Path) -> Files {
 }
 
 /// When the run's first readable sample began.
-fn began_ms(directory: &Path, seqs: &Files) -> u64 {
+fn stream_start_ms(directory: &Path, seqs: &SampleFileSizes) -> u64 {
     let mut samples = seqs.keys().filter_map(|seq| {
         let bytes = read(&directory.join(name(*seq))).ok()?;
         decode_sample(&bytes).ok()

@@ -14,22 +14,22 @@ fn sample(seq: u64, start_ms: u64) -> StatisticsSample {
     }
 }
 
-fn taken_up(spool: Spool) -> Spool {
-    spool.take_up().expect("read");
+fn loaded(spool: SampleSpool) -> SampleSpool {
+    spool.load().expect("read");
     spool
 }
 
-fn open(directory: &Path) -> Spool {
-    taken_up(Spool::new(directory))
+fn open(directory: &Path) -> SampleSpool {
+    loaded(SampleSpool::new(directory))
 }
 
-fn put(spool: &Spool, stream: u128, seq: u64, start_ms: u64) {
+fn put(spool: &SampleSpool, stream: u128, seq: u64, start_ms: u64) {
     spool
         .put(Uuid::from_u128(stream), &sample(seq, start_ms), 0)
         .expect("kept");
 }
 
-fn shape(batch: Option<Batch>) -> Option<(u128, usize, u64)> {
+fn summary(batch: Option<SampleBatch>) -> Option<(u128, usize, u64)> {
     batch.map(|batch| {
         (
             batch.stream.as_u128(),
@@ -50,10 +50,10 @@ fn after_a_restart_the_older_runs_leftovers_are_sent_first() {
     put(&spool, 3, 1, 3_000);
     drop(spool);
     let spool = open(dir.path());
-    assert_eq!(*spool.waiting().borrow(), 3);
-    assert_eq!(shape(spool.next_batch()), Some((9, 2, 2)));
+    assert_eq!(*spool.pending().borrow(), 3);
+    assert_eq!(summary(spool.next_batch()), Some((9, 2, 2)));
     spool.acknowledge(Uuid::from_u128(9), 2);
-    assert_eq!(shape(spool.next_batch()), Some((3, 1, 1)));
+    assert_eq!(summary(spool.next_batch()), Some((3, 1, 1)));
 }
 
 #[test]
@@ -63,14 +63,14 @@ fn an_acknowledgement_deletes_what_it_covers_and_nothing_else() {
     (1..=5).for_each(|seq| put(&spool, 1, seq, seq));
     spool.acknowledge(Uuid::from_u128(2), 5);
     spool.acknowledge(Uuid::from_u128(1), 3);
-    assert_eq!(shape(spool.next_batch()), Some((1, 2, 5)));
+    assert_eq!(summary(spool.next_batch()), Some((1, 2, 5)));
     drop(spool);
     let spool = open(dir.path());
-    assert_eq!(*spool.waiting().borrow(), 2);
+    assert_eq!(*spool.pending().borrow(), 2);
     spool.acknowledge(Uuid::from_u128(1), 5);
     assert_eq!(spool.next_batch(), None);
     put(&spool, 1, 6, 6);
-    assert_eq!(shape(spool.next_batch()), Some((1, 1, 6)));
+    assert_eq!(summary(spool.next_batch()), Some((1, 1, 6)));
 }
 
 #[test]
@@ -87,30 +87,34 @@ fn a_torn_file_is_skipped_and_the_others_are_sent() {
     assert!(file::read(&torn).is_err_and(|reason| reason.contains("checksum")));
     drop(spool);
     let spool = open(dir.path());
-    assert_eq!(shape(spool.next_batch()), Some((1, 2, 3)));
-    assert_eq!(*spool.waiting().borrow(), 2);
+    assert_eq!(summary(spool.next_batch()), Some((1, 2, 3)));
+    assert_eq!(*spool.pending().borrow(), 2);
 }
 
 #[test]
 fn batches_are_bounded_and_a_full_spool_drops_its_oldest() {
     let dir = tempfile::tempdir().expect("a directory");
-    let spool = taken_up(Spool::with_limits(dir.path(), 70, u64::MAX));
+    let spool = loaded(SampleSpool::with_limits(dir.path(), 70, u64::MAX));
     (1..=75).for_each(|seq| put(&spool, 1, seq, seq));
-    assert_eq!(*spool.waiting().borrow(), 70);
-    assert_eq!(shape(spool.next_batch()), Some((1, 64, 69)));
+    assert_eq!(*spool.pending().borrow(), 70);
+    assert_eq!(summary(spool.next_batch()), Some((1, 64, 69)));
 }
 
 #[test]
 fn a_spool_never_takes_more_of_the_disk_than_its_bytes_allow() {
     let dir = tempfile::tempdir().expect("a directory");
-    let spool = taken_up(Spool::with_limits(dir.path(), 1_000, u64::MAX));
+    let spool = loaded(SampleSpool::with_limits(dir.path(), 1_000, u64::MAX));
     put(&spool, 1, 1, 1);
-    let each = spool.bytes();
+    let sample_bytes = spool.bytes();
     drop(spool);
-    let spool = taken_up(Spool::with_limits(dir.path(), 1_000, each * 5));
+    let spool = loaded(SampleSpool::with_limits(
+        dir.path(),
+        1_000,
+        sample_bytes * 5,
+    ));
     (2..=9).for_each(|seq| put(&spool, 1, seq, seq));
-    assert!(spool.bytes() <= each * 5, "{} bytes", spool.bytes());
-    assert_eq!(*spool.waiting().borrow(), 5);
+    assert!(spool.bytes() <= sample_bytes * 5, "{} bytes", spool.bytes());
+    assert_eq!(*spool.pending().borrow(), 5);
     assert_eq!(spool.dropped(), 4);
     let files = std::fs::read_dir(dir.path().join(Uuid::from_u128(1).to_string()));
     assert_eq!(files.expect("listed").count(), 5);
@@ -122,14 +126,14 @@ fn what_a_crash_left_half_written_is_removed() {
     let spool = open(dir.path());
     put(&spool, 1, 1, 1);
     drop(spool);
-    let half = dir
+    let partial = dir
         .path()
         .join(Uuid::from_u128(1).to_string())
         .join("2.new");
-    std::fs::write(&half, b"half").expect("written");
+    std::fs::write(&partial, b"half").expect("written");
     let spool = open(dir.path());
-    assert!(!half.exists());
-    assert_eq!(shape(spool.next_batch()), Some((1, 1, 1)));
+    assert!(!partial.exists());
+    assert_eq!(summary(spool.next_batch()), Some((1, 1, 1)));
 }
 
 #[test]
@@ -140,12 +144,12 @@ fn while_a_sample_waits_for_the_disk_the_others_are_sent_and_it_is_not() {
     let disk = crate::disk::hanging::hang(dir.path());
     std::thread::scope(|scope| {
         scope.spawn(|| put(&spool, 1, 2, 2));
-        while disk.waiting().is_empty() {
+        while disk.blocked_files().is_empty() {
             std::thread::yield_now();
         }
-        assert_eq!(shape(spool.next_batch()), Some((1, 1, 1)));
-        assert_eq!(*spool.waiting().borrow(), 1);
+        assert_eq!(summary(spool.next_batch()), Some((1, 1, 1)));
+        assert_eq!(*spool.pending().borrow(), 1);
         drop(disk);
     });
-    assert_eq!(shape(spool.next_batch()), Some((1, 2, 2)));
+    assert_eq!(summary(spool.next_batch()), Some((1, 2, 2)));
 }

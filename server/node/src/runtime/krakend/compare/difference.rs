@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::Value;
 
 /// They say nothing about what was answered, or name the program.
-const NOT_COMPARED: [HeaderName; 5] = [
+const IGNORED_HEADERS: [HeaderName; 5] = [
     CONNECTION,
     CONTENT_LENGTH,
     DATE,
@@ -16,11 +16,11 @@ const NOT_COMPARED: [HeaderName; 5] = [
     HeaderName::from_static("x-krakend"),
 ];
 /// Between the words of a text, also of XML.
-const BETWEEN_WORDS: &[u8] = b" \t\r\n<>\"',;=&";
+const TOKEN_SEPARATORS: &[u8] = b" \t\r\n<>\"',;=&";
 
 /// An answer as a client sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct CapturedResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
@@ -28,101 +28,112 @@ pub(super) struct Seen {
 
 /// What a client would notice, in words. `ours` are two answers to the same question: where they differ from each other, they may
 /// differ from KrakenD's as well.
-pub(super) fn difference(theirs: &Seen, ours: [&Seen; 2]) -> Option<String> {
-    let [status, again] = ours.map(|it| it.status);
-    if theirs.status != status && status == again {
-        let (theirs, ours) = (theirs.status.as_u16(), status.as_u16());
+pub(super) fn difference(
+    krakend: &CapturedResponse,
+    embedded: [&CapturedResponse; 2],
+) -> Option<String> {
+    let [status, repeated] = embedded.map(|it| it.status);
+    if krakend.status != status && status == repeated {
+        let (krakend, embedded) = (krakend.status.as_u16(), status.as_u16());
         return Some(format!(
-            "KrakenD answers {theirs}, the embedded gateway {ours}"
+            "KrakenD answers {krakend}, the embedded gateway {embedded}"
         ));
     }
-    let names = theirs.headers.keys().chain(ours[0].headers.keys());
-    let mut names = names.filter(|name| !NOT_COMPARED.contains(name));
-    let values = |seen: &Seen, name: &HeaderName| -> Vec<HeaderValue> {
-        seen.headers.get_all(name).iter().cloned().collect()
+    let names = krakend.headers.keys().chain(embedded[0].headers.keys());
+    let mut names = names.filter(|name| !IGNORED_HEADERS.contains(name));
+    let values = |response: &CapturedResponse, name: &HeaderName| -> Vec<HeaderValue> {
+        response.headers.get_all(name).iter().cloned().collect()
     };
     let differs =
-        |name: &&HeaderName| differ(&values(theirs, name), ours.map(|it| values(it, name)));
+        |name: &&HeaderName| differ(&values(krakend, name), embedded.map(|it| values(it, name)));
     if let Some(name) = names.find(differs) {
-        let value = |seen: &Seen| match seen.headers.get(name) {
+        let value = |response: &CapturedResponse| match response.headers.get(name) {
             Some(value) => format!("{value:?}"),
             None => "none".to_owned(),
         };
         return Some(format!(
             "the header {name} is {} with KrakenD, {} with the embedded gateway",
-            value(theirs),
-            value(ours[0])
+            value(krakend),
+            value(embedded[0])
         ));
     }
-    difference_of_bodies(&theirs.body, ours.map(|it| &it.body))
+    difference_of_bodies(&krakend.body, embedded.map(|it| &it.body))
 }
 
-fn difference_of_bodies(theirs: &Bytes, ours: [&Bytes; 2]) -> Option<String> {
-    if theirs == ours[0] {
+fn difference_of_bodies(krakend: &Bytes, embedded: [&Bytes; 2]) -> Option<String> {
+    if krakend == embedded[0] {
         return None;
     }
     let json = |body: &Bytes| serde_json::from_slice::<Value>(body).ok();
-    let (left, [right, again]) = (json(theirs), ours.map(json));
-    if let (Some(left), Some(right), Some(again)) = (&left, &right, &again) {
-        return place(left, [right, again], String::new()).map(|at| match at.as_str() {
-            "" => "the bodies differ".to_owned(),
-            at => format!("the bodies differ at {at}"),
+    let (left, [right, repeated]) = (json(krakend), embedded.map(json));
+    if let (Some(left), Some(right), Some(repeated)) = (&left, &right, &repeated) {
+        return first_json_difference(left, [right, repeated], String::new()).map(|pointer| {
+            match pointer.as_str() {
+                "" => "the bodies differ".to_owned(),
+                pointer => format!("the bodies differ at {pointer}"),
+            }
         });
     }
-    let words = |body: &Bytes| -> Vec<Bytes> {
-        let words = body.split_inclusive(|byte| BETWEEN_WORDS.contains(byte));
-        words.map(|word| body.slice_ref(word)).collect()
+    let tokens = |body: &Bytes| -> Vec<Bytes> {
+        let tokens = body.split_inclusive(|byte| TOKEN_SEPARATORS.contains(byte));
+        tokens.map(|token| body.slice_ref(token)).collect()
     };
-    let differs = match (left.is_some(), right.is_some(), again.is_some()) {
-        (_, right, again) if right != again => false,
+    let differs = match (left.is_some(), right.is_some(), repeated.is_some()) {
+        (_, right, repeated) if right != repeated => false,
         (left, right, _) if left != right => true,
-        _ => differ(&words(theirs), ours.map(words)),
+        _ => differ(&tokens(krakend), embedded.map(tokens)),
     };
-    let (left, right) = (theirs.len(), ours[0].len());
+    let (left, right) = (krakend.len(), embedded[0].len());
     differs.then(|| format!("the bodies differ ({left} and {right} bytes)"))
 }
 
 /// Whether there are more or less of them, or one is another, and both answers of ours agree on that.
-fn differ<T: PartialEq>(theirs: &[T], [ours, again]: [Vec<T>; 2]) -> bool {
-    if ours.len() != again.len() {
+fn differ<T: PartialEq>(krakend: &[T], [embedded, repeated]: [Vec<T>; 2]) -> bool {
+    if embedded.len() != repeated.len() {
         return false;
     }
-    let mut pairs = theirs.iter().zip(ours.iter().zip(&again));
-    theirs.len() != ours.len()
-        || pairs.any(|(theirs, (ours, again))| theirs != ours && ours == again)
+    let mut pairs = krakend.iter().zip(embedded.iter().zip(&repeated));
+    krakend.len() != embedded.len()
+        || pairs.any(|(krakend, (embedded, repeated))| krakend != embedded && embedded == repeated)
 }
 
 /// The JSON pointer of the first place that differs. Its values are the clients', and are not told.
-fn place(theirs: &Value, [ours, again]: [&Value; 2], pointer: String) -> Option<String> {
+fn first_json_difference(
+    krakend: &Value,
+    [embedded, repeated]: [&Value; 2],
+    pointer: String,
+) -> Option<String> {
     use Value::{Array, Object};
-    if discriminant(ours) != discriminant(again) {
+    if discriminant(embedded) != discriminant(repeated) {
         return None;
     }
-    match (theirs, ours, again) {
-        (Object(theirs), Object(ours), Object(again)) => {
-            let mut names = theirs.keys().chain(ours.keys());
+    match (krakend, embedded, repeated) {
+        (Object(krakend), Object(embedded), Object(repeated)) => {
+            let mut names = krakend.keys().chain(embedded.keys());
             names.find_map(|name| {
                 let pointer = format!("{pointer}/{name}");
-                match (theirs.get(name), ours.get(name), again.get(name)) {
-                    (Some(theirs), Some(ours), Some(again)) => {
-                        place(theirs, [ours, again], pointer)
+                match (krakend.get(name), embedded.get(name), repeated.get(name)) {
+                    (Some(krakend), Some(embedded), Some(repeated)) => {
+                        first_json_difference(krakend, [embedded, repeated], pointer)
                     }
-                    (_, ours, again) => (ours.is_some() == again.is_some()).then_some(pointer),
+                    (_, embedded, repeated) => {
+                        (embedded.is_some() == repeated.is_some()).then_some(pointer)
+                    }
                 }
             })
         }
-        (Array(_), Array(ours), Array(again)) if ours.len() != again.len() => None,
-        (Array(theirs), Array(ours), Array(again)) if theirs.len() == ours.len() => {
-            let items = theirs.iter().zip(ours.iter().zip(again));
+        (Array(_), Array(embedded), Array(repeated)) if embedded.len() != repeated.len() => None,
+        (Array(krakend), Array(embedded), Array(repeated)) if krakend.len() == embedded.len() => {
+            let items = krakend.iter().zip(embedded.iter().zip(repeated));
             let mut items = items.enumerate();
-            items.find_map(|(at, (theirs, (ours, again)))| {
-                place(theirs, [ours, again], format!("{pointer}/{at}"))
+            items.find_map(|(index, (krakend, (embedded, repeated)))| {
+                first_json_difference(krakend, [embedded, repeated], format!("{pointer}/{index}"))
             })
         }
         _ => {
-            let is_other = discriminant(theirs) != discriminant(ours);
-            let is_told = is_other || matches!(ours, Array(_)) || ours == again;
-            (theirs != ours && is_told).then_some(pointer)
+            let type_differs = discriminant(krakend) != discriminant(embedded);
+            let is_reported = type_differs || matches!(embedded, Array(_)) || embedded == repeated;
+            (krakend != embedded && is_reported).then_some(pointer)
         }
     }
 }
@@ -131,10 +142,14 @@ fn place(theirs: &Value, [ours, again]: [&Value; 2], pointer: String) -> Option<
 mod tests {
     use super::*;
 
-    fn seen(status: u16, header: (&'static str, &'static str), body: &'static str) -> Seen {
+    fn response(
+        status: u16,
+        header: (&'static str, &'static str),
+        body: &'static str,
+    ) -> CapturedResponse {
         let mut headers = HeaderMap::new();
         headers.insert(header.0, header.1.parse().expect("a value"));
-        Seen {
+        CapturedResponse {
             status: StatusCode::from_u16(status).expect("a status"),
             headers,
             body: Bytes::from_static(body.as_bytes()),
@@ -142,23 +157,23 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_would_notice_is_told_and_the_rest_is_not() {
-        let theirs = seen(200, ("date", "today"), r#"{"a": [1, {"b": "x"}], "c": 2}"#);
-        for (ours, expected) in [
+    fn only_differences_that_a_client_would_notice_are_reported() {
+        let krakend = response(200, ("date", "today"), r#"{"a": [1, {"b": "x"}], "c": 2}"#);
+        for (embedded, expected) in [
             (
-                seen(200, ("date", "later"), r#"{"c":2,"a":[1,{"b":"x"}]}"#),
+                response(200, ("date", "later"), r#"{"c":2,"a":[1,{"b":"x"}]}"#),
                 None,
             ),
             (
-                seen(500, ("date", "today"), ""),
+                response(500, ("date", "today"), ""),
                 Some("KrakenD answers 200, the embedded gateway 500"),
             ),
             (
-                seen(200, ("vary", "Origin"), r#"{"c":2,"a":[1,{"b":"x"}]}"#),
+                response(200, ("vary", "Origin"), r#"{"c":2,"a":[1,{"b":"x"}]}"#),
                 Some("the header vary is none with KrakenD, \"Origin\" with the embedded gateway"),
             ),
             (
-                seen(
+                response(
                     200,
                     ("date", "today"),
                     r#"{"a": [1, {"b": "secret"}], "c": 2}"#,
@@ -166,40 +181,52 @@ mod tests {
                 Some("the bodies differ at /a/1/b"),
             ),
             (
-                seen(200, ("date", "today"), "text"),
+                response(200, ("date", "today"), "text"),
                 Some("the bodies differ (30 and 4 bytes)"),
             ),
         ] {
-            assert_eq!(difference(&theirs, [&ours, &ours]).as_deref(), expected);
+            assert_eq!(
+                difference(&krakend, [&embedded, &embedded]).as_deref(),
+                expected
+            );
         }
     }
 
     #[test]
-    fn only_what_changes_by_itself_is_excused() {
-        let of = |status, header, body| seen(status, ("x-id", header), body);
+    fn only_values_that_vary_between_requests_are_ignored() {
+        let of = |status, header, body| response(status, ("x-id", header), body);
         let body = |body| of(200, "1", body);
-        let bodies = |[theirs, ours, again]: [&'static str; 3]| {
-            difference(&body(theirs), [&body(ours), &body(again)])
+        let bodies = |[krakend, embedded, repeated]: [&'static str; 3]| {
+            difference(&body(krakend), [&body(embedded), &body(repeated)])
         };
-        let at = |place: &str| Some(format!("the bodies differ at {place}"));
+        let at = |pointer: &str| Some(format!("the bodies differ at {pointer}"));
 
         // The body changes, and the status and the header do not.
-        let (ours, again) = (of(200, "1", "[1]"), of(200, "1", "[2]"));
-        let told = difference(&of(404, "1", "[0]"), [&ours, &again]);
-        assert!(told.is_some_and(|it| it.contains("404")));
-        let told = difference(&of(200, "2", "[0]"), [&ours, &again]);
-        assert!(told.is_some_and(|it| it.contains("x-id")));
-        assert_eq!(difference(&of(200, "1", "[0]"), [&ours, &again]), None);
+        let (embedded, repeated) = (of(200, "1", "[1]"), of(200, "1", "[2]"));
+        let reported = difference(&of(404, "1", "[0]"), [&embedded, &repeated]);
+        assert!(reported.is_some_and(|it| it.contains("404")));
+        let reported = difference(&of(200, "2", "[0]"), [&embedded, &repeated]);
+        assert!(reported.is_some_and(|it| it.contains("x-id")));
+        assert_eq!(
+            difference(&of(200, "1", "[0]"), [&embedded, &repeated]),
+            None
+        );
         // The status and the header change, and the body does not.
-        let (ours, again) = (of(200, "2", "[1]"), of(503, "3", "[1]"));
-        assert_eq!(difference(&of(503, "1", "[1]"), [&ours, &again]), None);
-        assert_eq!(difference(&of(503, "1", "[0]"), [&ours, &again]), at("/0"));
+        let (embedded, repeated) = (of(200, "2", "[1]"), of(503, "3", "[1]"));
+        assert_eq!(
+            difference(&of(503, "1", "[1]"), [&embedded, &repeated]),
+            None
+        );
+        assert_eq!(
+            difference(&of(503, "1", "[0]"), [&embedded, &repeated]),
+            at("/0")
+        );
         // A header that KrakenD does not have is one too many, whatever is in it.
-        let without = seen(200, ("date", "today"), "[1]");
-        let told = difference(&without, [&ours, &again]);
-        assert!(told.is_some_and(|it| it.starts_with("the header x-id is none")));
+        let without = response(200, ("date", "today"), "[1]");
+        let reported = difference(&without, [&embedded, &repeated]);
+        assert!(reported.is_some_and(|it| it.starts_with("the header x-id is none")));
 
-        for (answers, expected) in [
+        for (case, expected) in [
             // Theirs, and ours twice: another place in the same body.
             (
                 [r#"{"t":1,"a":1}"#, r#"{"t":2,"a":1}"#, r#"{"t":3,"a":1}"#],
@@ -242,7 +269,7 @@ mod tests {
                 Some("the bodies differ (5 and 7 bytes)".into()),
             ),
         ] {
-            assert_eq!(bodies(answers), expected, "{answers:?}");
+            assert_eq!(bodies(case), expected, "{case:?}");
         }
     }
 }

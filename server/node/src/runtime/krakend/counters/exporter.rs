@@ -5,12 +5,12 @@ use std::collections::HashMap;
 
 use prost::Message;
 
-use super::{BackendCalls, Spread, backend_names};
+use super::{BackendCalls, LatencyDistribution, backend_names};
 
 /// What Prometheus itself asks for: it costs KrakenD half as much as text, and has a tenth of its bytes.
 pub(super) const ACCEPT: &str =
     "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited";
-const METRIC: &str = "krakend_backend_duration";
+const BACKEND_DURATION_METRIC: &str = "krakend_backend_duration";
 
 /// As much of Prometheus' `metrics.proto` as histograms need.
 #[derive(Clone, PartialEq, Message)]
@@ -18,19 +18,19 @@ struct MetricFamily {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, repeated, tag = "4")]
-    metric: Vec<Metric>,
+    metric: Vec<PrometheusMetric>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Metric {
+struct PrometheusMetric {
     #[prost(message, repeated, tag = "1")]
-    label: Vec<Label>,
+    label: Vec<PrometheusLabel>,
     #[prost(message, optional, tag = "7")]
-    histogram: Option<Histogram>,
+    histogram: Option<PrometheusHistogram>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-struct Label {
+struct PrometheusLabel {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -38,18 +38,18 @@ struct Label {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Histogram {
+struct PrometheusHistogram {
     #[prost(uint64, tag = "1")]
     count: u64,
     #[prost(double, tag = "2")]
     sum: f64,
     /// In order; the one without a bound may be missing.
     #[prost(message, repeated, tag = "3")]
-    bucket: Vec<Bucket>,
+    bucket: Vec<HistogramBucket>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Bucket {
+struct HistogramBucket {
     /// With those of all buckets before.
     #[prost(uint64, tag = "1")]
     count: u64,
@@ -59,69 +59,74 @@ struct Bucket {
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct Ledger(HashMap<Vec<Label>, Histogram>);
+pub(crate) struct ExporterBaseline(HashMap<Vec<PrometheusLabel>, PrometheusHistogram>);
 
-impl Ledger {
+impl ExporterBaseline {
     /// What is new in an answer; remembers it.
-    pub(super) fn read(&mut self, mut answer: &[u8]) -> Vec<BackendCalls> {
-        let mut new = Vec::new();
-        while let Ok(family) = MetricFamily::decode_length_delimited(&mut answer) {
-            if family.name == METRIC {
+    pub(super) fn read_deltas(&mut self, mut body: &[u8]) -> Vec<BackendCalls> {
+        let mut deltas = Vec::new();
+        while let Ok(family) = MetricFamily::decode_length_delimited(&mut body) {
+            if family.name == BACKEND_DURATION_METRIC {
                 let metrics = family.metric.into_iter();
-                new.extend(metrics.filter_map(|it| self.advance(it.label, it.histogram?)));
+                deltas.extend(metrics.filter_map(|it| self.advance(it.label, it.histogram?)));
             }
-            if answer.is_empty() {
+            if body.is_empty() {
                 break;
             }
         }
-        new
+        deltas
     }
 
-    fn advance(&mut self, labels: Vec<Label>, now: Histogram) -> Option<BackendCalls> {
-        let none = Histogram::default();
-        let before = self.0.get(&labels).unwrap_or(&none);
-        let calls = now.count.saturating_sub(before.count);
+    fn advance(
+        &mut self,
+        labels: Vec<PrometheusLabel>,
+        current: PrometheusHistogram,
+    ) -> Option<BackendCalls> {
+        let empty = PrometheusHistogram::default();
+        let previous = self.0.get(&labels).unwrap_or(&empty);
+        let calls = current.count.saturating_sub(previous.count);
         if calls == 0 {
             return None;
         }
-        let earlier = before.bucket.iter().map(|bucket| bucket.count);
+        let earlier = previous.bucket.iter().map(|bucket| bucket.count);
         let earlier = earlier.chain(std::iter::repeat(0));
         let mut below = 0;
-        let mut buckets: Vec<(f64, u64)> = (now.bucket.iter().zip(earlier))
+        let mut buckets: Vec<(f64, u64)> = (current.bucket.iter().zip(earlier))
             .map(|(bucket, earlier)| {
-                let new = bucket.count.saturating_sub(earlier);
-                let here = new.saturating_sub(below);
-                below = new;
-                (bucket.bound, here)
+                let delta = bucket.count.saturating_sub(earlier);
+                let in_bucket = delta.saturating_sub(below);
+                below = delta;
+                (bucket.bound, in_bucket)
             })
             .collect();
         buckets.push((f64::INFINITY, calls.saturating_sub(below)));
-        let new = BackendCalls {
+        let delta = BackendCalls {
             names: names(&labels),
             error: has_failed(&labels),
             calls,
-            latency: Spread::of_buckets(&buckets, now.sum - before.sum),
+            latency: LatencyDistribution::from_buckets(&buckets, current.sum - previous.sum),
         };
-        self.0.insert(labels, now);
-        Some(new)
+        self.0.insert(labels, current);
+        Some(delta)
     }
 }
 
-fn names(labels: &[Label]) -> Vec<String> {
+fn names(labels: &[PrometheusLabel]) -> Vec<String> {
     backend_names(
-        value(labels, "krakend_endpoint_method"),
-        value(labels, "krakend_endpoint_route"),
-        value(labels, "http_route"),
+        label_value(labels, "krakend_endpoint_method"),
+        label_value(labels, "krakend_endpoint_route"),
+        label_value(labels, "http_route"),
     )
 }
 
 /// `return_error_details` turns a failure into an incomplete response. `concurrent_calls` cancels the slower calls, which is no failure.
-fn has_failed(labels: &[Label]) -> bool {
-    let is_incomplete = value(labels, "complete") == "false";
-    value(labels, "error") == "true" || (is_incomplete && value(labels, "canceled") != "true")
+fn has_failed(labels: &[PrometheusLabel]) -> bool {
+    let is_incomplete = label_value(labels, "complete") == "false";
+    label_value(labels, "error") == "true"
+        || (is_incomplete && label_value(labels, "canceled") != "true")
 }
 
-fn value<'a>(labels: &'a [Label], name: &str) -> &'a str {
+fn label_value<'a>(labels: &'a [PrometheusLabel], name: &str) -> &'a str {
     let label = labels.iter().find(|label| label.name == name);
     label.map_or("", |label| label.value.as_str())
 }
@@ -133,8 +138,8 @@ mod tests {
     use super::*;
 
     /// Calls of less than 10 ms, of less than 20, and of more.
-    fn answer(calls: [u64; 3], sum: f64) -> Vec<u8> {
-        let label = |(name, value): (&str, &str)| Label {
+    fn scrape_body(calls: [u64; 3], sum: f64) -> Vec<u8> {
+        let label = |(name, value): (&str, &str)| PrometheusLabel {
             name: name.into(),
             value: value.into(),
         };
@@ -144,8 +149,8 @@ mod tests {
             ("krakend_endpoint_method", "GET"),
             ("krakend_endpoint_route", "/e/:id"),
         ];
-        let bucket = |(bound, count)| Bucket { bound, count };
-        let histogram = Histogram {
+        let bucket = |(bound, count)| HistogramBucket { bound, count };
+        let histogram = PrometheusHistogram {
             count: calls.iter().sum(),
             sum,
             bucket: [(0.01, calls[0]), (0.02, calls[0] + calls[1])]
@@ -154,37 +159,41 @@ mod tests {
         };
         let family = |name: &str| MetricFamily {
             name: name.into(),
-            metric: vec![Metric {
+            metric: vec![PrometheusMetric {
                 label: labels.map(label).into(),
                 histogram: Some(histogram.clone()),
             }],
         };
-        let families = ["http_client_duration", METRIC, "target_info"];
+        let families = [
+            "http_client_duration",
+            BACKEND_DURATION_METRIC,
+            "target_info",
+        ];
         let encoded = families.map(|name| family(name).encode_length_delimited_to_vec());
         encoded.concat()
     }
 
     #[test]
-    fn each_call_is_told_once() {
-        let mut ledger = Ledger::default();
-        let first = ledger.read(&answer([2, 1, 0], 0.017));
+    fn each_call_is_reported_once() {
+        let mut baseline = ExporterBaseline::default();
+        let first = baseline.read_deltas(&scrape_body([2, 1, 0], 0.017));
         let [calls] = &first[..] else {
             panic!("{first:?}")
         };
         assert_eq!((calls.calls, calls.error), (3, false));
         assert_eq!(calls.names, backend_names("GET", "/e/{id}", "/b/{id}"));
-        assert_eq!(calls.latency.at(2, 3), Duration::from_millis(15));
-        assert_eq!(ledger.read(&answer([2, 1, 0], 0.017)), []);
-        let second = ledger.read(&answer([7, 1, 1], 12.022));
+        assert_eq!(calls.latency.estimate(2, 3), Duration::from_millis(15));
+        assert_eq!(baseline.read_deltas(&scrape_body([2, 1, 0], 0.017)), []);
+        let second = baseline.read_deltas(&scrape_body([7, 1, 1], 12.022));
         assert_eq!(second[0].calls, 6);
-        assert_eq!(ledger.read(b"\x05not protobuf"), []);
+        assert_eq!(baseline.read_deltas(b"\x05not protobuf"), []);
     }
 
     #[test]
     fn an_incomplete_call_has_failed_unless_it_was_cancelled() {
         let failed = |complete: &str, canceled: &str| {
             let labels = [("complete", complete), ("canceled", canceled)];
-            has_failed(&labels.map(|(name, value)| Label {
+            has_failed(&labels.map(|(name, value)| PrometheusLabel {
                 name: name.into(),
                 value: value.into(),
             }))

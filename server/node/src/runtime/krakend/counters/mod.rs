@@ -1,10 +1,10 @@
 //! What KrakenD counts about its backends: cumulative figures of one process, turned into what is new since the last read.
 
 mod exporter;
-mod page;
-mod spread;
+mod latency;
+mod stats_page;
 
-pub(crate) use spread::Spread;
+pub(crate) use latency::LatencyDistribution;
 
 /// Calls of one backend since the last read.
 #[derive(Debug, Clone, PartialEq)]
@@ -16,24 +16,28 @@ pub(crate) struct BackendCalls {
     /// How many.
     pub(crate) calls: u64,
     /// How long they took, as far as KrakenD says.
-    pub(crate) latency: Spread,
+    pub(crate) latency: LatencyDistribution,
 }
 
 /// What a backend is called in KrakenD's figures and in our own tables: with its endpoint, and alone where KrakenD tells no
 /// more. Each part may be as its author wrote it or as KrakenD compiled it: `/p/{id}` is `/p/{{.Id}}` or `/p/:id` there.
 pub(crate) fn backend_names(method: &str, endpoint: &str, pattern: &str) -> Vec<String> {
-    let pattern = in_colons(pattern);
+    let pattern = normalize_pattern(pattern);
     let slash = if pattern.starts_with('/') { "" } else { "/" };
-    let alone = format!("{slash}{pattern}");
+    let backend_only = format!("{slash}{pattern}");
     let method = if method.is_empty() { "get" } else { method };
-    let with_endpoint = format!("{} {} {alone}", method.to_lowercase(), in_colons(endpoint));
+    let with_endpoint = format!(
+        "{} {} {backend_only}",
+        method.to_lowercase(),
+        normalize_pattern(endpoint)
+    );
     match endpoint.is_empty() {
-        true => vec![alone],
-        false => vec![with_endpoint, alone],
+        true => vec![backend_only],
+        false => vec![with_endpoint, backend_only],
     }
 }
 
-fn in_colons(pattern: &str) -> String {
+fn normalize_pattern(pattern: &str) -> String {
     let pattern = pattern
         .replace("{{.", ":")
         .replace('{', ":")
@@ -43,57 +47,57 @@ fn in_colons(pattern: &str) -> String {
 
 /// Where a KrakenD tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum MetricsSource {
     /// The Prometheus exporter of its OpenTelemetry, since 2.6: it lists what was called.
     Exporter,
     /// The page of `telemetry/metrics`. It lists what might be called, and sorts that list for each of its names when it is
     /// first asked: a second for 100 endpoints, half a minute for 500.
-    Page,
+    StatsPage,
 }
 
 /// More backends than these are not worth the page's price.
-const MAX_BACKENDS_OF_PAGE: usize = 100;
+const MAX_STATS_PAGE_BACKENDS: usize = 100;
 
-impl Source {
+impl MetricsSource {
     /// What a KrakenD of this version is asked when it has so many backends; `None` when it is better left alone. One that
     /// somebody built without telling its version is taken for a new one.
-    pub(crate) fn of(version: &str, backends: usize) -> Option<Self> {
+    pub(crate) fn select(version: &str, backends: usize) -> Option<Self> {
         let mut numbers = version.split(['.', '-']).map_while(|it| it.parse().ok());
         let version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
         match version.is_some_and(|version| version < (2, 6)) {
-            true => (backends <= MAX_BACKENDS_OF_PAGE).then_some(Self::Page),
+            true => (backends <= MAX_STATS_PAGE_BACKENDS).then_some(Self::StatsPage),
             false => Some(Self::Exporter),
         }
     }
 
     /// What to ask for, and in which form.
-    pub(crate) fn question(self) -> (&'static str, &'static str) {
+    pub(crate) fn path_and_accept(self) -> (&'static str, &'static str) {
         match self {
             Self::Exporter => ("/metrics", exporter::ACCEPT),
-            Self::Page => ("/__stats", "application/json"),
+            Self::StatsPage => ("/__stats", "application/json"),
         }
     }
 }
 
 /// What was already read from one process.
-pub(crate) enum Ledger {
-    Exporter(exporter::Ledger),
-    Page(page::Ledger),
+pub(crate) enum CounterBaseline {
+    Exporter(exporter::ExporterBaseline),
+    StatsPage(stats_page::StatsPageBaseline),
 }
 
-impl Ledger {
-    pub(crate) fn new(source: Source) -> Self {
+impl CounterBaseline {
+    pub(crate) fn new(source: MetricsSource) -> Self {
         match source {
-            Source::Exporter => Self::Exporter(exporter::Ledger::default()),
-            Source::Page => Self::Page(page::Ledger::default()),
+            MetricsSource::Exporter => Self::Exporter(exporter::ExporterBaseline::default()),
+            MetricsSource::StatsPage => Self::StatsPage(stats_page::StatsPageBaseline::default()),
         }
     }
 
     /// What is new in an answer; remembers it.
-    pub(crate) fn read(&mut self, answer: &[u8]) -> Vec<BackendCalls> {
+    pub(crate) fn read_deltas(&mut self, body: &[u8]) -> Vec<BackendCalls> {
         match self {
-            Self::Exporter(ledger) => ledger.read(answer),
-            Self::Page(ledger) => ledger.read(answer),
+            Self::Exporter(baseline) => baseline.read_deltas(body),
+            Self::StatsPage(baseline) => baseline.read_deltas(body),
         }
     }
 }
@@ -110,11 +114,23 @@ mod tests {
     }
 
     #[test]
-    fn an_old_krakend_is_asked_only_where_its_page_is_cheap() {
-        assert_eq!(Source::of("2.13.8", 5000), Some(Source::Exporter));
-        assert_eq!(Source::of("2.6", 1), Some(Source::Exporter));
-        assert_eq!(Source::of("2.5.1-ee", 100), Some(Source::Page));
-        assert_eq!(Source::of("2.5.1", 101), None);
-        assert_eq!(Source::of("undefined", 5000), Some(Source::Exporter));
+    fn an_old_krakend_is_scraped_only_if_its_stats_page_is_cheap() {
+        assert_eq!(
+            MetricsSource::select("2.13.8", 5000),
+            Some(MetricsSource::Exporter)
+        );
+        assert_eq!(
+            MetricsSource::select("2.6", 1),
+            Some(MetricsSource::Exporter)
+        );
+        assert_eq!(
+            MetricsSource::select("2.5.1-ee", 100),
+            Some(MetricsSource::StatsPage)
+        );
+        assert_eq!(MetricsSource::select("2.5.1", 101), None);
+        assert_eq!(
+            MetricsSource::select("undefined", 5000),
+            Some(MetricsSource::Exporter)
+        );
     }
 }

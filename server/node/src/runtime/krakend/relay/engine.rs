@@ -7,21 +7,21 @@ use krakend_gateway::Engine;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::super::listeners::Listener;
-use super::rpc::{self, Filter};
-use super::{MAX_CONNECTIONS, RETRY, bind_later};
+use super::super::listeners::ExtraListener;
+use super::rpc::{self, RevocationFilter};
+use super::{MAX_CONNECTIONS, RETRY_INTERVAL, bind_with_retry};
 
 const NAMESPACE: &str = "auth/revoker";
 
 /// See the module.
 #[derive(Default)]
-pub(crate) struct EngineRevoker {
+pub(crate) struct EmbeddedRevokerListener {
     open: Mutex<Option<(u16, DropGuard)>>,
 }
 
-impl EngineRevoker {
+impl EmbeddedRevokerListener {
     /// Listens where the engine's configuration says, and nowhere else.
-    pub(crate) fn follow(&self, engine: &Engine) {
+    pub(crate) fn reconfigure(&self, engine: &Engine) {
         let port = port(engine);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if open.as_ref().map(|(port, _)| *port) == port {
@@ -50,23 +50,23 @@ fn port(engine: &Engine) -> Option<u16> {
 }
 
 async fn listen(port: u16, engine: Engine, closing: CancellationToken) {
-    let listener = Listener {
+    let listener = ExtraListener {
         namespace: NAMESPACE,
         host: String::new(),
         port,
-        remembers: Duration::ZERO,
+        revocation_ttl: Duration::ZERO,
     };
-    let bound = bind_later(&listener).await;
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    while let Ok(place) = Arc::clone(&room).acquire_owned().await {
+    let bound = bind_with_retry(&listener).await;
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let Ok((client, _)) = bound.accept().await else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
         };
         let engine = engine.clone();
         tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
-            let _place = place;
-            if let Err(error) = rpc::serve(client, Filter::Engine(engine)).await {
+            let _permit = permit;
+            if let Err(error) = rpc::serve(client, RevocationFilter::Engine(engine)).await {
                 tracing::debug!(target: "gateway", %error, "a connection to auth/revoker ended");
             }
         }));
@@ -78,12 +78,12 @@ mod tests {
     use krakend_gateway::{CheckStrictness, GatewayStatistics, parse};
     use serde_json::json;
 
-    use super::super::gob::Value;
-    use super::super::rpc::{ADD, CHECK, Caller, UNION};
+    use super::super::gob::GobEncoder;
+    use super::super::rpc::{ADD, CHECK, RevokerClient, UNION};
     use super::*;
 
     #[tokio::test]
-    async fn whoever_revokes_tokens_of_a_krakend_revokes_the_engines() {
+    async fn a_client_of_krakend_s_revoker_also_works_with_the_embedded_engine() {
         let port = krakend_test_ports::reserve();
         let guarded = json!({
             "endpoint": "/a",
@@ -100,34 +100,34 @@ mod tests {
         let (config, _) = parsed.unwrap_or_else(|report| panic!("{report}"));
         let engine = Engine::new(GatewayStatistics::new());
         engine.apply(Arc::new(config)).unwrap();
-        let revoker = EngineRevoker::default();
-        revoker.follow(&engine);
-        let mut caller = loop {
-            match Caller::connect(port).await {
-                Ok(caller) => break caller,
+        let revoker = EmbeddedRevokerListener::default();
+        revoker.reconfigure(&engine);
+        let mut client = loop {
+            match RevokerClient::connect(port).await {
+                Ok(client) => break client,
                 Err(_) => tokio::task::yield_now().await,
             }
         };
         let claims = |claims: &[&str]| {
-            let input = Value::default().uint(1).uint(claims.len() as u64);
+            let input = GobEncoder::default().uint(1).uint(claims.len() as u64);
             claims
                 .iter()
                 .fold(input, |input, claim| input.bytes(claim.as_bytes()))
                 .uint(0)
                 .0
         };
-        let added = caller
+        let added = client
             .call(ADD, &claims(&["jti-a", "jti-b"]))
             .await
             .unwrap();
         // Go's signed numbers have their sign in the lowest bit.
         assert_eq!(added, Ok(vec![1, 4, 0]));
-        let checked = caller
+        let checked = client
             .call(CHECK, &claims(&["jti-a", "jti-c"]))
             .await
             .unwrap();
         assert_eq!(checked, Ok(vec![1, 2, 1, 0, 0]));
         assert!(engine.is_revoked(b"jti-b") && !engine.is_revoked(b"jti-c"));
-        assert!(caller.call(UNION, &[0]).await.unwrap().is_err());
+        assert!(client.call(UNION, &[0]).await.unwrap().is_err());
     }
 }

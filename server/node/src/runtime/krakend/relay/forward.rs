@@ -7,51 +7,53 @@ use tokio::io::{AsyncWriteExt, copy};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::Target;
-use crate::runtime::krakend::live::InFlight;
+use super::RelayTarget;
+use crate::runtime::krakend::instance::InFlightGuard;
 
 /// How long a client waits for a gateway that is starting again.
-const PATIENCE: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Until one of them closes. Once another gateway serves, the old one hears no more questions: it ends the answer that it is
 /// at, if any, and closes. So a client that keeps its connection gets a new one, and no answer is cut off.
 pub(super) async fn forward(
     mut client: TcpStream,
-    mut target: watch::Receiver<Target>,
+    mut target: watch::Receiver<RelayTarget>,
 ) -> io::Result<()> {
-    let (mut gateway, _in_flight) = reach(&mut target).await?;
-    let (mut asked, mut answered) = client.split();
-    let (mut answers, mut questions) = gateway.split();
-    let asking = async {
+    let (mut gateway, _in_flight) = connect(&mut target).await?;
+    let (mut client_reader, mut client_writer) = client.split();
+    let (mut gateway_reader, mut gateway_writer) = gateway.split();
+    let to_gateway = async {
         tokio::select! {
-            copied = copy(&mut asked, &mut questions) => drop(copied?),
+            copied = copy(&mut client_reader, &mut gateway_writer) => drop(copied?),
             _ = target.changed() => {}
         }
-        questions.shutdown().await
+        gateway_writer.shutdown().await
     };
-    let answering = async {
-        copy(&mut answers, &mut answered).await?;
-        answered.shutdown().await
+    let to_client = async {
+        copy(&mut gateway_reader, &mut client_writer).await?;
+        client_writer.shutdown().await
     };
-    tokio::pin!(asking, answering);
+    tokio::pin!(to_gateway, to_client);
     tokio::select! {
-        ended = &mut answering => return ended,
-        ended = &mut asking => ended?,
+        result = &mut to_client => return result,
+        result = &mut to_gateway => result?,
     }
-    answering.await
+    to_client.await
 }
 
 /// The gateway counts as busy for as long as the second part lives.
-async fn reach(target: &mut watch::Receiver<Target>) -> io::Result<(TcpStream, InFlight)> {
-    let began = Instant::now();
+async fn connect(
+    target: &mut watch::Receiver<RelayTarget>,
+) -> io::Result<(TcpStream, InFlightGuard)> {
+    let started = Instant::now();
     loop {
-        let (live, port) = target.borrow_and_update().clone();
-        let in_flight = live.enter();
+        let (instance, port) = target.borrow_and_update().clone();
+        let in_flight = instance.begin_request();
         match TcpStream::connect(("127.0.0.1", port)).await {
-            Err(_) if began.elapsed() < PATIENCE => {
+            Err(_) if started.elapsed() < CONNECT_TIMEOUT => {
                 drop(in_flight);
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             connected => {
                 let connected = connected?;

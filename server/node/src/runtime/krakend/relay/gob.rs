@@ -9,42 +9,42 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// A whole filter of many million tokens has less.
-const MAX_MESSAGE: u64 = 256 << 20;
+const MAX_MESSAGE_BYTES: u64 = 256 << 20;
 
 /// Reads the next value: a struct's fields.
-pub(super) async fn read_value(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+pub(super) async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     loop {
-        let length = read_length(from).await?;
-        if length > MAX_MESSAGE {
+        let length = read_length(reader).await?;
+        if length > MAX_MESSAGE_BYTES {
             return Err(invalid("a message is too long"));
         }
         // Grows as the bytes come: a length is quickly said.
         let mut message = Vec::new();
-        from.take(length).read_to_end(&mut message).await?;
+        reader.take(length).read_to_end(&mut message).await?;
         if message.len() as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut rest = Fields(&message);
-        let kind = rest
+        let mut rest = GobDecoder(&message);
+        let type_id = rest
             .uint()
             .ok_or_else(|| invalid("a message has no type"))?;
         // The lowest bit is the sign.
-        if kind & 1 == 0 {
-            let head = message.len() - rest.0.len();
-            message.drain(..head);
+        if type_id & 1 == 0 {
+            let header_len = message.len() - rest.0.len();
+            message.drain(..header_len);
             return Ok(message);
         }
     }
 }
 
-async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
-    let first = from.read_u8().await?;
+async fn read_length(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
+    let first = reader.read_u8().await?;
     if first < 0x80 {
         return Ok(first.into());
     }
     let mut length = 0;
     for _ in 0..bytes_after(first).ok_or_else(|| invalid("a length is invalid"))? {
-        length = length << 8 | u64::from(from.read_u8().await?);
+        length = length << 8 | u64::from(reader.read_u8().await?);
     }
     Ok(length)
 }
@@ -55,14 +55,14 @@ fn bytes_after(first: u8) -> Option<usize> {
     (count <= 8).then_some(count)
 }
 
-fn invalid(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+fn invalid(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
 /// What is left of a value.
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(super) struct GobDecoder<'a>(pub(super) &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> GobDecoder<'a> {
     pub(super) fn uint(&mut self) -> Option<u64> {
         let (&first, rest) = self.0.split_first()?;
         self.0 = rest;
@@ -88,9 +88,9 @@ impl<'a> Fields<'a> {
 
 /// Writes a value.
 #[derive(Default)]
-pub(super) struct Value(pub(super) Vec<u8>);
+pub(super) struct GobEncoder(pub(super) Vec<u8>);
 
-impl Value {
+impl GobEncoder {
     pub(super) fn uint(mut self, number: u64) -> Self {
         if number < 0x80 {
             self.0.push(number as u8);
@@ -110,10 +110,12 @@ impl Value {
     }
 
     /// The message that carries it; `kind` is its type's number in this direction.
-    pub(super) fn message(self, kind: u64) -> Vec<u8> {
-        let kind = Self::default().uint(kind << 1).0;
-        let length = Self::default().uint((kind.len() + self.0.len()) as u64).0;
-        [length, kind, self.0].concat()
+    pub(super) fn message(self, type_id: u64) -> Vec<u8> {
+        let type_id = Self::default().uint(type_id << 1).0;
+        let length = Self::default()
+            .uint((type_id.len() + self.0.len()) as u64)
+            .0;
+        [length, type_id, self.0].concat()
     }
 }
 
@@ -130,12 +132,12 @@ mod tests {
             (256, &[0xfe, 1, 0]),
             (u64::MAX, &[0xf8, 255, 255, 255, 255, 255, 255, 255, 255]),
         ] {
-            assert_eq!(Value::default().uint(number).0, bytes);
-            assert_eq!(Fields(bytes).uint(), Some(number));
+            assert_eq!(GobEncoder::default().uint(number).0, bytes);
+            assert_eq!(GobDecoder(bytes).uint(), Some(number));
         }
-        assert_eq!(Fields(&[0xfe, 1]).uint(), None);
-        assert_eq!(Fields(&[0x80]).uint(), None);
-        assert_eq!(Fields(&[5, 1]).bytes(), None);
+        assert_eq!(GobDecoder(&[0xfe, 1]).uint(), None);
+        assert_eq!(GobDecoder(&[0x80]).uint(), None);
+        assert_eq!(GobDecoder(&[5, 1]).bytes(), None);
     }
 
     #[tokio::test]
@@ -145,7 +147,7 @@ mod tests {
                        \x19\xff\x80\x01\x12BloomfilterRPC.Add\x01\x07\x00";
         let value = read_value(&mut &stream[..]).await.expect("a value");
         assert_eq!(value, b"\x01\x12BloomfilterRPC.Add\x01\x07\x00");
-        assert_eq!(Value(value).message(64), stream[47..]);
+        assert_eq!(GobEncoder(value).message(64), stream[47..]);
         for broken in [
             &b"\x05\x02"[..],
             b"\x80",

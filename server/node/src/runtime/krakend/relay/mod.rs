@@ -15,43 +15,43 @@ use tokio::sync::{Mutex, RwLockWriteGuard, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::listeners::Listener;
-use super::live::Live;
-pub(crate) use engine::EngineRevoker;
-use revocations::Revocations;
+use super::instance::KrakendInstance;
+use super::listeners::ExtraListener;
+pub(crate) use engine::EmbeddedRevokerListener;
+use revocations::RevocationLog;
 
 /// Of one listener at a time; more wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 1_000;
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// So many times in the first second.
-const SOON: u32 = 20;
+const FAST_RETRIES: u32 = 20;
 
 /// See the module.
-pub(crate) struct Relays {
-    open: Mutex<HashMap<Address, Relay>>,
-    revocations: Arc<Revocations>,
-    abandon: CancellationToken,
+pub(crate) struct ListenerRelays {
+    open: Mutex<HashMap<ListenAddress, ListenerRelay>>,
+    revocations: Arc<RevocationLog>,
+    cancel: CancellationToken,
 }
 
-type Address = (String, u16);
+type ListenAddress = (String, u16);
 /// The gateway that serves, and its own port for a listener.
-type Target = (Arc<Live>, u16);
+type RelayTarget = (Arc<KrakendInstance>, u16);
 
-struct Relay {
-    target: watch::Sender<Target>,
+struct ListenerRelay {
+    target: watch::Sender<RelayTarget>,
     is_revoker: bool,
     is_bound: watch::Receiver<bool>,
     /// It has the port.
-    accepting: JoinHandle<()>,
-    closes: DropGuard,
+    accept_task: JoinHandle<()>,
+    close_guard: DropGuard,
 }
 
-impl Relays {
-    pub(crate) fn new(abandon: CancellationToken) -> Self {
+impl ListenerRelays {
+    pub(crate) fn new(cancel: CancellationToken) -> Self {
         Self {
             open: Mutex::default(),
             revocations: Arc::default(),
-            abandon,
+            cancel,
         }
     }
 
@@ -60,34 +60,37 @@ impl Relays {
     ///
     /// # Errors
     /// Its filter cannot be reached.
-    pub(crate) async fn hand_over(
+    pub(crate) async fn replay_revocations(
         &self,
-        listeners: &[(Listener, u16)],
+        listeners: &[(ExtraListener, u16)],
     ) -> std::io::Result<Option<RwLockWriteGuard<'_, ()>>> {
         let revoker = listeners.iter().find(|(it, _)| it.is_revoker());
         match revoker {
             Some((listener, port)) => {
-                let handed = self.revocations.hand_over(*port, listener.remembers);
-                handed.await.map(Some)
+                let replay = self.revocations.replay(*port, listener.revocation_ttl);
+                replay.await.map(Some)
             }
             None => Ok(None),
         }
     }
 
     /// From now on the listeners of this gateway's configuration lead to it, and no others are open.
-    pub(crate) async fn follow(&self, live: &Arc<Live>) {
-        let listeners = &live.listeners;
+    pub(crate) async fn retarget(&self, instance: &Arc<KrakendInstance>) {
+        let listeners = &instance.listeners;
         let mut open = self.open.lock().await;
         open.retain(|address, relay| {
-            let same =
-                |it: &Listener| it.address() == *address && it.is_revoker() == relay.is_revoker;
+            let same = |it: &ExtraListener| {
+                it.address() == *address && it.is_revoker() == relay.is_revoker
+            };
             listeners.iter().any(|(it, _)| same(it))
         });
         for (listener, port) in listeners {
             match open.get(&listener.address()) {
-                Some(relay) => drop(relay.target.send_replace((Arc::clone(live), *port))),
+                Some(relay) => drop(relay.target.send_replace((Arc::clone(instance), *port))),
                 None => {
-                    let relay = self.begin(listener, (Arc::clone(live), *port)).await;
+                    let relay = self
+                        .start_relay(listener, (Arc::clone(instance), *port))
+                        .await;
                     open.insert(listener.address(), relay);
                 }
             }
@@ -95,7 +98,7 @@ impl Relays {
     }
 
     /// Comes back when all have their ports, or somebody else evidently keeps one.
-    pub(crate) async fn listen(&self) {
+    pub(crate) async fn wait_until_bound(&self) {
         let mut open = self.open.lock().await;
         let binding = async {
             for relay in open.values_mut() {
@@ -103,22 +106,22 @@ impl Relays {
             }
         };
         // `bind_later` tells of it, and goes on trying.
-        let _in_time = tokio::time::timeout(RETRY, binding).await;
+        let _result = tokio::time::timeout(RETRY_INTERVAL, binding).await;
     }
 
     /// Closes all, and comes back when their ports are free.
     pub(crate) async fn close(&self) {
         for (_, relay) in self.open.lock().await.drain() {
-            drop(relay.closes);
-            let _ended = relay.accepting.await;
+            drop(relay.close_guard);
+            let _result = relay.accept_task.await;
         }
     }
 
-    async fn begin(&self, listener: &Listener, target: Target) -> Relay {
+    async fn start_relay(&self, listener: &ExtraListener, target: RelayTarget) -> ListenerRelay {
         let (target, targets) = watch::channel(target);
-        let (binds, is_bound) = watch::channel(false);
-        let closing = self.abandon.child_token();
-        let closes = closing.clone().drop_guard();
+        let (bound_sender, is_bound) = watch::channel(false);
+        let closing = self.cancel.child_token();
+        let close_guard = closing.clone().drop_guard();
         let first = listener.bind().await;
         let is_revoker = listener.is_revoker();
         let revocations = is_revoker.then(|| Arc::clone(&self.revocations));
@@ -126,33 +129,38 @@ impl Relays {
         let serving = closing.clone().run_until_cancelled_owned(async move {
             let bound = match first {
                 Ok(bound) => bound,
-                Err(_) => bind_later(&listener).await,
+                Err(_) => bind_with_retry(&listener).await,
             };
-            binds.send_replace(true);
+            bound_sender.send_replace(true);
             accept(bound, targets, revocations, closing).await;
         });
-        let accepting = tokio::spawn(async move { serving.await.unwrap_or_default() });
-        Relay {
+        let accept_task = tokio::spawn(async move { serving.await.unwrap_or_default() });
+        ListenerRelay {
             target,
             is_revoker,
             is_bound,
-            accepting,
-            closes,
+            accept_task,
+            close_guard,
         }
     }
 }
 
 /// Whoever has the port may be about to close it: the relay of another version does.
-async fn bind_later(listener: &Listener) -> TcpListener {
+async fn bind_with_retry(listener: &ExtraListener) -> TcpListener {
     let mut failures = 1;
     loop {
-        tokio::time::sleep(if failures < SOON { RETRY / SOON } else { RETRY }).await;
+        tokio::time::sleep(if failures < FAST_RETRIES {
+            RETRY_INTERVAL / FAST_RETRIES
+        } else {
+            RETRY_INTERVAL
+        })
+        .await;
         match listener.bind().await {
             Ok(bound) => {
                 tracing::info!(target: "gateway", "listening on {listener}");
                 return bound;
             }
-            Err(error) if failures == SOON => {
+            Err(error) if failures == FAST_RETRIES => {
                 tracing::error!(target: "gateway", "cannot listen on {listener}: {error}; trying again until it is free");
             }
             Err(_) => {}
@@ -163,38 +171,40 @@ async fn bind_later(listener: &Listener) -> TcpListener {
 
 async fn accept(
     bound: TcpListener,
-    target: watch::Receiver<Target>,
-    revocations: Option<Arc<Revocations>>,
+    target: watch::Receiver<RelayTarget>,
+    revocations: Option<Arc<RevocationLog>>,
     closing: CancellationToken,
 ) {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    while let Ok(place) = Arc::clone(&room).acquire_owned().await {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let client = match bound.accept().await {
             Ok((client, _)) => client,
             Err(error) => {
                 tracing::warn!(target: "gateway", %error, "a connection to the gateway's own listener was not accepted");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             }
         };
         let (target, revocations) = (target.clone(), revocations.clone());
         tokio::spawn(closing.clone().run_until_cancelled_owned(async move {
-            let _place = place;
-            if let Err(error) = connect(client, target, revocations).await {
+            let _permit = permit;
+            if let Err(error) = serve_connection(client, target, revocations).await {
                 tracing::debug!(target: "gateway", %error, "a connection to the gateway's own listener ended");
             }
         }));
     }
 }
 
-async fn connect(
+async fn serve_connection(
     client: TcpStream,
-    target: watch::Receiver<Target>,
-    revocations: Option<Arc<Revocations>>,
+    target: watch::Receiver<RelayTarget>,
+    revocations: Option<Arc<RevocationLog>>,
 ) -> std::io::Result<()> {
     client.set_nodelay(true)?;
     match revocations {
-        Some(revocations) => rpc::serve(client, rpc::Filter::relayed(target, revocations)).await,
+        Some(revocations) => {
+            rpc::serve(client, rpc::RevocationFilter::relayed(target, revocations)).await
+        }
         None => forward::forward(client, target).await,
     }
 }

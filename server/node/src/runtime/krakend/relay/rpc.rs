@@ -9,20 +9,20 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::Target;
-use super::gob::{Fields, Value, read_value};
-use super::revocations::Revocations;
+use super::RelayTarget;
+use super::gob::{GobDecoder, GobEncoder, read_value};
+use super::revocations::RevocationLog;
 
 /// How long a call waits for its answer, and for a gateway that is starting again.
-const PATIENCE: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) const ADD: &str = "BloomfilterRPC.Add";
 pub(super) const CHECK: &str = "BloomfilterRPC.Check";
 pub(super) const UNION: &str = "BloomfilterRPC.Union";
 
 /// The types that a caller sends, as Go defines them, with the numbers below.
-const ASKED: [&[u8]; 6] = [
+const REQUEST_TYPE_DEFINITIONS: [&[u8]; 6] = [
     b"\x2e\x7f\x03\x01\x01\x07Request\x01\xff\x80\x00\x01\x02\x01\x0dServiceMethod\x01\x0c\x00\x01\x03Seq\x01\x06\x00\x00\x00",
     b"\x21\xff\x81\x03\x01\x01\x08AddInput\x01\xff\x82\x00\x01\x01\x01\x05Elems\x01\xff\x84\x00\x00\x00",
     b"\x17\xff\x83\x02\x01\x01\x09[][]uint8\x01\xff\x84\x00\x01\x0a\x00\x00",
@@ -30,19 +30,19 @@ const ASKED: [&[u8]; 6] = [
     b"\x20\xff\x87\x03\x01\x01\x0aUnionInput\x01\xff\x88\x00\x01\x01\x01\x02BF\x01\xff\x8a\x00\x00\x00",
     b"\x0a\xff\x89\x06\x01\x02\xff\x8c\x00\x00\x00",
 ];
-const REQUEST: u64 = 64;
+const REQUEST_TYPE_ID: u64 = 64;
 /// The types that come back.
-const ANSWERED: [&[u8]; 5] = [
+const RESPONSE_TYPE_DEFINITIONS: [&[u8]; 5] = [
     b"\x3a\xff\x99\x03\x01\x01\x08Response\x01\xff\x9a\x00\x01\x03\x01\x0dServiceMethod\x01\x0c\x00\x01\x03Seq\x01\x06\x00\x01\x05Error\x01\x0c\x00\x00\x00",
     b"\x21\xff\x9b\x03\x01\x01\x09AddOutput\x01\xff\x9c\x00\x01\x01\x01\x05Count\x01\x04\x00\x00\x00",
     b"\x25\xff\x9d\x03\x01\x01\x0bCheckOutput\x01\xff\x9e\x00\x01\x01\x01\x06Checks\x01\xff\xa0\x00\x00\x00",
     b"\x14\xff\x9f\x02\x01\x01\x06[]bool\x01\xff\xa0\x00\x01\x02\x00\x00",
     b"\x26\xff\xa1\x03\x01\x01\x0bUnionOutput\x01\xff\xa2\x00\x01\x01\x01\x08Capacity\x01\x08\x00\x00\x00",
 ];
-const RESPONSE: u64 = 77;
+const RESPONSE_TYPE_ID: u64 = 77;
 
 /// The types of what a method takes and gives.
-fn types(method: &str) -> Option<(u64, u64)> {
+fn type_ids(method: &str) -> Option<(u64, u64)> {
     match method {
         ADD => Some((65, 78)),
         CHECK => Some((67, 79)),
@@ -52,20 +52,20 @@ fn types(method: &str) -> Option<(u64, u64)> {
 }
 
 /// What a method gave: the fields of its answer, or its error in words.
-pub(super) type Answer = Result<Vec<u8>, String>;
+pub(super) type RpcResult = Result<Vec<u8>, String>;
 
 /// Asks a gateway's filter, one call after the other.
-pub(super) struct Caller {
+pub(super) struct RevokerClient {
     stream: BufReader<TcpStream>,
     port: u16,
     seq: u64,
 }
 
-impl Caller {
+impl RevokerClient {
     pub(super) async fn connect(port: u16) -> io::Result<Self> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
-        stream.write_all(&ASKED.concat()).await?;
+        stream.write_all(&REQUEST_TYPE_DEFINITIONS.concat()).await?;
         Ok(Self {
             stream: BufReader::new(stream),
             port,
@@ -74,21 +74,25 @@ impl Caller {
     }
 
     /// `input` has the fields of what the method takes. After an error there are no more calls.
-    pub(super) async fn call(&mut self, method: &str, input: &[u8]) -> io::Result<Answer> {
-        let calling = tokio::time::timeout(PATIENCE, self.exchange(method, input));
+    pub(super) async fn call(&mut self, method: &str, input: &[u8]) -> io::Result<RpcResult> {
+        let calling = tokio::time::timeout(CALL_TIMEOUT, self.exchange(method, input));
         calling.await.map_err(|_| io::ErrorKind::TimedOut)?
     }
 
-    async fn exchange(&mut self, method: &str, input: &[u8]) -> io::Result<Answer> {
-        let (takes, _) = types(method).ok_or(io::ErrorKind::InvalidInput)?;
+    async fn exchange(&mut self, method: &str, input: &[u8]) -> io::Result<RpcResult> {
+        let (input_type, _) = type_ids(method).ok_or(io::ErrorKind::InvalidInput)?;
         self.seq += 1;
-        let head = Value::default().uint(1).bytes(method.as_bytes());
-        let head = head.uint(1).uint(self.seq).uint(0).message(REQUEST);
-        let call = [head, Value(input.to_vec()).message(takes)].concat();
+        let header = GobEncoder::default().uint(1).bytes(method.as_bytes());
+        let header = header
+            .uint(1)
+            .uint(self.seq)
+            .uint(0)
+            .message(REQUEST_TYPE_ID);
+        let call = [header, GobEncoder(input.to_vec()).message(input_type)].concat();
         self.stream.write_all(&call).await?;
-        let head = read_value(&mut self.stream).await?;
+        let header = read_value(&mut self.stream).await?;
         let output = read_value(&mut self.stream).await?;
-        Ok(match text_field(&head, 3) {
+        Ok(match text_field(&header, 3) {
             Some(error) if !error.is_empty() => Err(error),
             _ => Ok(output),
         })
@@ -96,19 +100,22 @@ impl Caller {
 }
 
 /// Who knows which tokens are revoked.
-pub(super) enum Filter {
+pub(super) enum RevocationFilter {
     /// Whichever gateway serves: a connection outlives them.
     Relayed {
-        gateway: Option<Caller>,
-        target: watch::Receiver<Target>,
-        revocations: Arc<Revocations>,
+        gateway: Option<RevokerClient>,
+        target: watch::Receiver<RelayTarget>,
+        revocations: Arc<RevocationLog>,
     },
     /// The engine in this process.
     Engine(Engine),
 }
 
-impl Filter {
-    pub(super) fn relayed(target: watch::Receiver<Target>, revocations: Arc<Revocations>) -> Self {
+impl RevocationFilter {
+    pub(super) fn relayed(
+        target: watch::Receiver<RelayTarget>,
+        revocations: Arc<RevocationLog>,
+    ) -> Self {
         Self::Relayed {
             gateway: None,
             target,
@@ -116,40 +123,40 @@ impl Filter {
         }
     }
 
-    async fn ask(&mut self, method: &str, input: &[u8]) -> Answer {
+    async fn call(&mut self, method: &str, input: &[u8]) -> RpcResult {
         match self {
             Self::Relayed {
                 gateway,
                 target,
                 revocations,
-            } => ask(gateway, target, revocations, method, input).await,
+            } => call_gateway(gateway, target, revocations, method, input).await,
             Self::Engine(engine) => {
                 let (engine, method, input) = (engine.clone(), method.to_owned(), input.to_vec());
-                let asking = move || ask_engine(&engine, &method, &input);
-                let asked = tokio::task::spawn_blocking(asking).await;
-                asked.unwrap_or_else(|error| Err(error.to_string()))
+                let job = move || call_engine(&engine, &method, &input);
+                let result = tokio::task::spawn_blocking(job).await;
+                result.unwrap_or_else(|error| Err(error.to_string()))
             }
         }
     }
 }
 
 /// Waits for the disk.
-fn ask_engine(engine: &Engine, method: &str, input: &[u8]) -> Answer {
-    let mut fields = Fields(input);
-    let is_given = fields.uint() == Some(1);
+fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
+    let mut fields = GobDecoder(input);
+    let has_field = fields.uint() == Some(1);
     if method == UNION {
-        let filter = fields.bytes().filter(|_| is_given).unwrap_or_default();
-        let full = engine.revoke_filter(filter);
-        let full = full.map_err(|error| error.to_string())?;
+        let filter = fields.bytes().filter(|_| has_field).unwrap_or_default();
+        let fill_ratio = engine.revoke_filter(filter);
+        let fill_ratio = fill_ratio.map_err(|error| error.to_string())?;
         // Go turns the bytes of a float round, and leaves out what is zero.
-        let bits = full.to_bits().swap_bytes();
+        let bits = fill_ratio.to_bits().swap_bytes();
         let output = match bits {
-            0 => Value::default(),
-            bits => Value::default().uint(1).uint(bits),
+            0 => GobEncoder::default(),
+            bits => GobEncoder::default().uint(1).uint(bits),
         };
         return Ok(output.uint(0).0);
     }
-    let count = fields.uint().filter(|_| is_given).unwrap_or(0);
+    let count = fields.uint().filter(|_| has_field).unwrap_or(0);
     let claims: Vec<_> = (0..count).map_while(|_| fields.bytes()).collect();
     let numbers: Vec<u64> = match method {
         ADD => {
@@ -166,10 +173,10 @@ fn ask_engine(engine: &Engine, method: &str, input: &[u8]) -> Answer {
     };
     // Go leaves out what is zero.
     let fields = match numbers[0] {
-        0 => Value::default(),
+        0 => GobEncoder::default(),
         _ => numbers
             .into_iter()
-            .fold(Value::default().uint(1), Value::uint),
+            .fold(GobEncoder::default().uint(1), GobEncoder::uint),
     };
     Ok(fields.uint(0).0)
 }
@@ -177,86 +184,90 @@ fn ask_engine(engine: &Engine, method: &str, input: &[u8]) -> Answer {
 /// Answers one connection of somebody who revokes tokens.
 pub(super) async fn serve(
     client: impl AsyncRead + AsyncWrite + Unpin,
-    mut filter: Filter,
+    mut filter: RevocationFilter,
 ) -> io::Result<()> {
     let mut client = BufReader::new(client);
-    client.write_all(&ANSWERED.concat()).await?;
+    client
+        .write_all(&RESPONSE_TYPE_DEFINITIONS.concat())
+        .await?;
     loop {
-        let head = read_value(&mut client).await?;
+        let header = read_value(&mut client).await?;
         let input = read_value(&mut client).await?;
-        let method = text_field(&head, 1).unwrap_or_default();
-        let answer = match types(&method) {
-            Some(_) => filter.ask(&method, &input).await,
+        let method = text_field(&header, 1).unwrap_or_default();
+        let response = match type_ids(&method) {
+            Some(_) => filter.call(&method, &input).await,
             None => Err(format!("rpc: can't find method {method}")),
         };
-        let (error, output) = match answer {
+        let (error, output) = match response {
             Ok(output) => (String::new(), output),
             Err(error) => (error, vec![0]),
         };
-        let mut answer = Value::default().uint(1).bytes(method.as_bytes());
+        let mut response = GobEncoder::default().uint(1).bytes(method.as_bytes());
         // Go leaves out what is zero.
-        let (seq, mut gap) = (sequence(&head), 1);
+        let (seq, mut field_delta) = (sequence(&header), 1);
         match seq {
-            0 => gap += 1,
-            seq => answer = answer.uint(1).uint(seq),
+            0 => field_delta += 1,
+            seq => response = response.uint(1).uint(seq),
         }
         if !error.is_empty() {
-            answer = answer.uint(gap).bytes(error.as_bytes());
+            response = response.uint(field_delta).bytes(error.as_bytes());
         }
         // With an error comes any type.
-        let gives = types(&method).or(types(ADD)).map_or(0, |(_, gives)| gives);
-        let answer = [
-            answer.uint(0).message(RESPONSE),
-            Value(output).message(gives),
+        let output_type = type_ids(&method)
+            .or(type_ids(ADD))
+            .map_or(0, |(_, output_type)| output_type);
+        let response = [
+            response.uint(0).message(RESPONSE_TYPE_ID),
+            GobEncoder(output).message(output_type),
         ];
-        client.write_all(&answer.concat()).await?;
+        client.write_all(&response.concat()).await?;
     }
 }
 
-async fn ask(
-    gateway: &mut Option<Caller>,
-    target: &watch::Receiver<Target>,
-    revocations: &Revocations,
+async fn call_gateway(
+    gateway: &mut Option<RevokerClient>,
+    target: &watch::Receiver<RelayTarget>,
+    revocations: &RevocationLog,
     method: &str,
     input: &[u8],
-) -> Answer {
-    let began = Instant::now();
+) -> RpcResult {
+    let started = Instant::now();
     loop {
         {
             // Either the gateway of this moment has it before the next takes over, or that one is given it.
-            let _serving = revocations.serving().await;
-            revocations.note(method, input);
+            let _guard = revocations.block_handover().await;
+            revocations.record(method, input);
             let port = target.borrow().1;
             if gateway.as_ref().is_none_or(|gateway| gateway.port != port) {
-                *gateway = Caller::connect(port).await.ok();
+                *gateway = RevokerClient::connect(port).await.ok();
             }
-            if let Some(caller) = gateway {
-                match caller.call(method, input).await {
-                    Ok(answer) => return answer,
+            if let Some(client) = gateway {
+                match client.call(method, input).await {
+                    Ok(response) => return response,
                     Err(_) => *gateway = None,
                 }
             }
         }
-        if began.elapsed() > PATIENCE {
+        if started.elapsed() > CALL_TIMEOUT {
             return Err("the gateway is restarting".into());
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// A head is text, number, text: the method, the call's number, in answers the error. `field` counts from one.
-fn text_field(head: &[u8], field: u64) -> Option<String> {
-    let (mut fields, mut at) = (Fields(head), 0);
+fn text_field(header: &[u8], field: u64) -> Option<String> {
+    let (mut fields, mut field_number) = (GobDecoder(header), 0);
     loop {
         match fields.uint()? {
             0 => return None,
-            distance => at += distance,
+            delta => field_number += delta,
         }
-        match at {
+        match field_number {
             2 => drop(fields.uint()?),
             _ => {
                 let text = fields.bytes()?;
-                if at == field {
+                if field_number == field {
                     return Some(String::from_utf8_lossy(text).into_owned());
                 }
             }
@@ -264,12 +275,12 @@ fn text_field(head: &[u8], field: u64) -> Option<String> {
     }
 }
 
-fn sequence(head: &[u8]) -> u64 {
-    let mut fields = Fields(head);
-    let mut at = 0;
-    while let Some(distance @ 1..) = fields.uint() {
-        at += distance;
-        match at {
+fn sequence(header: &[u8]) -> u64 {
+    let mut fields = GobDecoder(header);
+    let mut field_number = 0;
+    while let Some(delta @ 1..) = fields.uint() {
+        field_number += delta;
+        match field_number {
             1 => drop(fields.bytes()),
             _ => return fields.uint().unwrap_or(0),
         }

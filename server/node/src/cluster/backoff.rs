@@ -1,0 +1,48 @@
+use std::time::Duration;
+
+const INITIAL_DELAY: Duration = Duration::from_millis(250);
+
+/// Pauses between attempts: they double up to a limit, and a random share spreads a fleet that lost its manager at once.
+#[derive(Clone, Debug)]
+pub struct RetryBackoff {
+    next: Duration,
+    limit: Duration,
+}
+
+impl RetryBackoff {
+    pub fn new(limit: Duration) -> Self {
+        Self {
+            next: INITIAL_DELAY.min(limit),
+            limit,
+        }
+    }
+
+    /// The next pause. `share` is random in 0..1: the pause is between half and the whole.
+    pub fn next_delay(&mut self, jitter: f64) -> Duration {
+        let full_delay = self.next;
+        self.next = (full_delay * 2).min(self.limit);
+        full_delay.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0)
+    }
+
+    /// After a success.
+    pub fn reset(&mut self) {
+        self.next = INITIAL_DELAY.min(self.limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_limit_and_start_over_after_a_success() {
+        let mut backoff = RetryBackoff::new(Duration::from_secs(1));
+        let delays: Vec<_> = (0..4)
+            .map(|_| backoff.next_delay(1.0).as_millis())
+            .collect();
+        assert_eq!(delays, [250, 500, 1000, 1000]);
+        assert_eq!(backoff.next_delay(0.0).as_millis(), 500);
+        backoff.reset();
+        assert_eq!(backoff.next_delay(1.0).as_millis(), 250);
+    }
+}

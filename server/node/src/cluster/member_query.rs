@@ -1,0 +1,36 @@
+use std::time::Duration;
+
+use krakend_gossip::{ClusterHint, query_hint};
+use rand::seq::IteratorRandom;
+use uuid::Uuid;
+
+use super::gossip::open_socket;
+use crate::clock;
+use crate::settings::NodeSettings;
+use crate::store::{GossipKeys, NodeStore};
+
+/// Others are asked with the next attempt.
+const MAX_QUERIED_MEMBERS: usize = 16;
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What members that this node remembers say of leader and managers. It becomes no member by that.
+pub async fn query_known_members(
+    settings: &NodeSettings,
+    store: &NodeStore,
+    id: Uuid,
+    keys: &GossipKeys,
+) -> anyhow::Result<ClusterHint> {
+    let ring = keys
+        .ring()
+        .ok_or_else(|| anyhow::anyhow!("the stored gossip keys are damaged"))?;
+    let lost = store.lost_members(clock::wall_ms());
+    let lost = lost.into_iter().map(|it| it.addr);
+    let persisted = store.members().into_iter().chain(lost);
+    let members = persisted.choose_multiple(&mut rand::rng(), MAX_QUERIED_MEMBERS);
+    if members.is_empty() {
+        return Ok(ClusterHint::default());
+    }
+    let peers: Vec<String> = members.iter().map(ToString::to_string).collect();
+    let (socket, _, address) = open_socket(settings, &peers).await?;
+    Ok(query_hint(&socket, address, id, ring, &members, RESPONSE_TIMEOUT).await)
+}

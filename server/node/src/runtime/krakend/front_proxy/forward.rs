@@ -1,0 +1,200 @@
+//! One request through the front door.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use http_body_util::{Either, Empty, Full};
+use hyper::body::Body;
+use krakend_gateway::{HttpExchangeError, IncomingBody, ResponseBody};
+
+use super::headers::{prepare_request, strip_hop_by_hop};
+use super::request_tracker::{FrontProxyBody, RequestTracker, TrackedBody};
+use crate::runtime::krakend::compare::KrakendResponseSender;
+use crate::runtime::krakend::instance::{InFlightGuard, UpstreamBody};
+use crate::runtime::krakend::proxy_state::FrontProxyState;
+
+/// A dead pooled connection fails at once. A later close means that KrakenD has worked on the request, as when `write_timeout` ends
+/// it, and would do the same again.
+const REPLAY_WINDOW: Duration = Duration::from_secs(1);
+
+/// Answers one request.
+pub(super) async fn handle(
+    state: &FrontProxyState,
+    peer: SocketAddr,
+    request: Request<IncomingBody>,
+) -> Response<FrontProxyBody> {
+    if state.is_draining() && state.is_health_path(request.uri().path()) {
+        return draining_response();
+    }
+    match state.begin_request() {
+        Some(in_flight) => forward(state, in_flight, peer, request).await,
+        None => unavailable(state, &request),
+    }
+}
+
+async fn forward(
+    state: &FrontProxyState,
+    mut in_flight: InFlightGuard,
+    peer: SocketAddr,
+    request: Request<IncomingBody>,
+) -> Response<FrontProxyBody> {
+    let instance = in_flight.instance();
+    let mut tracker = RequestTracker::begin(
+        &state.statistics,
+        Some(instance),
+        request.method(),
+        request.uri().path(),
+    );
+    // As in Go's server: the request is about the server itself (RFC 9110, 9.3.7), and its target fits into no URL.
+    if request.method() == Method::OPTIONS && request.uri().path() == "*" {
+        tracker.set_status(StatusCode::OK);
+        return Response::new(Either::Right(Full::default()));
+    }
+    let (mut parts, body) = request.into_parts();
+    let client = instance.client_ip_rules.resolve(&parts.headers, peer);
+    prepare_request(&mut parts.headers, client, instance.needs_forwarded_proto);
+
+    let comparison = state.comparison().filter(|_| body.is_end_stream());
+    let comparison_sender =
+        comparison.and_then(|it| it.mirror(&parts, peer, instance.routes.as_ref()));
+
+    let mut retry = body.is_end_stream().then(|| parts.clone());
+    let mut body: UpstreamBody = if retry.is_some() {
+        Either::Right(Empty::new())
+    } else {
+        Either::Left(body)
+    };
+    let started = Instant::now();
+    loop {
+        let Some(upstream) = to_upstream(parts, body, in_flight.instance().port) else {
+            return local_response(
+                &mut tracker,
+                StatusCode::BAD_REQUEST,
+                "the request's target cannot be forwarded",
+            );
+        };
+        let error = match in_flight.instance().send(upstream).await {
+            Ok(response) => return from_upstream(response, tracker, in_flight, comparison_sender),
+            Err(error) => error,
+        };
+        let port = in_flight.instance().port;
+        let is_worthwhile = |current: &InFlightGuard| {
+            error.is_unsent()
+                || current.instance().port != port
+                || started.elapsed() < REPLAY_WINDOW
+        };
+        match (retry.take(), state.begin_request().filter(is_worthwhile)) {
+            // Without a body nothing is lost by asking again; whoever serves
+            // now may be another gateway than a moment ago.
+            (Some(retry_parts), Some(current)) if may_retry(&retry_parts, &error) => {
+                // Each attempt uses up one dead connection of the pool.
+                retry = matches!(error, HttpExchangeError::Stale(_)).then(|| retry_parts.clone());
+                (parts, body, in_flight) = (retry_parts, Either::Right(Empty::new()), current);
+            }
+            _ => return error_response(&mut tracker, &error),
+        }
+    }
+}
+
+/// Nothing was sent, or the method changes nothing. As in Go, a PUT or DELETE that may have arrived is not repeated.
+fn may_retry(parts: &Parts, error: &HttpExchangeError) -> bool {
+    error.is_unsent() || parts.method.is_safe()
+}
+
+fn to_upstream(mut parts: Parts, body: UpstreamBody, port: u16) -> Option<Request<UpstreamBody>> {
+    let target = parts.uri.path_and_query().map_or("/", |t| t.as_str());
+    parts.uri = format!("http://127.0.0.1:{port}{target}")
+        .parse::<Uri>()
+        .ok()?;
+    parts.version = Version::HTTP_11;
+    Some(Request::from_parts(parts, body))
+}
+
+fn from_upstream(
+    response: Response<ResponseBody<UpstreamBody>>,
+    mut tracker: RequestTracker,
+    in_flight: InFlightGuard,
+    comparison_sender: Option<KrakendResponseSender>,
+) -> Response<FrontProxyBody> {
+    tracker.record_head(&response);
+    let (mut parts, body) = response.into_parts();
+    strip_hop_by_hop(&mut parts.headers);
+    parts.version = Version::HTTP_11;
+    let capture = comparison_sender.map(|it| it.start_capture(parts.status, &parts.headers));
+    let body = TrackedBody::new(body, tracker, in_flight, capture);
+    Response::from_parts(parts, Either::Left(Box::new(body)))
+}
+
+fn error_response(
+    tracker: &mut RequestTracker,
+    error: &HttpExchangeError,
+) -> Response<FrontProxyBody> {
+    if error.is_unsent() {
+        return retry_later(tracker, "the gateway is restarting");
+    }
+    if let Some(cause) = error.request_body_error() {
+        return local_response(tracker, cause.status(), &cause.to_string());
+    }
+    tracing::warn!(target: "gateway", error = error as &dyn std::error::Error, "the gateway aborted a request");
+    local_response(
+        tracker,
+        StatusCode::BAD_GATEWAY,
+        "the gateway aborted the request",
+    )
+}
+
+fn unavailable(
+    state: &FrontProxyState,
+    request: &Request<IncomingBody>,
+) -> Response<FrontProxyBody> {
+    let mut tracker = RequestTracker::begin(
+        &state.statistics,
+        None,
+        request.method(),
+        request.uri().path(),
+    );
+    if state.is_configured() {
+        retry_later(&mut tracker, "the gateway is restarting")
+    } else {
+        retry_later(&mut tracker, "this node has no configuration yet")
+    }
+}
+
+fn retry_later(tracker: &mut RequestTracker, message: &str) -> Response<FrontProxyBody> {
+    let mut response = local_response(tracker, StatusCode::SERVICE_UNAVAILABLE, message);
+    response
+        .headers_mut()
+        .insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    response
+}
+
+/// What balancers ask for; it is not counted.
+fn draining_response() -> Response<FrontProxyBody> {
+    message_response(StatusCode::SERVICE_UNAVAILABLE, "this node is draining")
+}
+
+fn local_response(
+    tracker: &mut RequestTracker,
+    status: StatusCode,
+    message: &str,
+) -> Response<FrontProxyBody> {
+    tracker.set_status(status);
+    let response = message_response(status, message);
+    let bytes = response.body().size_hint().exact().unwrap_or(0);
+    tracker.add_bytes(bytes as usize);
+    response
+}
+
+fn message_response(status: StatusCode, message: &str) -> Response<FrontProxyBody> {
+    let text = serde_json::json!({ "message": message }).to_string();
+    let mut response = Response::new(Either::Right(Full::new(Bytes::from(text))));
+    *response.status_mut() = status;
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}

@@ -1,0 +1,45 @@
+//! The front door: the node's public port in front of KrakenD.
+//!
+//! Connections, TLS and HTTP/2 end here; KrakenD gets HTTP/1.1, bodies streamed
+//! both ways. Which gateway a request goes to is looked up once, when it
+//! arrives, so a switch never tears a request.
+
+mod forward;
+pub(super) mod headers;
+mod request_tracker;
+pub(super) mod tls_termination;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use http::{Request, Response};
+use krakend_gateway::{GatewayStatistics, IncomingBody};
+
+use super::proxy_state::FrontProxyState;
+pub(crate) use request_tracker::FrontProxyBody;
+
+/// Answers what comes in at the public port.
+#[derive(Clone)]
+pub(crate) struct FrontProxy(pub(super) Arc<FrontProxyState>);
+
+impl FrontProxy {
+    pub(crate) fn new(statistics: Arc<GatewayStatistics>) -> Self {
+        Self(Arc::new(FrontProxyState::new(statistics)))
+    }
+
+    pub(crate) async fn handle(
+        &self,
+        request: Request<IncomingBody>,
+        peer: SocketAddr,
+    ) -> Response<FrontProxyBody> {
+        forward::handle(&self.0, peer, request).await
+    }
+
+    pub(crate) fn is_health_path(&self, path: &str) -> bool {
+        self.0.is_health_path(path)
+    }
+
+    pub(crate) fn set_draining(&self, draining: bool) {
+        self.0.set_draining(draining);
+    }
+}

@@ -1,0 +1,142 @@
+//! Gateway processes that outlived a node that was killed.
+//!
+//! Each process has a record beside its file in the working directory. At the
+//! next start those still running are killed, but only when `/proc` shows the
+//! same program running from the same file: process ids are reused.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::gateway_process::write_private;
+
+const RECORD_EXTENSION: &str = "pid";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ProcessRecord {
+    pid: i32,
+    program: PathBuf,
+    file: PathBuf,
+}
+
+/// Notes that `pid` runs `program` from `file`; returns the record's path.
+pub(crate) fn record(file: &Path, pid: u32, program: &Path) -> std::io::Result<PathBuf> {
+    let record = ProcessRecord {
+        pid: i32::try_from(pid).map_err(std::io::Error::other)?,
+        program: program
+            .canonicalize()
+            .unwrap_or_else(|_| program.to_path_buf()),
+        file: file.to_path_buf(),
+    };
+    let path = file.with_extension(RECORD_EXTENSION);
+    write_private(&path, &serde_json::to_vec(&record)?)?;
+    Ok(path)
+}
+
+/// Kills what earlier runs of this node left in `work_dir`, and clears it.
+pub(crate) fn clear(work_dir: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(work_dir)? {
+        let path = entry?.path();
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        if !name.starts_with("gateway-") {
+            continue;
+        }
+        if path.extension().is_some_and(|e| e == RECORD_EXTENSION) {
+            kill_recorded(&path);
+        }
+        fs::remove_file(&path)?;
+    }
+    Ok(())
+}
+
+/// Kills this node's gateways before it exits without a shutdown. They have process groups of their own, and would run on.
+pub(crate) fn kill_gateways(work_dir: &Path) {
+    let paths = fs::read_dir(work_dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.path());
+    let records = paths.filter(|path| path.extension().is_some_and(|it| it == RECORD_EXTENSION));
+    for record in records.filter_map(|path| running_process(&path)) {
+        let _ = kill(Pid::from_raw(record.pid), Signal::SIGKILL);
+    }
+}
+
+/// A record that cannot be read is of a process that was just starting.
+fn running_process(path: &Path) -> Option<ProcessRecord> {
+    let record = serde_json::from_slice(&fs::read(path).ok()?).ok();
+    record.filter(is_running)
+}
+
+fn kill_recorded(path: &Path) {
+    let Some(record) = running_process(path) else {
+        return;
+    };
+    tracing::warn!(target: "gateway", pid = record.pid, "killing a gateway that an earlier run of this node left behind");
+    if let Err(error) = kill(Pid::from_raw(record.pid), Signal::SIGKILL) {
+        tracing::warn!(target: "gateway", pid = record.pid, %error, "cannot kill it");
+    }
+}
+
+fn is_running(record: &ProcessRecord) -> bool {
+    let proc = PathBuf::from(format!("/proc/{}", record.pid));
+    let Ok(program) = fs::read_link(proc.join("exe")) else {
+        return false;
+    };
+    // The kernel marks a program that was replaced on disk since.
+    let program = program.to_string_lossy();
+    let program = program.strip_suffix(" (deleted)").unwrap_or(&program);
+    let Ok(arguments) = fs::read(proc.join("cmdline")) else {
+        return false;
+    };
+    let file = record.file.as_os_str().as_encoded_bytes();
+    Path::new(program) == record.program && arguments.split(|&b| b == 0).any(|a| a == file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn only_a_process_that_is_still_the_recorded_one_is_killed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let sleep = PathBuf::from("/bin/sleep");
+        let start = |seconds: &str| {
+            let mut command = Command::new(&sleep);
+            let child = command.arg(seconds).stdin(Stdio::null()).spawn();
+            let child = child.expect("sleep runs");
+            // The kernel lets us go on a moment before the new program's arguments can be seen.
+            let arguments = format!("/proc/{}/cmdline", child.id());
+            while fs::read(&arguments).expect("it runs").is_empty() {
+                std::thread::yield_now();
+            }
+            child
+        };
+        // `sleep` takes its argument where KrakenD takes its file.
+        let (mut recorded, mut other) = (start("600"), start("601"));
+        let write = |name: &str, pid: u32, file: &str| {
+            let record = ProcessRecord {
+                pid: i32::try_from(pid).expect("a pid"),
+                program: sleep.canonicalize().expect("a program"),
+                file: file.into(),
+            };
+            let bytes = serde_json::to_vec(&record).expect("JSON");
+            write_private(&dir.path().join(name), &bytes).expect("written");
+        };
+        write("gateway-1.pid", recorded.id(), "600");
+        write("gateway-2.pid", other.id(), "another file");
+        clear(dir.path()).expect("cleared");
+        assert!(!recorded.wait().expect("reaped").success());
+        assert!(other.try_wait().expect("asked").is_none());
+        other.kill().expect("killed");
+        other.wait().expect("reaped");
+    }
+}

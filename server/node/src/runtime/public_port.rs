@@ -1,0 +1,241 @@
+//! The public port of a gateway. It follows each configuration: its address, its TLS, its time limits.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use krakend_gateway::{
+    BindError, ConnectionLimits, PortSettings, RequestHandler, Server, TlsError, TrustedNetwork,
+    listen,
+};
+use serde_json::{Map, Value};
+use tokio::net::TcpListener;
+use tokio::sync::OwnedMutexGuard;
+use tokio_util::task::TaskTracker;
+
+use super::options::RebindPolicy;
+use super::{ApplyError, ConfigRefusedError, RuntimeOptions, RuntimeStartError};
+use crate::disk::run_blocking;
+use crate::listen::listen_address;
+
+/// See the module.
+pub(super) struct PublicPort<H> {
+    handler: H,
+    rebind: RebindPolicy,
+    limits: ConnectionLimits,
+    proxy_protocol_from: Vec<TrustedNetwork>,
+    /// How long requests may run on an address that is given up.
+    drain_timeout: Duration,
+    state: Mutex<PublicPortState>,
+    /// Addresses that are given up.
+    draining: TaskTracker,
+    /// One change at a time.
+    change_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+struct PublicPortState {
+    address: SocketAddr,
+    /// Bound, and not yet accepting; see [`RuntimeOptions::queues_until_configured`].
+    queueing: Option<TcpListener>,
+    /// Absent while queueing, and after the end.
+    server: Option<Server>,
+}
+
+/// What a configuration needs of the port, held ready until its gateway serves. Dropping it changes nothing.
+pub(super) struct PreparedPort {
+    port: PortSettings,
+    /// Where nothing listens yet.
+    listener: Option<TcpListener>,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl<H: RequestHandler> PublicPort<H> {
+    /// Takes the port.
+    pub(super) fn open(options: &RuntimeOptions, handler: H) -> Result<Self, RuntimeStartError> {
+        let listen_error = |source| RuntimeStartError::Listen {
+            listen: options.listen,
+            source,
+        };
+        let listener =
+            listen(options.listen).map_err(|error| listen_error(into_io_error(error)))?;
+        let limits = options.connection_limits;
+        let mut state = PublicPortState {
+            address: listener.local_addr().map_err(listen_error)?,
+            queueing: Some(listener),
+            server: None,
+        };
+        if let Some(listener) = state.queueing.take_if(|_| !options.queues_until_configured) {
+            let server = Server::start(
+                listener,
+                handler.clone(),
+                PortSettings::default().with_proxy_protocol_from(&options.proxy_protocol_from),
+                limits,
+            );
+            state.server = Some(server.map_err(listen_error)?);
+        }
+        Ok(Self {
+            handler,
+            rebind: options.rebind,
+            limits,
+            proxy_protocol_from: options.proxy_protocol_from.clone(),
+            drain_timeout: options.drain_timeout,
+            state: Mutex::new(state),
+            draining: TaskTracker::new(),
+            change_lock: Arc::default(),
+        })
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.state().address
+    }
+
+    pub(super) fn is_queueing(&self) -> bool {
+        self.state().queueing.is_some()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.state().server.is_some()
+    }
+
+    /// Whether the port could be served as the configuration wants it, apart from the address.
+    pub(super) fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
+        load(document).map(|_port| ())
+    }
+
+    /// Takes the address that `document` names, where that is another one, and serves nobody there.
+    pub(super) fn try_address(
+        &self,
+        document: &[u8],
+    ) -> Result<Option<TcpListener>, ConfigRefusedError> {
+        let current = self.address();
+        let mut target = self.rebind.address(current, listen_address(Some(document)));
+        if target == current {
+            return Ok(None);
+        }
+        let overlaps = target.ip().is_unspecified() || current.ip().is_unspecified();
+        if overlaps && target.port() == current.port() {
+            // A listener there would get clients of the one that serves. So only the IP is tried.
+            target.set_port(0);
+        }
+        listen(target)
+            .map(Some)
+            .map_err(|error| ConfigRefusedError {
+                text: error.to_string(),
+            })
+    }
+
+    /// Reads the certificates that `document` names, and takes its address where that is another one.
+    pub(super) async fn prepare(&self, document: &[u8]) -> Result<PreparedPort, ApplyError> {
+        let guard = self.change_lock.clone().lock_owned().await;
+        let port = load(document)?.with_proxy_protocol_from(&self.proxy_protocol_from);
+        let state = self.state();
+        if state.server.is_none() && state.queueing.is_none() {
+            return Err(ApplyError::Stopping);
+        }
+        let listen_also = |address| match &state.server {
+            Some(server) => server.listen_also(address),
+            None => listen(address),
+        };
+        let target = self
+            .rebind
+            .address(state.address, listen_address(Some(document)));
+        let listener = match target == state.address {
+            true => None,
+            false => Some(listen_also(target).map_err(|error| ConfigRefusedError {
+                text: format!("{error}. Until then the gateway stays at {}", state.address),
+            })?),
+        };
+        Ok(PreparedPort {
+            port,
+            listener,
+            _guard: guard,
+        })
+    }
+
+    /// Serves the port as the configuration wants it. Requests on an address that is given up end first.
+    pub(super) fn commit(&self, prepared: PreparedPort) {
+        let mut state = self.state();
+        let queueing = state.queueing.take();
+        if state.server.is_none() && queueing.is_none() {
+            return;
+        }
+        let Some(listener) = prepared.listener.or(queueing) else {
+            if let Some(server) = &state.server {
+                server.set_port_settings(prepared.port);
+            }
+            return;
+        };
+        let handler = self.handler.clone();
+        let server = match Server::start(listener, handler, prepared.port, self.limits) {
+            Ok(server) => server,
+            Err(error) => {
+                tracing::error!(target: "gateway", %error, "the gateway stays at {}", state.address);
+                return;
+            }
+        };
+        let previous = std::mem::replace(&mut state.address, server.local_addr());
+        if let Some(old) = state.server.replace(server) {
+            tracing::info!(target: "gateway", "the gateway serves at {}, as configured; draining open requests at {previous}", state.address);
+            let grace = self.drain_timeout;
+            self.draining
+                .spawn(async move { log_unfinished(old.shutdown(grace).await.unfinished) });
+        }
+    }
+
+    /// Reads the certificates of the configuration that serves anew.
+    pub(super) async fn reload_certificates(&self) -> Result<(), ApplyError> {
+        let reloading = self
+            .state()
+            .server
+            .as_ref()
+            .map(Server::reload_certificates);
+        match reloading {
+            Some(reloading) => Ok(reloading.await.map_err(refusal)?),
+            None => Err(ApplyError::Stopping),
+        }
+    }
+
+    /// Stops accepting, ends what is open, at the latest after `grace`.
+    pub(super) async fn close(&self, grace: Duration) {
+        self.state().queueing = None;
+        let server = self.state().server.take();
+        self.draining.close();
+        let closing = async {
+            if let Some(server) = server {
+                log_unfinished(server.shutdown(grace).await.unfinished);
+            }
+        };
+        let draining = tokio::time::timeout(grace, self.draining.wait());
+        let ((), _result) = tokio::join!(closing, draining);
+    }
+
+    fn state(&self) -> MutexGuard<'_, PublicPortState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn log_unfinished(unfinished: usize) {
+    if unfinished > 0 {
+        tracing::warn!(target: "gateway", open = unfinished, "connections did not close within the grace period");
+    }
+}
+
+/// What is no JSON object is for the gateway's own check to judge.
+fn load(document: &[u8]) -> Result<PortSettings, ApplyError> {
+    let root: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
+    Ok(run_blocking(|| PortSettings::load(&root)).map_err(refusal)?)
+}
+
+fn refusal(error: TlsError) -> ConfigRefusedError {
+    ConfigRefusedError {
+        text: error.to_string(),
+    }
+}
+
+fn into_io_error(error: BindError) -> std::io::Error {
+    match error {
+        BindError::InUse { .. } => std::io::ErrorKind::AddrInUse.into(),
+        BindError::Denied { .. } => std::io::ErrorKind::PermissionDenied.into(),
+        BindError::Other { source, .. } => source,
+    }
+}

@@ -1,0 +1,440 @@
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use krakend_gossip::ClusterHint;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::manager_session::ManagerSession;
+use super::{LogThrottle, SessionEndReason};
+use crate::applier::OrderApplier;
+use crate::cluster::{GossipMembership, ManagerSelector, RetryBackoff};
+use crate::enroll::enroll;
+use crate::join_token;
+use crate::lease::LeaseTracker;
+use crate::operations::NodeOperations;
+use crate::runtime::GatewayRuntime;
+use crate::settings::NodeSettings;
+use crate::statistics::SampleSpool;
+use crate::status::{ConnectionStatus as SessionStatus, StatusReporter};
+use crate::store::{NodeEnrollment, NodeStore, REENROLL_ADVICE};
+use crate::trust::{
+    CertificateRenewalError, ClusterClock, ConnectError, ManagerConnection, connect, renew,
+    session_tls,
+};
+
+/// The words of the documents of 2017, letter for letter.
+const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
+
+/// What came of leaving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaveOutcome {
+    /// The leader has committed it.
+    Confirmed,
+    /// No leader has answered.
+    Unconfirmed,
+    /// There was no place to give up.
+    NeverJoined,
+}
+
+/// Whether the node runs or ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodePhase {
+    Running,
+    /// The gateway has ended and its last statistics are spooled; until then, goodbye is tried.
+    Leaving {
+        deadline: Instant,
+        /// The seat is given back at once.
+        is_permanent: bool,
+    },
+}
+
+/// Finds the leader and stays with it, for as long as the program runs.
+pub struct LeaderConnector {
+    pub settings: NodeSettings,
+    pub store: Arc<NodeStore>,
+    pub store_id: Uuid,
+    pub runtime: Arc<dyn GatewayRuntime>,
+    pub spool: Arc<SampleSpool>,
+    pub applier: Arc<OrderApplier>,
+    pub status: Arc<StatusReporter>,
+    pub lease: Arc<LeaseTracker>,
+    pub phase: watch::Receiver<NodePhase>,
+    /// Changes where somebody wants a new session.
+    pub reconnect: watch::Receiver<()>,
+    /// In this run, in whatever session: the leader may have heard it.
+    pub sent_goodbye: AtomicBool,
+    pub operations: Arc<NodeOperations>,
+    pub log_throttle: Mutex<LogThrottle>,
+    /// For how old a manager's certificate may be.
+    pub time: ClusterClock,
+}
+
+impl LeaderConnector {
+    /// Ends only when the node leaves; what came of that. Its place in gossip is for the caller to give up.
+    pub async fn run(&self) -> LeaveOutcome {
+        let Some(mut enrollment) = self.enrollment().await else {
+            return LeaveOutcome::NeverJoined;
+        };
+        let mut selector = ManagerSelector::new(&self.settings.seeds, &enrollment.managers);
+        let mut backoff = RetryBackoff::new(self.settings.retry_max);
+        let mut membership: Option<GossipMembership> = None;
+        let mut was_lost = false;
+        while !self.is_past_leave_deadline() {
+            match self.lease.check() {
+                true if membership.is_none() && *self.phase.borrow() == NodePhase::Running => {
+                    membership = self.join_gossip(&enrollment, selector.managers()).await;
+                }
+                true => {}
+                false => self.withdraw_from_gossip(membership.take()).await,
+            }
+            // Certificate and trust change while the node runs.
+            if let Ok(Some(newest)) = self.store.update_enrollment(|_| {}) {
+                enrollment = newest;
+            }
+            let mut hint = self.hint(membership.as_ref()).borrow().clone();
+            if was_lost && membership.is_none() {
+                hint = self.query_hint(&enrollment, selector.managers()).await;
+            }
+            let Some(address) = selector.next(&hint) else {
+                self.warn_throttled("no manager is known: set `seed`".into());
+                self.delay(backoff.next_delay(rand::random())).await;
+                continue;
+            };
+            let (is_member, managers) = (membership.is_some(), selector.managers().to_vec());
+            let session =
+                self.run_session(&enrollment, membership.as_ref(), &mut selector, &address);
+            let (end, joined) = tokio::select! {
+                end = session => (end, None),
+                () = self.wait_for_lease_expiry(is_member) => (SessionEndReason::LeaseExpired, None),
+                joined = self.retry_join_gossip(&enrollment, &managers), if !is_member => {
+                    (SessionEndReason::LeaseGranted, Some(joined))
+                }
+            };
+            membership = joined.or(membership);
+            was_lost = matches!(end, SessionEndReason::Lost(_));
+            let was_joined = self.status.end_session();
+            if was_joined {
+                self.log_throttle().reset();
+            }
+            // A refusal is an answer, but no reason to ask again at once.
+            if was_joined && !matches!(end, SessionEndReason::Rejected { .. }) {
+                backoff.reset();
+            }
+            if end == SessionEndReason::Left {
+                tracing::info!("left the cluster");
+                return LeaveOutcome::Confirmed;
+            }
+            // Whom the leader does not know has nothing to say goodbye to.
+            if matches!(end, SessionEndReason::Rejected { .. })
+                && *self.phase.borrow() != NodePhase::Running
+            {
+                return LeaveOutcome::NeverJoined;
+            }
+            if let SessionEndReason::Rejected { code, .. } = &end {
+                match code.as_str() {
+                    "certificate-expired" => {
+                        self.renew_expired_certificate(&enrollment, &address).await
+                    }
+                    "certificate-unknown" | "certificate-outlived" => {
+                        self.reenroll(&enrollment, &address).await;
+                    }
+                    "id-in-use" => self.enroll_as_new_node(&enrollment, &address).await,
+                    _ => {}
+                }
+            }
+            self.handle_session_end(end, &address, &mut selector, &mut backoff)
+                .await;
+        }
+        LeaveOutcome::Unconfirmed
+    }
+
+    /// Comes back when a member's lease ends; never for a node that is no member.
+    async fn wait_for_lease_expiry(&self, is_member: bool) {
+        let mut valid = self.lease.watch_valid();
+        if !is_member || valid.wait_for(|valid| !valid).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// This data directory is a copy, and the node that it is a copy of runs: with a join token this machine becomes a
+    /// node of its own. Without the certainty of being the copy it stays who it is, and is refused.
+    async fn enroll_as_new_node(&self, enrollment: &NodeEnrollment, address: &str) {
+        // Two with one id in the pool would push each other out.
+        self.lease
+            .discard("another machine runs with this node's id");
+        if !self.store.is_copy() {
+            self.warn_throttled(format!(
+                "another machine runs with this node's id. If this data directory was copied, {REENROLL_ADVICE}"
+            ));
+            return;
+        }
+        let token = match join_token::find(&self.settings) {
+            Ok(token) => token,
+            Err(error) => {
+                self.warn_throttled(format!(
+                    "this data directory was copied from the machine of {}, which runs; to become a node of its own \
+                     this machine needs a join token: {error}",
+                    enrollment.node_id.to_prefixed_string()
+                ));
+                return;
+            }
+        };
+        match enroll(&self.store, &token, address, None).await {
+            Ok(fresh) => {
+                tracing::warn!(
+                    "this data directory was copied from the machine of {}, which runs: this one is {} from now on",
+                    enrollment.node_id.to_prefixed_string(),
+                    fresh.node_id.to_prefixed_string()
+                );
+                self.store.clear_copied_flag();
+                self.accept_identity(&fresh);
+            }
+            Err(error) => {
+                self.warn_throttled(format!("not enrolled as a node of its own: {error}"))
+            }
+        }
+    }
+
+    fn accept_identity(&self, enrollment: &NodeEnrollment) {
+        self.lease.new_enrollment(enrollment);
+        self.status.new_enrollment(enrollment);
+    }
+
+    async fn run_session(
+        &self,
+        enrollment: &NodeEnrollment,
+        membership: Option<&GossipMembership>,
+        selector: &mut ManagerSelector,
+        address: &str,
+    ) -> SessionEndReason {
+        let connection = match self.connect(enrollment, address).await {
+            Ok(connection) => connection,
+            Err(end) => return end,
+        };
+        let session = ManagerSession {
+            node: self,
+            enrollment: enrollment.clone(),
+            membership,
+            selector,
+            address,
+            connection,
+        };
+        session.run().await
+    }
+
+    async fn connect(
+        &self,
+        enrollment: &NodeEnrollment,
+        address: &str,
+    ) -> Result<ManagerConnection, SessionEndReason> {
+        let lost = |reason: String| SessionEndReason::Lost(reason);
+        let key = self.store.private_key(&enrollment.key_file);
+        let key = key.map_err(|error| lost(error.to_string()))?;
+        let key = key.ok_or_else(|| {
+            lost(format!(
+                "{} is missing; to enrol again, {REENROLL_ADVICE}",
+                enrollment.key_file
+            ))
+        })?;
+        let tls = session_tls(enrollment, &key, self.time.trusted());
+        let tls = tls.map_err(|error| lost(error.to_string()))?;
+        match connect(address, tls).await {
+            Ok(connection) => Ok(connection),
+            Err(error @ ConnectError::OtherGroup { .. }) => {
+                self.reenroll(enrollment, address).await;
+                Err(lost(error.to_string()))
+            }
+            Err(error) => Err(lost(error.to_string())),
+        }
+    }
+
+    /// A certificate that has run out is good for one thing: the next.
+    async fn renew_expired_certificate(&self, enrollment: &NodeEnrollment, address: &str) {
+        let connection = match self.connect(enrollment, address).await {
+            Ok(connection) => connection,
+            Err(_) => return,
+        };
+        match renew(&self.store, connection.client).await {
+            Ok(_) => tracing::info!("renewed the expired certificate"),
+            Err(CertificateRenewalError::Rejected(reason)) => {
+                self.warn_throttled(reason);
+                self.reenroll(enrollment, address).await;
+            }
+            Err(error) => self.warn_throttled(error.to_string()),
+        }
+    }
+
+    /// With another join token than those that were tried, this node may come back as who it was.
+    async fn reenroll(&self, enrollment: &NodeEnrollment, address: &str) {
+        let Ok(token) = join_token::find(&self.settings) else {
+            return;
+        };
+        let enrolling = enroll(&self.store, &token, address, Some(enrollment.node_id));
+        match enrolling.await {
+            Ok(enrollment) => {
+                tracing::info!(
+                    "enrolled again as {}",
+                    enrollment.node_id.to_prefixed_string()
+                );
+                self.accept_identity(&enrollment);
+            }
+            Err(error) => tracing::debug!("not enrolled again: {error}"),
+        }
+    }
+
+    async fn handle_session_end(
+        &self,
+        end: SessionEndReason,
+        address: &str,
+        selector: &mut ManagerSelector,
+        backoff: &mut RetryBackoff,
+    ) {
+        match end {
+            SessionEndReason::Redirect { leader, managers } => {
+                selector.update_managers(&managers);
+                if !selector.on_redirect(&leader) {
+                    let jitter = rand::random_range(200..500);
+                    self.delay(Duration::from_millis(jitter)).await;
+                }
+            }
+            SessionEndReason::NewLeader => {
+                tracing::info!("gossip names a newer leader than {address}")
+            }
+            SessionEndReason::Rejected { code, message } => {
+                self.report_rejection(&code, &message);
+                self.delay(backoff.next_delay(rand::random())).await;
+            }
+            SessionEndReason::Lost(reason) => {
+                // Who was not reached is in the reason.
+                self.warn_throttled(match reason.contains(address) {
+                    true => reason,
+                    false => {
+                        format!("the session with the manager at {address} has ended: {reason}")
+                    }
+                });
+                self.delay(backoff.next_delay(rand::random())).await;
+            }
+            // Until the next session neither that nor gossip shows the leader a sign of life.
+            SessionEndReason::LeaseGranted | SessionEndReason::Reconnect => {
+                selector.prefer(address)
+            }
+            SessionEndReason::RenewalDue => {
+                tracing::info!("registering again to renew the lease");
+                selector.prefer(address);
+            }
+            SessionEndReason::Left | SessionEndReason::LeaseExpired => {}
+        }
+    }
+
+    fn report_rejection(&self, code: &str, message: &str) {
+        let is_repeated = self.status.set_rejected(message);
+        if code == "no-seat" {
+            if !is_repeated {
+                // Plainly as well: this line is looked for by its words.
+                krakend_log::print_stderr!("{NO_SEAT_MESSAGE}");
+                tracing::warn!("{NO_SEAT_MESSAGE}");
+                tracing::info!("the gateway keeps serving; retrying the join automatically");
+            }
+        } else {
+            self.warn_throttled(format!("the leader refuses this node ({code}): {message}"));
+        }
+    }
+
+    /// Who this node is; enrols first where it must.
+    async fn enrollment(&self) -> Option<NodeEnrollment> {
+        let mut backoff = RetryBackoff::new(self.settings.retry_max);
+        let mut selector = ManagerSelector::new(&self.settings.seeds, &[]);
+        loop {
+            match self.store.identity() {
+                Ok(identity) => {
+                    if let Some(enrollment) = identity.enrolled {
+                        self.accept_identity(&enrollment);
+                        return Some(enrollment);
+                    }
+                }
+                Err(error) => self.warn_throttled(error.to_string()),
+            }
+            if *self.phase.borrow() != NodePhase::Running {
+                return None;
+            }
+            self.status
+                .update(|status| status.connection = SessionStatus::Enrolling);
+            match self.try_to_enroll(&mut selector).await {
+                Ok(enrollment) => tracing::info!(
+                    "enrolled as {} in fleet {}",
+                    enrollment.node_id.to_prefixed_string(),
+                    enrollment.fleet
+                ),
+                Err(reason) => {
+                    self.warn_throttled(reason);
+                    self.delay(backoff.next_delay(rand::random())).await;
+                }
+            }
+        }
+    }
+
+    async fn try_to_enroll(
+        &self,
+        selector: &mut ManagerSelector,
+    ) -> Result<NodeEnrollment, String> {
+        let token = join_token::find(&self.settings).map_err(|error| error.to_string())?;
+        selector.update_managers(token.managers());
+        let address = selector
+            .next(&ClusterHint::default())
+            .ok_or("no manager is known: set `seed`")?;
+        let previous_id = self.store.recovered_node_id();
+        let enrolling = enroll(&self.store, &token, &address, previous_id);
+        enrolling.await.map_err(|error| error.to_string())
+    }
+
+    /// For the next start, when the seeds may be gone.
+    pub(super) fn save_managers(&self, managers: &[String]) {
+        let saved = self.store.update_enrollment(|enrollment| {
+            if !managers.is_empty() {
+                enrollment.managers = managers.iter().take(16).cloned().collect();
+            }
+        });
+        if let Err(error) = saved {
+            tracing::warn!("cannot save the managers' addresses: {error}");
+        }
+    }
+
+    fn is_past_leave_deadline(&self) -> bool {
+        matches!(*self.phase.borrow(), NodePhase::Leaving { deadline, .. } if Instant::now() > deadline)
+    }
+
+    /// Sleeps, but not through the end, nor through that of the lease.
+    async fn delay(&self, delay: Duration) {
+        let mut phase = self.phase.clone();
+        let mut valid = self.lease.watch_valid();
+        valid.mark_unchanged();
+        let current = *phase.borrow_and_update();
+        match current {
+            NodePhase::Leaving { .. } => {
+                tokio::time::sleep(delay.min(Duration::from_millis(200))).await
+            }
+            NodePhase::Running => tokio::select! {
+                () = tokio::time::sleep(delay) => {}
+                _ = phase.changed() => {}
+                _ = valid.changed() => {}
+            },
+        }
+    }
+
+    /// Warns of a trouble, and seldom while it lasts.
+    pub(super) fn warn_throttled(&self, text: String) {
+        self.status.set_error(&text);
+        match self.log_throttle().should_log(&text, Instant::now()) {
+            true => tracing::warn!("{text}"),
+            false => tracing::debug!("{text}"),
+        }
+    }
+
+    fn log_throttle(&self) -> MutexGuard<'_, LogThrottle> {
+        self.log_throttle
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

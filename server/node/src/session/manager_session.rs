@@ -1,0 +1,501 @@
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use krakend_bundle::TemplateLayout;
+use krakend_domain::NodeCapability;
+use krakend_proto::node::manager_message::Message as Inbound;
+use krakend_proto::node::node_message::Message as Outbound;
+use krakend_proto::node::question::Question as OperationRequest;
+use krakend_proto::node::{self as wire, ManagerMessage, NodeMessage};
+use krakend_proto::uuid_from;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use uuid::Uuid;
+
+use super::connector::{LeaderConnector, NodePhase};
+use super::state::SessionState;
+use super::{SessionEndReason, check};
+use crate::applier::acknowledgement;
+use crate::cluster::{GossipMembership, ManagerSelector, has_newer_leader};
+use crate::orders::NodeOrder;
+use crate::runtime::ActiveEngine;
+use crate::status::ConnectionStatus as SessionStatus;
+use crate::store::{GossipKeys, NodeEnrollment};
+use crate::trust::{ManagerConnection, renew};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Managers send a heartbeat each second.
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The registration is committed before the first answer.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the end waits for acknowledged statistics, then for the farewell.
+const STATISTICS_TIMEOUT: Duration = Duration::from_secs(3);
+const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const OUTGOING_CAPACITY: usize = 64;
+
+/// Tells this process from another one with the same store, on a cloned machine.
+static RUN_ID: LazyLock<Uuid> = LazyLock::new(Uuid::new_v4);
+
+/// One session with one manager.
+pub struct ManagerSession<'a> {
+    pub node: &'a LeaderConnector,
+    pub enrollment: NodeEnrollment,
+    pub membership: Option<&'a GossipMembership>,
+    pub selector: &'a mut ManagerSelector,
+    pub address: &'a str,
+    pub connection: ManagerConnection,
+}
+
+impl ManagerSession<'_> {
+    /// Lives until the session ends.
+    pub async fn run(mut self) -> SessionEndReason {
+        match self.event_loop().await {
+            Ok(never) => match never {},
+            Err(end) => end,
+        }
+    }
+
+    async fn event_loop(&mut self) -> Result<std::convert::Infallible, SessionEndReason> {
+        let (out, outgoing) = mpsc::channel(OUTGOING_CAPACITY);
+        let mut state = SessionState::new(out, self.node.lease.boot_ms());
+        let node = self.node;
+        // Before the greeting, so that nothing falls between the two.
+        let mut acks = node.applier.acknowledgements();
+        let mut reconnect = node.reconnect.clone();
+        reconnect.mark_unchanged();
+        let gateway = || (node.runtime.local_addr(), node.runtime.kind());
+        let registered = gateway();
+        state.send(Outbound::Hello(self.hello()))?;
+        let mut incoming = self.open(ReceiverStream::new(outgoing)).await?;
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        let mut spooled = node.spool.pending();
+        let mut phase = node.phase.clone();
+        let mut hint = node.hint(self.membership);
+        let mut file = node.operations.file_state();
+        loop {
+            state.tick(node.lease.boot_ms());
+            tokio::select! {
+                message = incoming.message() => {
+                    let message = message.map_err(|status| SessionEndReason::Lost(describe_status(&status)))?;
+                    let message = message.ok_or_else(|| SessionEndReason::Lost("the manager ended it".into()))?;
+                    state.last_received = Instant::now();
+                    state.tick(node.lease.boot_ms());
+                    if let Some(message) = message.message {
+                        self.handle(message, &mut state)?;
+                    }
+                }
+                _ = ticks.tick() => self.heartbeat(&state)?,
+                Ok(()) = spooled.changed() => {}
+                Ok(()) = phase.changed() => {}
+                Ok(()) = reconnect.changed() => return Err(SessionEndReason::Reconnect),
+                Ok(()) = file.changed() => {}
+                Ok(()) = acks.changed() => {
+                    let ack = acks.borrow_and_update().clone();
+                    // A changed engine is told first: the next greeting has it, with what serves.
+                    if let Some(ack) = ack.filter(|_| gateway().1 == registered.1) {
+                        state.send(Outbound::Acknowledgement(ack))?;
+                    }
+                }
+                Ok(()) = hint.changed() => {
+                    let newest = hint.borrow_and_update().clone();
+                    if state.term.is_some_and(|term| has_newer_leader(term, self.address, &newest)) {
+                        return Err(SessionEndReason::NewLeader);
+                    }
+                }
+            }
+            if state.awaits_seat && self.is_leaving() {
+                return Err(SessionEndReason::no_seat());
+            }
+            // A restart onto another KrakenD release is answered first; each open question holds a sender.
+            if gateway() != registered && state.out.strong_count() == 1 {
+                return Err(SessionEndReason::Reconnect);
+            }
+            if state.term.is_some() {
+                self.send_file_state(&file.borrow_and_update(), &mut state)?;
+                self.send_statistics(&mut state)?;
+                self.leave_when_done(&mut state)?;
+            }
+        }
+    }
+
+    fn is_leaving(&self) -> bool {
+        *self.node.phase.borrow() != NodePhase::Running
+    }
+
+    async fn open(
+        &mut self,
+        outgoing: ReceiverStream<NodeMessage>,
+    ) -> Result<Streaming<ManagerMessage>, SessionEndReason> {
+        let opening = self.connection.client.session(outgoing);
+        match tokio::time::timeout(HEARTBEAT_TIMEOUT, opening).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(SessionEndReason::Lost(describe_status(&status))),
+            Err(_) => Err(SessionEndReason::Lost("the manager does not answer".into())),
+        }
+    }
+
+    fn hello(&self) -> wire::Hello {
+        let node = self.node;
+        let mut gateway = node.runtime.local_addr();
+        if gateway.ip().is_unspecified() {
+            gateway.set_ip(self.connection.local_ip);
+        }
+        let (kind, version) = match node.runtime.kind() {
+            ActiveEngine::Krakend { version } => ("krakend", version),
+            ActiveEngine::Embedded => ("embedded", krakend_gateway::GATEWAY_VERSION.to_owned()),
+        };
+        let gossip = self
+            .membership
+            .map(|membership| membership.advertise().to_string());
+        let mut metrics = node.settings.api_listen;
+        if metrics.ip().is_unspecified() {
+            metrics.set_ip(self.connection.local_ip);
+        }
+        let mut overrides = node.runtime.overrides().redacted();
+        overrides.extend(TemplateLayout::is_enabled().then(|| ("FC_ENABLE".into(), "1".into())));
+        let group = self.enrollment.group.clone();
+        wire::Hello {
+            lease_epoch: group.as_ref().map_or(0, |it| it.epoch),
+            lease_group_id: group.map(|it| it.id).unwrap_or_default(),
+            metrics_address: metrics.to_string(),
+            store_id: node.store_id.as_bytes().to_vec().into(),
+            name: node.settings.name.clone(),
+            gateway_address: gateway.to_string(),
+            gossip_address: gossip.unwrap_or_default(),
+            gateway_kind: kind.into(),
+            gateway_version: version,
+            version: env!("CARGO_PKG_VERSION").into(),
+            applied: node.applier.applied().as_ref().map(acknowledgement),
+            ready: node.runtime.is_ready(),
+            sent_ms: node.lease.boot_ms(),
+            run_id: RUN_ID.as_bytes().to_vec().into(),
+            said_goodbye: node.sent_goodbye.load(Ordering::Relaxed),
+            checks_documents: true,
+            labels: node.settings.labels.clone().into_iter().collect(),
+            prepares: true,
+            ephemeral: node.settings.ephemeral,
+            takes_serving: true,
+            capabilities: NodeCapability::ALL.map(|it| it.name().to_owned()).into(),
+            overrides: overrides.into_iter().collect(),
+        }
+    }
+
+    fn handle(
+        &mut self,
+        message: Inbound,
+        state: &mut SessionState,
+    ) -> Result<(), SessionEndReason> {
+        match message {
+            Inbound::Welcome(welcome) => self.welcome(&welcome, state),
+            // The free version gets no orders, except for the serving version.
+            Inbound::Desired(_) if !self.node.lease.check() => {}
+            Inbound::Desired(desired) | Inbound::Serving(desired) => {
+                match NodeOrder::from_wire(&desired) {
+                    Ok(order) => {
+                        let client = self.connection.client.clone();
+                        self.node.applier.new_order(order, client);
+                    }
+                    Err(error) => return Err(SessionEndReason::Lost(error.to_string())),
+                }
+            }
+            Inbound::Lease(lease) => self.on_lease(&lease, state)?,
+            Inbound::StatisticsAcknowledged(ack) => {
+                let stream = uuid_from("stream", &ack.stream);
+                let stream = stream.map_err(|error| SessionEndReason::Lost(error.to_string()))?;
+                self.node.spool.acknowledge(stream, ack.through_seq);
+                // One that committed less than it got would get the same batch for ever, without a pause.
+                if let Some((sent, through)) = state.in_flight.take()
+                    && (sent != stream || ack.through_seq < through)
+                {
+                    return Err(SessionEndReason::Lost(
+                        "the manager did not take the statistics".into(),
+                    ));
+                }
+            }
+            Inbound::Redirect(redirect) => {
+                return Err(SessionEndReason::Redirect {
+                    leader: redirect.leader,
+                    managers: redirect.managers,
+                });
+            }
+            Inbound::Refused(refused) => {
+                return Err(SessionEndReason::Rejected {
+                    code: refused.code,
+                    message: refused.message,
+                });
+            }
+            Inbound::GossipKeys(ring) => return self.on_keys(&ring, state),
+            Inbound::Trust(trust) => self.on_trust(&trust, state),
+            Inbound::Heartbeat(_) => state.awaits_seat = state.term.is_none(),
+            Inbound::Drain(drain) => self.node.operations.apply_drain(&drain),
+            Inbound::Question(request) => self.reply(request, state),
+            Inbound::Farewell(_) => return Err(SessionEndReason::Left),
+        }
+        Ok(())
+    }
+
+    /// Answered when it is done; meanwhile the session goes on.
+    fn reply(&self, request: wire::Question, state: &SessionState) {
+        let (operations, out) = (self.node.operations.clone(), state.out.clone());
+        let applier = self.node.applier.clone();
+        let manager = self.connection.client.clone();
+        tokio::spawn(async move {
+            let reply = match &request.question {
+                Some(OperationRequest::CheckDocument(params)) => {
+                    check::check_document(request.id, params, manager, &applier).await
+                }
+                // A pod that is being replaced may lack the version's variables, and must not become its canary. Without a
+                // response, the rollout waits until it has left.
+                Some(OperationRequest::Prepare(_)) if operations.is_stopping() => return,
+                Some(OperationRequest::Prepare(params)) => {
+                    check::prepare(request.id, params, manager, &applier).await
+                }
+                _ => operations.reply(request).await,
+            };
+            let message = Some(Outbound::Answer(reply));
+            // Who has hung up asks again over the next session.
+            let _ = out.send(NodeMessage { message }).await;
+        });
+    }
+
+    fn send_file_state(
+        &self,
+        file: &wire::FileState,
+        state: &mut SessionState,
+    ) -> Result<(), SessionEndReason> {
+        if state.sent_file_state.as_ref() == Some(file) {
+            return Ok(());
+        }
+        state.sent_file_state = Some(file.clone());
+        state.send(Outbound::FileState(file.clone()))
+    }
+
+    fn welcome(&mut self, welcome: &wire::Welcome, state: &mut SessionState) {
+        state.term = Some(welcome.term);
+        self.selector.on_welcome();
+        self.node.store.clear_copied_flag();
+        self.selector.update_managers(&welcome.managers);
+        self.node.save_managers(&welcome.managers);
+        if let Some(membership) = self.membership {
+            membership.update_managers(&welcome.managers);
+        }
+        let (address, term) = (self.address.to_owned(), welcome.term);
+        tracing::info!("joined: the manager at {address} leads in term {term}");
+        self.node
+            .status
+            .update(|status| status.connection = SessionStatus::Joined { address, term });
+    }
+
+    fn on_lease(
+        &mut self,
+        lease: &wire::Lease,
+        state: &SessionState,
+    ) -> Result<(), SessionEndReason> {
+        let boot_ms = self.node.lease.boot_ms();
+        let issued_ms = state.earliest_issue_ms(lease.heard_ms, boot_ms);
+        // The group that it names may be another since the last one.
+        if let Ok(Some(enrollment)) = self.node.store.update_enrollment(|_| {}) {
+            self.enrollment = enrollment;
+        }
+        match self.node.lease.accept(&self.enrollment, lease, issued_ms) {
+            Ok(valid) => {
+                let phase = *self.node.phase.borrow();
+                match should_join_gossip(valid, self.membership.is_some(), phase) {
+                    true => Err(SessionEndReason::LeaseGranted),
+                    false => Ok(()),
+                }
+            }
+            Err(error) => {
+                tracing::error!("the lease from {} is not accepted: {error}", self.address);
+                Ok(())
+            }
+        }
+    }
+
+    /// Authorities that are no longer sent are no longer believed.
+    fn on_trust(&mut self, trust: &wire::Trust, state: &mut SessionState) {
+        let first = self.node.time.set(trust.time_ms);
+        if first || !self.node.lease.is_valid() {
+            self.node.lease.check_clock(trust.time_ms);
+        }
+        let keys = trust.lease_verifying_keys.iter();
+        let keys: Option<Vec<_>> = keys.map(|key| key.as_ref().try_into().ok()).collect();
+        let Some(keys) = keys.filter(|keys| !keys.is_empty() && !trust.ca_pem.is_empty()) else {
+            tracing::error!("the manager at {} sent no usable authorities", self.address);
+            return;
+        };
+        let changed = self.node.store.update_enrollment(|enrollment| {
+            enrollment.ca_pem.clone_from(&trust.ca_pem);
+            enrollment.lease_verifying_key = keys[0];
+            enrollment.lease_verifying_keys = keys;
+        });
+        match changed {
+            Ok(Some(enrollment)) => self.enrollment = enrollment,
+            Ok(None) => {}
+            Err(error) => tracing::error!("cannot save the group's CA certificates: {error}"),
+        }
+        let busy = state.renewing.as_ref().is_some_and(|it| !it.is_finished());
+        if trust.renew && !busy {
+            state.renewing = Some(self.spawn_renewal(trust.spread_ms, state.out.clone()));
+        }
+    }
+
+    /// Fetches a new certificate over this session's connection; the manager then asks for a new session, which uses it.
+    fn spawn_renewal(&self, spread_ms: u64, out: mpsc::Sender<NodeMessage>) -> JoinHandle<()> {
+        let (store, client) = (self.node.store.clone(), self.connection.client.clone());
+        let delay = Duration::from_millis(rand::random_range(0..=spread_ms));
+        tokio::spawn(async move {
+            tokio::time::sleep(delay).await;
+            match renew(&store, client).await {
+                Ok(certificate_pem) => {
+                    tracing::info!("the node's certificate is renewed");
+                    let stored = wire::CertificateKept { certificate_pem };
+                    let message = Some(Outbound::CertificateKept(stored));
+                    let _ = out.send(NodeMessage { message }).await;
+                }
+                Err(error) => tracing::warn!("cannot renew the node's certificate: {error}"),
+            }
+        })
+    }
+
+    /// Acknowledged once it is on disk and in use: then the others may rely on it.
+    fn on_keys(&self, ring: &wire::KeyRing, state: &SessionState) -> Result<(), SessionEndReason> {
+        let Some(keys) = GossipKeys::from_wire(ring) else {
+            tracing::error!(
+                "the manager at {} sent an unusable gossip key ring",
+                self.address
+            );
+            return Ok(());
+        };
+        if let (Some(membership), Some(ring)) = (self.membership, keys.ring()) {
+            membership.gossip().set_keys(ring);
+        }
+        if let Err(error) = self.node.store.set_gossip_keys(&keys) {
+            tracing::error!("cannot save the gossip keys: {error}");
+            return Ok(());
+        }
+        let revision = ring.revision;
+        state.send(Outbound::KeyringHeld(wire::KeyringHeld { revision }))
+    }
+
+    fn heartbeat(&self, state: &SessionState) -> Result<(), SessionEndReason> {
+        let (since, timeout) = match state.term {
+            Some(_) => (state.last_received, HEARTBEAT_TIMEOUT),
+            None => (state.last_received, WELCOME_TIMEOUT),
+        };
+        if since.elapsed() > timeout {
+            return Err(SessionEndReason::Lost(format!(
+                "no word for {} s",
+                timeout.as_secs()
+            )));
+        }
+        // A manager of an older version gives a lease with each registration, and none later.
+        let session_ms = state.started.elapsed().as_millis() as u64;
+        let is_overdue = self.node.lease.is_renewal_overdue(session_ms);
+        if state.term.is_some() && is_overdue && !self.is_leaving() {
+            return Err(SessionEndReason::RenewalDue);
+        }
+        let ready = self.node.runtime.is_ready();
+        let sent_ms = self.node.lease.boot_ms();
+        match state.term {
+            Some(_) => {
+                let heartbeat = wire::Heartbeat {
+                    ready,
+                    sent_ms,
+                    ejected_hosts: ejected_hosts(self.node.runtime.ejected_hosts()),
+                    ..Default::default()
+                };
+                state.send(Outbound::Heartbeat(heartbeat))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn send_statistics(&self, state: &mut SessionState) -> Result<(), SessionEndReason> {
+        let busy = state.in_flight.is_some() || state.goodbye_at.is_some();
+        if busy || !self.node.lease.is_valid() {
+            return Ok(());
+        }
+        let Some(batch) = self.node.spool.next_batch() else {
+            return Ok(());
+        };
+        state.in_flight = Some((batch.stream, batch.through_seq));
+        state.send(Outbound::Statistics(wire::StatisticsBatch {
+            stream: batch.stream.as_bytes().to_vec().into(),
+            samples: batch.samples.into_iter().map(Into::into).collect(),
+        }))
+    }
+
+    /// Says goodbye once the final statistics are committed, or have had their time.
+    fn leave_when_done(&self, state: &mut SessionState) -> Result<(), SessionEndReason> {
+        let NodePhase::Leaving {
+            is_permanent: for_good,
+            ..
+        } = *self.node.phase.borrow()
+        else {
+            return Ok(());
+        };
+        if let Some(sent_at) = state.goodbye_at {
+            return match sent_at.elapsed() > FAREWELL_TIMEOUT {
+                true => Err(SessionEndReason::Lost("no farewell came".into())),
+                false => Ok(()),
+            };
+        }
+        let since = *state.leaving_since.get_or_insert_with(Instant::now);
+        let done = *self.node.spool.pending().borrow() == 0;
+        if done || since.elapsed() > STATISTICS_TIMEOUT {
+            state.goodbye_at = Some(Instant::now());
+            self.node.sent_goodbye.store(true, Ordering::Relaxed);
+            state.send(Outbound::Goodbye(wire::Goodbye { for_good }))?;
+        }
+        Ok(())
+    }
+}
+
+fn ejected_hosts(hosts: Vec<krakend_gateway::EjectedHost>) -> Vec<wire::EjectedHost> {
+    let hosts = hosts.into_iter().take(krakend_domain::MAX_EJECTED_HOSTS);
+    let on_wire = hosts.map(|it| wire::EjectedHost {
+        since_ms: it
+            .since
+            .duration_since(std::time::UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_millis() as u64,
+        host: it.host,
+        reason: it.reason,
+    });
+    on_wire.collect()
+}
+
+/// What the manager said, or that the connection broke: the protocol's words for that tell nobody more.
+fn describe_status(status: &tonic::Status) -> String {
+    match std::error::Error::source(status) {
+        Some(_) => "the connection broke".into(),
+        None => status.message().into(),
+    }
+}
+
+/// Gossip first: the next session tells the manager where this node is. Who is leaving has no use for it, and would register
+/// once more after its goodbye: the history would tell of a return that was none.
+fn should_join_gossip(has_lease: bool, is_member: bool, phase: NodePhase) -> bool {
+    has_lease && !is_member && phase == NodePhase::Running
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_leaves_does_not_join_gossip_first() {
+        let leaving = NodePhase::Leaving {
+            deadline: Instant::now(),
+            is_permanent: false,
+        };
+        assert!(should_join_gossip(true, false, NodePhase::Running));
+        assert!(!should_join_gossip(true, true, NodePhase::Running));
+        assert!(!should_join_gossip(false, false, NodePhase::Running));
+        assert!(!should_join_gossip(true, false, leaving));
+    }
+}

@@ -1,0 +1,38 @@
+//! JSON with a checksum over everything else in it: a flipped bit in a number or an id still is JSON.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const CHECKSUM_KEY: &str = "crc32";
+
+/// The object as a file holds it.
+pub fn encode_checksummed<T: Serialize>(content: &T) -> serde_json::Result<Vec<u8>> {
+    let mut value = serde_json::to_value(content)?;
+    let checksum = crc32fast::hash(&serde_json::to_vec(&value)?);
+    value[CHECKSUM_KEY] = checksum.into();
+    serde_json::to_vec_pretty(&value)
+}
+
+/// What a file holds.
+pub enum DecodedJson<T> {
+    Verified(T),
+    /// It has no checksum: a program before there was one wrote it, or it is damaged.
+    Unverified(Value),
+}
+
+/// The content, or why the file is worth nothing.
+pub fn decode_checksummed<T: DeserializeOwned>(bytes: &[u8]) -> Result<DecodedJson<T>, String> {
+    let value = serde_json::from_slice::<Value>(bytes);
+    let mut value = value.map_err(|error| error.to_string())?;
+    let map = value.as_object_mut().ok_or("it is not a JSON object")?;
+    let Some(checksum) = map.shift_remove(CHECKSUM_KEY) else {
+        return Ok(DecodedJson::Unverified(value));
+    };
+    let serialized = serde_json::to_vec(&value).map_err(|error| error.to_string())?;
+    if checksum != crc32fast::hash(&serialized) {
+        return Err("its checksum does not match".into());
+    }
+    let content = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    Ok(DecodedJson::Verified(content))
+}
