@@ -7,20 +7,20 @@ use clap::Subcommand;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::encode,
-    existing,
-    follow::{LOOK_EVERY, Trouble},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
+    filter_validation,
+    follow::{POLL_INTERVAL, PollRetrier},
     output::write_to,
-    table::Table,
-    watch::Watch,
+    table::TextTable,
+    watch::WatchArgs,
 };
 
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 
 #[derive(clap::Args, Clone, Default)]
-pub struct Filter {
+pub struct AuditFilter {
     /// Only of this fleet
     #[arg(long)]
     fleet: Option<String>,
@@ -41,14 +41,14 @@ pub struct Filter {
     query: Option<String>,
 }
 
-impl Filter {
+impl AuditFilter {
     /// To be asked where nothing was found.
-    async fn must_exist(&self, client: &ApiClient) -> anyhow::Result<()> {
+    async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
         let [fleet, actor, action] = [&self.fleet, &self.actor, &self.action].map(Option::as_deref);
-        existing::in_trail(client, fleet, actor, action).await
+        filter_validation::validate_audit_filter(client, fleet, actor, action).await
     }
 
-    fn parameters(&self) -> String {
+    fn query_parameters(&self) -> String {
         let parts = [
             ("fleet", &self.fleet),
             ("actor", &self.actor),
@@ -57,20 +57,20 @@ impl Filter {
             ("to", &self.to),
             ("q", &self.query),
         ];
-        let given = parts.iter().filter_map(|(name, value)| {
+        let pairs = parts.iter().filter_map(|(name, value)| {
             let value = value.as_ref()?;
-            Some(format!("&{name}={}", encode(value)))
+            Some(format!("&{name}={}", percent_encode(value)))
         });
-        given.collect()
+        pairs.collect()
     }
 }
 
 #[derive(Subcommand)]
-pub enum Audit {
+pub enum AuditCommand {
     /// List recent writes: who, what, before, after, from where
     List {
         #[command(flatten)]
-        filter: Filter,
+        filter: AuditFilter,
         /// How many, at most 1,000
         #[arg(long, default_value_t = 50)]
         limit: u32,
@@ -78,12 +78,12 @@ pub enum Audit {
         #[arg(short, long, conflicts_with = "watch")]
         follow: bool,
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Export the whole trail, oldest first, one JSON record per line, with the hashes that chain them
     Export {
         #[command(flatten)]
-        filter: Filter,
+        filter: AuditFilter,
         /// File to write [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -92,8 +92,8 @@ pub enum Audit {
     Verify,
 }
 
-impl Audit {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl AuditCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::List {
                 filter,
@@ -101,22 +101,22 @@ impl Audit {
                 follow: false,
                 watch,
             } => {
-                let path = format!("/v1/audit?limit={limit}{}", filter.parameters());
+                let path = format!("/v1/audit?limit={limit}{}", filter.query_parameters());
                 watch
                     .show(output, || async {
-                        let found: api::AuditList = client.get(&path).await?;
-                        if found.records.is_empty() {
-                            filter.must_exist(client).await?;
+                        let response: api::AuditList = client.get(&path).await?;
+                        if response.records.is_empty() {
+                            filter.validate(client).await?;
                         }
-                        output.text(&found, table)
+                        output.render(&response, table)
                     })
                     .await
             }
             Self::List { filter, limit, .. } => follow(client, &filter, limit, output).await,
             Self::Export { filter, file } => {
-                let mut records = all(client, &filter).await?;
+                let mut records = fetch_all(client, &filter).await?;
                 if records.is_empty() {
-                    filter.must_exist(client).await?;
+                    filter.validate(client).await?;
                 }
                 records.reverse();
                 let mut text = String::new();
@@ -127,13 +127,13 @@ impl Audit {
                 write_to(file.as_deref(), text.as_bytes())
             }
             Self::Verify => {
-                let found: api::AuditVerification = client.get("/v1/audit/verify").await?;
-                output.print(&found, verified)?;
-                match found.ok {
+                let response: api::AuditVerification = client.get("/v1/audit/verify").await?;
+                output.print(&response, format_verification)?;
+                match response.ok {
                     true => Ok(()),
                     false => bail!(
                         "the audit trail fails verification: {}",
-                        found.problem.unwrap_or_default()
+                        response.problem.unwrap_or_default()
                     ),
                 }
             }
@@ -142,15 +142,21 @@ impl Audit {
 }
 
 /// Newest first, page by page.
-async fn all(client: &ApiClient, filter: &Filter) -> anyhow::Result<Vec<api::AuditRecord>> {
+async fn fetch_all(
+    client: &ApiClient,
+    filter: &AuditFilter,
+) -> anyhow::Result<Vec<api::AuditRecord>> {
     let mut records = Vec::new();
     let mut cursor = String::new();
     loop {
-        let path = format!("/v1/audit?limit={PAGE}{}{cursor}", filter.parameters());
+        let path = format!(
+            "/v1/audit?limit={PAGE_SIZE}{}{cursor}",
+            filter.query_parameters()
+        );
         let page: api::AuditList = client.get(&path).await?;
         records.extend(page.records);
         match page.next_cursor {
-            Some(next) => cursor = format!("&cursor={}", encode(&next)),
+            Some(next) => cursor = format!("&cursor={}", percent_encode(&next)),
             None => return Ok(records),
         }
     }
@@ -159,53 +165,53 @@ async fn all(client: &ApiClient, filter: &Filter) -> anyhow::Result<Vec<api::Aud
 /// The newest records, then each that is written, once.
 async fn follow(
     client: &ApiClient,
-    asked: &Filter,
+    filter: &AuditFilter,
     limit: u32,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let filter = asked.parameters();
-    let path = format!("/v1/audit?limit={limit}{filter}");
+    let query = filter.query_parameters();
+    let path = format!("/v1/audit?limit={limit}{query}");
     let newest: api::AuditList = client.get(&path).await?;
     if newest.records.is_empty() {
-        asked.must_exist(client).await?;
+        filter.validate(client).await?;
     }
     for record in newest.records.iter().take(limit as usize).rev() {
-        output.item(record, line)?;
+        output.print_item(record, format_record)?;
     }
-    let mut last = newest.records.first().map_or(0, |it| it.index);
-    let mut trouble = Trouble::new(output);
+    let mut last_index = newest.records.first().map_or(0, |it| it.index);
+    let mut retrier = PollRetrier::new(output);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let ask = Ask {
-            path: format!("/v1/audit/export?cursor={last}{filter}"),
-            ..Ask::default()
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let request = ApiRequest {
+            path: format!("/v1/audit/export?cursor={last_index}{query}"),
+            ..ApiRequest::default()
         };
-        let records = match client.ask(ask).await {
+        let records = match client.request(request).await {
             Ok(records) => records,
             Err(error) => {
-                trouble.bear(error).await?;
+                retrier.back_off(error).await?;
                 continue;
             }
         };
-        trouble.is_over();
+        retrier.reset();
         for text in records.split(|it| *it == b'\n').filter(|it| !it.is_empty()) {
             let record: api::AuditRecord = serde_json::from_slice(text)?;
-            output.item(&record, line)?;
-            last = record.index;
+            output.print_item(&record, format_record)?;
+            last_index = record.index;
         }
     }
 }
 
-fn line(record: &api::AuditRecord) -> String {
-    let (time, index, who) = (&record.time, record.index, &record.actor.name);
+fn format_record(record: &api::AuditRecord) -> String {
+    let (time, index, actor) = (&record.time, record.index, &record.actor.name);
     let after = record.after.as_ref();
     let after = after.map_or(String::new(), |it| format!(": {it}"));
     let (action, subject) = (&record.action, &record.subject);
-    format!("{time}  {index}  {who}  {action} {subject}{after}").replace(['\n', '\r'], " ")
+    format!("{time}  {index}  {actor}  {action} {subject}{after}").replace(['\n', '\r'], " ")
 }
 
 fn table(list: &api::AuditList) -> String {
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         "index", "time", "who", "action", "what", "before", "after", "from",
     ]);
     let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".into());
@@ -224,18 +230,18 @@ fn table(list: &api::AuditList) -> String {
     format!("{table}\n{} of {} records", list.records.len(), list.total)
 }
 
-fn verified(found: &api::AuditVerification) -> String {
+fn format_verification(verification: &api::AuditVerification) -> String {
     let number = |index: Option<u64>| index.map_or("-".into(), |index| index.to_string());
     format!(
         "{} records, index {} to {}: {}\nhead {}",
-        found.records,
-        number(found.from_index),
-        number(found.to_index),
-        if found.ok {
+        verification.records,
+        number(verification.from_index),
+        number(verification.to_index),
+        if verification.ok {
             "the chain holds"
         } else {
             "the chain is broken"
         },
-        found.head.as_deref().unwrap_or("-")
+        verification.head.as_deref().unwrap_or("-")
     )
 }

@@ -7,21 +7,21 @@ use flate2::read::GzDecoder;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper_util::{client::legacy::Client as Http, rt::TokioExecutor};
+use hyper_util::{client::legacy::Client as HttpClient, rt::TokioExecutor};
 use krakend_api::Problem;
 use krakend_connect::HttpsConnector;
 use krakend_settings::{read_token, strip_whitespace};
 
 use super::{
-    Client,
-    profile::{Target, Token},
-    refused::Refused,
+    ClientOptions,
+    profile::{ConnectionSettings, TokenSource},
+    response_error::ApiResponseError,
 };
 
 const DEFAULT_TOKEN_FILE: &str = "/var/lib/krakend-cluster-manager/admin-token";
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-const MAX_ANSWER: usize = 64 << 20;
-const MAX_PROBLEM: usize = 1 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+const MAX_PROBLEM_BYTES: usize = 1 << 20;
 
 /// Asks managers over HTTP, the next one when one does not answer.
 pub struct ApiClient {
@@ -29,35 +29,35 @@ pub struct ApiClient {
     /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
     preferred: AtomicUsize,
     token: String,
-    http: Http<HttpsConnector, Full<Bytes>>,
+    http: HttpClient<HttpsConnector, Full<Bytes>>,
 }
 
 /// A request to the API.
-pub struct Ask {
+pub struct ApiRequest {
     pub method: Method,
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
     pub body: Vec<u8>,
     /// For the whole answer.
-    pub within: Duration,
+    pub timeout: Duration,
     /// A POST that changes nothing.
-    pub only_reads: bool,
+    pub read_only: bool,
 }
 
-impl Default for Ask {
+impl Default for ApiRequest {
     fn default() -> Self {
         Self {
             method: Method::GET,
             path: String::new(),
             headers: Vec::new(),
             body: Vec::new(),
-            within: ANSWER_WITHIN,
-            only_reads: false,
+            timeout: RESPONSE_TIMEOUT,
+            read_only: false,
         }
     }
 }
 
-impl Ask {
+impl ApiRequest {
     /// A POST with a JSON body, done once however often it is sent.
     pub fn post(path: impl Into<String>, body: &serde_json::Value) -> Self {
         Self {
@@ -74,10 +74,10 @@ impl Ask {
 
     /// With a key, where it changes something and has none: the next manager is asked when an answer is lost, and must not do
     /// it again.
-    fn keyed(mut self) -> Self {
+    fn with_idempotency_key(mut self) -> Self {
         const KEY: &str = "idempotency-key";
-        let has_one = self.headers.iter().any(|(name, _)| *name == KEY);
-        if self.method != Method::GET && !has_one {
+        let has_key = self.headers.iter().any(|(name, _)| *name == KEY);
+        if self.method != Method::GET && !has_key {
             let key = uuid::Uuid::new_v4().to_string();
             self.headers.push((KEY, key));
         }
@@ -88,11 +88,11 @@ impl Ask {
 /// No manager answered.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unreachable(pub String);
+pub struct UnreachableError(pub String);
 
 impl ApiClient {
-    pub fn new(options: &Client) -> anyhow::Result<Self> {
-        let target = Target::of(options)?;
+    pub fn new(options: &ClientOptions) -> anyhow::Result<Self> {
+        let target = ConnectionSettings::load(options)?;
         for server in &target.servers {
             if !server.starts_with("http://") && !server.starts_with("https://") {
                 bail!("--server {server}: write http://HOST:PORT or https://HOST:PORT");
@@ -100,10 +100,10 @@ impl ApiClient {
         }
         let connector = HttpsConnector::new(target.ca_file.as_deref(), "--ca-file")?;
         Ok(Self {
-            token: token(target.token)?,
+            token: load_token(target.token)?,
             servers: target.servers,
             preferred: AtomicUsize::new(0),
-            http: Http::builder(TokioExecutor::new()).build(connector),
+            http: HttpClient::builder(TokioExecutor::new()).build(connector),
         })
     }
 
@@ -117,7 +117,7 @@ impl ApiClient {
     }
 
     /// The same for one server only.
-    pub fn only(&self, server: &str) -> Self {
+    pub fn pinned_to(&self, server: &str) -> Self {
         Self {
             servers: vec![server.to_owned()],
             preferred: AtomicUsize::new(0),
@@ -127,94 +127,110 @@ impl ApiClient {
     }
 
     /// The same for the first server that answers: for what each manager has of its own.
-    pub async fn first(&self) -> anyhow::Result<Self> {
-        let ask = Ask {
+    pub async fn pinned_to_first_reachable(&self) -> anyhow::Result<Self> {
+        let request = ApiRequest {
             path: "/livez".into(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let mut failed = Vec::new();
-        for (_, server) in self.in_order() {
-            match self.ask_one(server, &ask).await {
-                Ok(_) => return Ok(self.only(server)),
-                Err(reason) => failed.push(reason),
+        let mut failures = Vec::new();
+        for (_, server) in self.servers_in_order() {
+            match self.send_to(server, &request).await {
+                Ok(_) => return Ok(self.pinned_to(server)),
+                Err(reason) => failures.push(reason),
             }
         }
-        Err(unreachable(&failed))
+        Err(unreachable_error(&failures))
     }
 
     /// The answer's body; a problem becomes an error that says what and what to do.
-    pub async fn ask(&self, ask: Ask) -> anyhow::Result<Vec<u8>> {
-        self.ask_any(&ask.keyed()).await.map(|(_, body)| body)
+    pub async fn request(&self, request: ApiRequest) -> anyhow::Result<Vec<u8>> {
+        self.send_with_failover(&request.with_idempotency_key())
+            .await
+            .map(|(_, body)| body)
     }
 
     pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        let ask = Ask {
+        let request = ApiRequest {
             path: path.into(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let body = self.ask(ask).await?;
+        let body = self.request(request).await?;
         serde_json::from_slice(&body).with_context(|| format!("reading the answer of {path}"))
     }
 
     /// Each server once with its index, beginning with the preferred one.
-    fn in_order(&self) -> impl Iterator<Item = (usize, &String)> {
+    fn servers_in_order(&self) -> impl Iterator<Item = (usize, &String)> {
         let servers = self.servers.iter().enumerate().cycle();
         let first = self.preferred.load(Ordering::Relaxed);
         servers.skip(first).take(self.servers.len())
     }
 
-    async fn ask_any(&self, ask: &Ask) -> anyhow::Result<(StatusCode, Vec<u8>)> {
-        let mut failed = Vec::new();
-        for (index, server) in self.in_order() {
-            let response = self.ask_one(server, ask).await;
+    async fn send_with_failover(
+        &self,
+        request: &ApiRequest,
+    ) -> anyhow::Result<(StatusCode, Vec<u8>)> {
+        let mut failures = Vec::new();
+        for (index, server) in self.servers_in_order() {
+            let response = self.send_to(server, request).await;
             if response.is_ok() {
                 self.preferred.store(index, Ordering::Relaxed);
             }
             match response {
                 Ok((status, body)) if status.is_success() => return Ok((status, body)),
                 // Another one may know a leader, or not be stopping.
-                Ok((status, body)) if tries_next(status, &body) => {
-                    failed.push(format!("{server}: {}", Refused::read(status, &body)));
+                Ok((status, body)) if should_fail_over(status, &body) => {
+                    failures.push(format!(
+                        "{server}: {}",
+                        ApiResponseError::from_response(status, &body)
+                    ));
                 }
-                Ok((status, body)) => return Err(Refused::read(status, &body).into()),
-                Err(reason) => failed.push(reason),
+                Ok((status, body)) => {
+                    return Err(ApiResponseError::from_response(status, &body).into());
+                }
+                Err(reason) => failures.push(reason),
             }
         }
-        Err(unreachable(&failed))
+        Err(unreachable_error(&failures))
     }
 
     /// Begins to read what is got, which may be long; the body is the caller's to read.
-    pub async fn open(&self, ask: &Ask) -> anyhow::Result<http::Response<Incoming>> {
-        let mut failed = Vec::new();
-        for (_, server) in self.in_order() {
-            let mut request = self.request(server, Method::GET, &ask.path)?;
-            for (name, value) in &ask.headers {
+    pub async fn open_stream(
+        &self,
+        api_request: &ApiRequest,
+    ) -> anyhow::Result<http::Response<Incoming>> {
+        let mut failures = Vec::new();
+        for (_, server) in self.servers_in_order() {
+            let mut request = self.request_builder(server, Method::GET, &api_request.path)?;
+            for (name, value) in &api_request.headers {
                 request = request.header(*name, value);
             }
             let request = self.http.request(request.body(Full::default())?);
-            match tokio::time::timeout(ask.within, request).await {
-                Ok(Ok(answer)) if answer.status().is_success() => return Ok(answer),
-                Ok(Ok(answer)) => {
-                    let status = answer.status();
-                    let body = Limited::new(answer.into_body(), MAX_PROBLEM);
+            match tokio::time::timeout(api_request.timeout, request).await {
+                Ok(Ok(response)) if response.status().is_success() => return Ok(response),
+                Ok(Ok(response)) => {
+                    let status = response.status();
+                    let body = Limited::new(response.into_body(), MAX_PROBLEM_BYTES);
                     let body = body
                         .collect()
                         .await
                         .map(http_body_util::Collected::to_bytes);
                     let body = body.unwrap_or_default();
-                    if !tries_next(status, &body) {
-                        return Err(Refused::read(status, &body).into());
+                    if !should_fail_over(status, &body) {
+                        return Err(ApiResponseError::from_response(status, &body).into());
                     }
-                    failed.push(format!("{server}: {}", Refused::read(status, &body)));
+                    failures.push(format!(
+                        "{server}: {}",
+                        ApiResponseError::from_response(status, &body)
+                    ));
                 }
-                Ok(Err(error)) => failed.push(silent(server, &error)),
-                Err(_) => failed.push(late(server, ask)),
+                Ok(Err(error)) => failures.push(format_connection_error(server, &error)),
+                Err(_) => failures.push(format_timeout(server, api_request)),
             }
         }
-        Err(unreachable(&failed))
+        Err(unreachable_error(&failures))
     }
 
-    fn request(
+    fn request_builder(
         &self,
         server: &str,
         method: Method,
@@ -224,81 +240,85 @@ impl ApiClient {
         let uri: http::Uri = uri
             .parse()
             .with_context(|| format!("--server {server}: write http://HOST:PORT"))?;
-        let request = Request::builder().method(method).uri(uri);
-        Ok(request.header("authorization", format!("Bearer {}", self.token)))
+        let builder = Request::builder().method(method).uri(uri);
+        Ok(builder.header("authorization", format!("Bearer {}", self.token)))
     }
 
     /// The status and body of an answer, or why there is none.
-    async fn ask_one(&self, server: &str, ask: &Ask) -> Result<(StatusCode, Vec<u8>), String> {
-        let request = self.request(server, ask.method.clone(), &ask.path);
+    async fn send_to(
+        &self,
+        server: &str,
+        api_request: &ApiRequest,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
+        let request = self.request_builder(server, api_request.method.clone(), &api_request.path);
         let mut request = request.map_err(|error| error.to_string())?;
-        for (name, value) in &ask.headers {
+        for (name, value) in &api_request.headers {
             request = request.header(*name, value);
         }
         let request = request.header("accept-encoding", "gzip");
-        let body = Full::new(Bytes::from(ask.body.clone()));
+        let body = Full::new(Bytes::from(api_request.body.clone()));
         let request = request.body(body).map_err(|error| error.to_string())?;
-        let answer = async {
+        let exchange = async {
             let response = self.http.request(request).await;
-            let response = response.map_err(|error| silent(server, &error))?;
+            let response = response.map_err(|error| format_connection_error(server, &error))?;
             let status = response.status();
-            let packed = response.headers().contains_key("content-encoding");
-            let body = Limited::new(response.into_body(), MAX_ANSWER).collect();
+            let is_compressed = response.headers().contains_key("content-encoding");
+            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
             let body = body.await;
             let body =
                 body.map_err(|error| format!("{server}: the response was cut off: {error}"))?;
             let body = body.to_bytes();
-            let body = match packed {
-                true => unpacked(&body).map_err(|error| format!("{server}: {error}"))?,
+            let body = match is_compressed {
+                true => decompress(&body).map_err(|error| format!("{server}: {error}"))?,
                 false => body.to_vec(),
             };
             Ok((status, body))
         };
-        let answer = tokio::time::timeout(ask.within, answer).await;
-        answer.unwrap_or_else(|_| Err(late(server, ask)))
+        let exchange = tokio::time::timeout(api_request.timeout, exchange).await;
+        exchange.unwrap_or_else(|_| Err(format_timeout(server, api_request)))
     }
 }
 
 /// Whether another manager may give a better answer. A write that may have happened is not sent again without its key.
-fn tries_next(status: StatusCode, body: &[u8]) -> bool {
+fn should_fail_over(status: StatusCode, body: &[u8]) -> bool {
     let problem = serde_json::from_slice::<Problem>(body).unwrap_or_default();
     // 504 without that is a read: its manager hears no leader, though there may be one.
-    let elsewhere = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
-    elsewhere.contains(&status) && !problem.indeterminate
+    let retryable = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+    retryable.contains(&status) && !problem.indeterminate
 }
 
-fn silent(server: &str, error: &hyper_util::client::legacy::Error) -> String {
+fn format_connection_error(server: &str, error: &hyper_util::client::legacy::Error) -> String {
     let mut reason = error.to_string();
     let mut source = std::error::Error::source(error);
-    while let Some(deeper) = source {
-        reason = deeper.to_string();
-        source = deeper.source();
+    while let Some(cause) = source {
+        reason = cause.to_string();
+        source = cause.source();
     }
     format!("{server} does not answer: {reason}")
 }
 
-fn late(server: &str, ask: &Ask) -> String {
-    let changes = match ask.only_reads || ask.method == Method::GET {
+fn format_timeout(server: &str, request: &ApiRequest) -> String {
+    let effect = match request.read_only || request.method == Method::GET {
         true => "nothing was changed",
         false => "a write may or may not have happened",
     };
-    let within = ask.within.as_secs();
-    format!("{server} did not answer within {within} s; {changes}")
+    let timeout_s = request.timeout.as_secs();
+    format!("{server} did not answer within {timeout_s} s; {effect}")
 }
 
-fn unreachable(failed: &[String]) -> anyhow::Error {
-    let mut text = failed.join("\n");
+fn unreachable_error(failures: &[String]) -> anyhow::Error {
+    let mut text = failures.join("\n");
     // Whoever answered was the right one.
-    if failed.iter().all(|it| it.contains(" does not answer: ")) {
+    if failures.iter().all(|it| it.contains(" does not answer: ")) {
         text.push_str("\nName managers with --server, KRAKEND_CM_SERVER or a profile");
     }
-    Unreachable(text).into()
+    UnreachableError(text).into()
 }
 
-fn token(named: Option<Token>) -> anyhow::Result<String> {
-    let path = match named {
-        Some(Token::Text(token)) => return Ok(token.trim().into()),
-        Some(Token::File(path)) => path,
+fn load_token(source: Option<TokenSource>) -> anyhow::Result<String> {
+    let path = match source {
+        Some(TokenSource::Text(token)) => return Ok(token.trim().into()),
+        Some(TokenSource::File(path)) => path,
         None => DEFAULT_TOKEN_FILE.into(),
     };
     let token = read_token(&path).map_err(|error| match error.is_missing() {
@@ -314,10 +334,12 @@ fn token(named: Option<Token>) -> anyhow::Result<String> {
 }
 
 /// An answer as it was before a manager compressed it.
-fn unpacked(packed: &[u8]) -> std::io::Result<Vec<u8>> {
+fn decompress(compressed: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut plain = Vec::new();
-    let decoder = GzDecoder::new(packed);
-    decoder.take(MAX_ANSWER as u64).read_to_end(&mut plain)?;
+    let decoder = GzDecoder::new(compressed);
+    decoder
+        .take(MAX_RESPONSE_BYTES as u64)
+        .read_to_end(&mut plain)?;
     Ok(plain)
 }
 
@@ -335,23 +357,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_only_reads_is_not_told_of_a_write() {
-        let told = |method: Method, only_reads| {
-            let ask = Ask {
+    fn the_timeout_of_a_read_only_request_does_not_mention_a_write() {
+        let message = |method: Method, read_only| {
+            let request = ApiRequest {
                 method,
-                only_reads,
-                ..Ask::default()
+                read_only,
+                ..ApiRequest::default()
             };
-            late("http://a:1", &ask)
+            format_timeout("http://a:1", &request)
         };
-        assert!(told(Method::POST, false).ends_with("a write may or may not have happened"));
-        for only_asks in [told(Method::POST, true), told(Method::GET, false)] {
-            assert!(only_asks.ends_with("nothing was changed"), "{only_asks}");
+        assert!(message(Method::POST, false).ends_with("a write may or may not have happened"));
+        for text in [message(Method::POST, true), message(Method::GET, false)] {
+            assert!(text.ends_with("nothing was changed"), "{text}");
         }
     }
 
     /// A manager that gives everybody the same answer.
-    async fn manager(status: &'static str, body: impl Into<Vec<u8>>) -> String {
+    async fn mock_manager(status: &'static str, body: impl Into<Vec<u8>>) -> String {
         let body = body.into();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -371,57 +393,57 @@ mod tests {
     }
 
     fn client(server: Vec<String>, profiles: &std::path::Path) -> ApiClient {
-        let options = Client {
+        let options = ClientOptions {
             server,
             token: Some("t".into()),
             config: Some(profiles.into()),
-            ..Client::default()
+            ..ClientOptions::default()
         };
         ApiClient::new(&options).expect("a client")
     }
 
     #[tokio::test]
-    async fn a_compressed_answer_is_read() {
-        let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
-        packed.write_all(b"{\"a\": 1}").expect("packed");
-        let packed = packed.finish().expect("packed");
-        let server = manager("200 OK\r\ncontent-encoding: gzip", packed).await;
+    async fn a_compressed_response_is_read() {
+        let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
+        compressed.write_all(b"{\"a\": 1}").expect("packed");
+        let compressed = compressed.finish().expect("packed");
+        let server = mock_manager("200 OK\r\ncontent-encoding: gzip", compressed).await;
         let profiles = tempfile::NamedTempFile::new().expect("no profiles");
         let client = client(vec![server], profiles.path());
-        let answer: serde_json::Value = client.get("/v1/nodes").await.expect("read");
-        assert_eq!(answer["a"], 1);
+        let response: serde_json::Value = client.get("/v1/nodes").await.expect("read");
+        assert_eq!(response["a"], 1);
     }
 
     #[tokio::test]
-    async fn a_manager_that_cannot_answer_now_is_passed_over_also_for_long_answers() {
+    async fn a_streaming_request_fails_over_from_an_unavailable_manager() {
         const STOPPING: &str =
             r#"{"type": "urn:x:stopping", "title": "", "status": 503, "detail": "it stops"}"#;
-        let stopping = manager("503 Service Unavailable", STOPPING).await;
-        let good = manager("200 OK", "a snapshot").await;
+        let stopping = mock_manager("503 Service Unavailable", STOPPING).await;
+        let good = mock_manager("200 OK", "a snapshot").await;
         let profiles = tempfile::NamedTempFile::new().expect("no profiles");
         let client = client(vec![stopping.clone(), good], profiles.path());
-        let ask = Ask {
+        let request = ApiRequest {
             path: "/v1/snapshot".into(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let answer = client.open(&ask).await.expect("opened");
-        let body = answer.into_body().collect().await.expect("read");
+        let response = client.open_stream(&request).await.expect("opened");
+        let body = response.into_body().collect().await.expect("read");
         assert_eq!(body.to_bytes(), "a snapshot");
-        let alone = client.only(&stopping).open(&ask).await;
-        let error = alone.expect_err("nobody else").to_string();
+        let result = client.pinned_to(&stopping).open_stream(&request).await;
+        let error = result.expect_err("nobody else").to_string();
         assert!(error.contains("it stops"), "{error}");
     }
 
     /// A manager that passes on what it is asked, and gives this answer.
-    async fn listener(heard: UnboundedSender<String>, answer: &'static str) -> String {
+    async fn recording_manager(sender: UnboundedSender<String>, response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let mut request = [0; 4096];
                 let length = stream.read(&mut request).await.unwrap_or(0);
-                let _ = heard.send(String::from_utf8_lossy(&request[..length]).into_owned());
-                let _ = stream.write_all(answer.as_bytes()).await;
+                let _ = sender.send(String::from_utf8_lossy(&request[..length]).into_owned());
+                let _ = stream.write_all(response.as_bytes()).await;
             }
         });
         format!("http://{address}")
@@ -429,20 +451,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_whose_answer_is_lost_goes_to_the_next_manager_under_the_same_key() {
-        let (heard, mut requests) = unbounded_channel();
+        let (sender, mut requests) = unbounded_channel();
         let done = "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
         let servers = vec![
-            listener(heard.clone(), "").await,
-            listener(heard, done).await,
+            recording_manager(sender.clone(), "").await,
+            recording_manager(sender, done).await,
         ];
         let profiles = tempfile::NamedTempFile::new().expect("no profiles");
-        let ask = Ask {
+        let request = ApiRequest {
             method: Method::DELETE,
             path: "/v1/fleets/a".into(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let answer = client(servers, profiles.path()).ask(ask).await;
-        answer.expect("the second answers");
+        let response = client(servers, profiles.path()).request(request).await;
+        response.expect("the second answers");
         let mut key = || {
             let request = requests.try_recv().expect("a request");
             let mut lines = request.lines();
@@ -454,8 +476,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_manager_that_gave_no_response_is_not_tried_first_again() {
-        let (heard, mut requests) = unbounded_channel();
-        let servers = vec![listener(heard, "").await, manager("200 OK", "1").await];
+        let (sender, mut requests) = unbounded_channel();
+        let servers = vec![
+            recording_manager(sender, "").await,
+            mock_manager("200 OK", "1").await,
+        ];
         let profiles = tempfile::NamedTempFile::new().expect("no profiles");
         let client = client(servers, profiles.path());
         for _ in 0..3 {

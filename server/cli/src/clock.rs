@@ -3,47 +3,47 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
     commands::print,
-    watch::Watch,
+    watch::WatchArgs,
 };
 
 #[derive(Subcommand)]
-pub enum Clock {
+pub enum ClockCommand {
     /// Show the group's time, any unconfirmed jump, and the skew between managers
-    Status(Watch),
+    Status(WatchArgs),
     /// Accept a forward jump as the group's time
     Confirm,
     /// Set the group's time to the leader's clock, even if that is earlier
     Reset,
 }
 
-impl Clock {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl ClockCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             // Also without a leader: a clock may be why there is none.
             Self::Status(watch) => {
                 let path = "/v1/clock?consistency=stale";
-                let shown = watch.show_path::<api::Clock>(client, path, output, table);
-                shown.await
+                let result = watch.show_path::<api::Clock>(client, path, output, format_clock);
+                result.await
             }
-            Self::Confirm => set(client, output, "/v1/clock/confirm").await,
-            Self::Reset => set(client, output, "/v1/clock/reset").await,
+            Self::Confirm => set_time(client, output, "/v1/clock/confirm").await,
+            Self::Reset => set_time(client, output, "/v1/clock/reset").await,
         }
     }
 }
 
-async fn set(client: &ApiClient, output: Output, path: &str) -> anyhow::Result<()> {
-    let ask = Ask {
+async fn set_time(client: &ApiClient, output: OutputFormat, path: &str) -> anyhow::Result<()> {
+    let request = ApiRequest {
         method: Method::POST,
         path: path.into(),
         headers: vec![("idempotency-key", uuid::Uuid::new_v4().to_string())],
-        ..Ask::default()
+        ..ApiRequest::default()
     };
-    let set: serde_json::Value = serde_json::from_slice(&client.ask(ask).await?)?;
-    print(&set, output, |set| {
-        let text = |key: &str| set[key].as_str().unwrap_or_default().to_owned();
+    let response: serde_json::Value = serde_json::from_slice(&client.request(request).await?)?;
+    print(&response, output, |response| {
+        let text = |key: &str| response[key].as_str().unwrap_or_default().to_owned();
         format!(
             "the group's time changed from {} to {}",
             text("from"),
@@ -52,7 +52,7 @@ async fn set(client: &ApiClient, output: Output, path: &str) -> anyhow::Result<(
     })
 }
 
-fn table(clock: &api::Clock) -> String {
+fn format_clock(clock: &api::Clock) -> String {
     let mut lines = vec![
         format!("Group time   {}", clock.state_time),
         format!("This manager {}", clock.manager_time),

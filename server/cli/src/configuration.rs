@@ -1,15 +1,15 @@
 //! `config …`: versions of a fleet's configuration.
 
-mod back;
 mod check;
 mod condition;
+mod default_version;
 mod expectations;
 mod export;
-mod lost;
 mod lua_modules;
 mod migrate;
-mod new;
 mod publish;
+mod publish_command;
+mod removed_endpoints;
 mod source;
 mod template;
 mod wait;
@@ -25,31 +25,31 @@ use krakend_redact::find_placeholders;
 use krakend_settings::parse_duration;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::encode,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
     hint::hint,
-    members::{STALE, all_fleets},
-    refused::Refused,
-    rollout::{self, Patience},
+    members::{STALE_READ, all_fleets},
+    response_error::ApiResponseError,
+    rollout::{self, WaitDeadline},
     tables,
-    watch::Watch,
+    watch::WatchArgs,
 };
-use new::{Adopt, Publish};
-use publish::{After, changes, secrets, tell};
-pub use source::FileCheck;
-use source::Reading;
+use publish::{PostPublishArgs, format_diff, print_report, secrets_parameter};
+use publish_command::{AdoptArgs, PublishArgs};
+pub use source::BundleFileValidator;
+use source::ConfigSourceArgs;
 
 #[derive(Subcommand)]
-pub enum Config {
+pub enum ConfigCommand {
     /// Publish a KrakenD configuration as the fleet's next version
     ///
     /// It goes to all nodes at once, unless the fleet has a policy (`fleets policy`) or rollout flags are given. These change the
     /// policy for this one publication.
-    Publish(Publish),
+    Publish(PublishArgs),
     /// Publish the configuration that a node has and its fleet has not: its file where somebody changed it by hand, its own before the
     /// fleet's first version
-    Adopt(Adopt),
+    Adopt(AdoptArgs),
     /// Check a configuration without publishing it
     Check {
         /// The configuration, or its directory; `-` reads standard input
@@ -58,10 +58,10 @@ pub enum Config {
         #[arg(long, default_value = "default")]
         fleet: String,
         #[command(flatten)]
-        reading: Reading,
+        reading: ConfigSourceArgs,
     },
     /// Rewrite a file to syntax version 4, that of KrakenD 3, and say what changed; needs no manager
-    Migrate(migrate::Migrate),
+    Migrate(migrate::MigrateArgs),
     /// Versions of a fleet, newest first
     List {
         /// Fleet to use
@@ -74,7 +74,7 @@ pub enum Config {
         #[arg(long, default_value_t = 100)]
         limit: u32,
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Print a version: its document, or with `--output json` all of it
     Show {
@@ -105,7 +105,7 @@ pub enum Config {
         #[arg(long)]
         show_secrets: bool,
         #[command(flatten)]
-        reading: Reading,
+        reading: ConfigSourceArgs,
     },
     /// Publish an old version's content as a new version
     Rollback {
@@ -122,7 +122,7 @@ pub enum Config {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        after: After,
+        after: PostPublishArgs,
     },
     /// Write a version's document, byte for byte as it was published
     Export {
@@ -155,24 +155,24 @@ pub enum Config {
     },
 }
 
-impl Config {
+impl ConfigCommand {
     pub async fn run(
         self,
         client: &ApiClient,
-        output: Output,
-        check_files: FileCheck,
+        output: OutputFormat,
+        check_files: BundleFileValidator,
     ) -> anyhow::Result<()> {
         let fleet = self.fleet().to_owned();
-        let done = self.carry_out(client, output, check_files).await;
-        match done {
-            Err(error) => Err(with_fleets(client, error, &fleet).await),
-            done => done,
+        let result = self.execute(client, output, check_files).await;
+        match result {
+            Err(error) => Err(with_fleet_hint(client, error, &fleet).await),
+            result => result,
         }
     }
 
     fn fleet(&self) -> &str {
         match self {
-            Self::Publish(Publish { fleet, .. })
+            Self::Publish(PublishArgs { fleet, .. })
             | Self::Check { fleet, .. }
             | Self::List { fleet, .. }
             | Self::Show { fleet, .. }
@@ -186,11 +186,11 @@ impl Config {
         }
     }
 
-    async fn carry_out(
+    async fn execute(
         self,
         client: &ApiClient,
-        output: Output,
-        check_files: FileCheck,
+        output: OutputFormat,
+        check_files: BundleFileValidator,
     ) -> anyhow::Result<()> {
         match self {
             Self::Publish(publish) => publish.run(client, output, check_files).await,
@@ -203,7 +203,7 @@ impl Config {
             } => {
                 let source = reading.read(client, (&file, &fleet), output).await?;
                 source.check_files(check_files)?;
-                let request = check::CheckRequest {
+                let request = check::ConfigCheckRequest {
                     file: &file,
                     fleet: &fleet,
                     allow_warnings: reading.allow_warnings,
@@ -219,15 +219,15 @@ impl Config {
                 let before = before.map_or(String::new(), |it| format!("&cursor={it}"));
                 let path = format!(
                     "/v1/fleets/{}/versions?limit={limit}{before}",
-                    encode(&fleet)
+                    percent_encode(&fleet)
                 );
                 watch
                     .show_path(client, &path, output, tables::versions)
                     .await
             }
             Self::Show { number, fleet } => {
-                let shown = back::number_or_serving(client, &fleet, number).await?;
-                let path = format!("/v1/fleets/{}/versions/{shown}", encode(&fleet));
+                let resolved = default_version::number_or_serving(client, &fleet, number).await?;
+                let path = format!("/v1/fleets/{}/versions/{resolved}", percent_encode(&fleet));
                 let version: api::Version = client.get(&path).await?;
                 output.print(&version, |version| {
                     serde_json::to_string_pretty(&version.document).unwrap_or_default()
@@ -238,7 +238,7 @@ impl Config {
                         "secrets hidden from your role: {hidden}. This copy cannot be published; operators get a complete one with `config export`"
                     );
                 }
-                back::note_unserved_newest(client, &fleet, number.is_none()).await;
+                default_version::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
             Self::Diff {
@@ -250,7 +250,7 @@ impl Config {
                 show_secrets,
                 reading,
             } => {
-                let asked = (from, to, show_secrets);
+                let options = (from, to, show_secrets);
                 let document = match &file {
                     Some(file) => {
                         let source = reading.read(client, (file, &fleet), output).await?;
@@ -259,8 +259,8 @@ impl Config {
                     }
                     None => None,
                 };
-                let diff = difference(client, &fleet, asked, document).await?;
-                let declared = file.as_deref().map(expectations::of_directory);
+                let diff = fetch_diff(client, &fleet, options, document).await?;
+                let declared = file.as_deref().map(expectations::read_from_directory);
                 let declared = declared.transpose()?.unwrap_or_default();
                 output.print(&diff, |diff| {
                     if unified {
@@ -268,11 +268,12 @@ impl Config {
                             diff.files.iter().map(|it| it.unified.as_str()).collect();
                         return format!("{}{files}", diff.unified).trim_end().to_owned();
                     }
-                    let undeclared = expectations::undeclared(diff, &declared);
-                    changes(diff) + &undeclared.map(|it| format!("\n\n{it}")).unwrap_or_default()
+                    let undeclared = expectations::format_undeclared(diff, &declared);
+                    format_diff(diff)
+                        + &undeclared.map(|it| format!("\n\n{it}")).unwrap_or_default()
                 })?;
                 let takes_default = if file.is_some() { from } else { to }.is_none();
-                back::note_unserved_newest(client, &fleet, takes_default).await;
+                default_version::note_unserved_newest(client, &fleet, takes_default).await;
                 Ok(())
             }
             Self::Rollback {
@@ -284,7 +285,14 @@ impl Config {
             } => {
                 let to = match to {
                     Some(to) => to,
-                    None => back::last_good(client, &fleet, !yes && lost::may_ask(output)).await?,
+                    None => {
+                        default_version::last_good(
+                            client,
+                            &fleet,
+                            !yes && removed_endpoints::can_prompt(output),
+                        )
+                        .await?
+                    }
                 };
                 let body = serde_json::json!({ "to": to, "message": message });
                 // A version that never served is rolled out like a new one, which a freeze may stop.
@@ -292,12 +300,12 @@ impl Config {
                     true => "?attended=true",
                     false => "",
                 };
-                let path = format!("/v1/fleets/{}/rollback{attended}", encode(&fleet));
-                let done = client.ask(Ask::post(path, &body)).await?;
-                let done: api::Published = serde_json::from_slice(&done)?;
+                let path = format!("/v1/fleets/{}/rollback{attended}", percent_encode(&fleet));
+                let published = client.request(ApiRequest::post(path, &body)).await?;
+                let published: api::Published = serde_json::from_slice(&published)?;
                 let note = format!(": the content of v{to} again");
-                tell(client, (&fleet, &done), &note, after, output).await?;
-                after.wait(client, (&fleet, &done), output).await
+                print_report(client, (&fleet, &published), &note, after, output).await?;
+                after.wait(client, (&fleet, &published), output).await
             }
             Self::Export {
                 number,
@@ -306,7 +314,7 @@ impl Config {
                 dir,
             } => {
                 export::run(client, &fleet, number, (file.as_deref(), dir.as_deref())).await?;
-                back::note_unserved_newest(client, &fleet, number.is_none()).await;
+                default_version::note_unserved_newest(client, &fleet, number.is_none()).await;
                 Ok(())
             }
             Self::Wait {
@@ -318,7 +326,7 @@ impl Config {
                 wait::run(
                     client,
                     (&fleet, number),
-                    Patience::from_now(timeout),
+                    WaitDeadline::from_now(timeout),
                     output,
                 )
                 .await
@@ -328,30 +336,37 @@ impl Config {
 }
 
 /// Names the fleets there are when the one that was asked for is not one of them.
-pub async fn with_fleets(client: &ApiClient, error: anyhow::Error, fleet: &str) -> anyhow::Error {
-    let unknown = error
-        .downcast_ref::<Refused>()
-        .is_some_and(|refused| refused.kind() == "no-such-fleet" || refused.status == 404);
-    if !unknown {
+pub async fn with_fleet_hint(
+    client: &ApiClient,
+    error: anyhow::Error,
+    fleet: &str,
+) -> anyhow::Error {
+    let is_not_found = error
+        .downcast_ref::<ApiResponseError>()
+        .is_some_and(|api_error| api_error.kind() == "no-such-fleet" || api_error.status == 404);
+    if !is_not_found {
         return error;
     }
-    let known = all_fleets(client, STALE).await;
-    let known = known.map(|list| list.fleets).unwrap_or_default();
-    let names: Vec<_> = known.iter().map(|it| it.name.as_str()).collect();
+    let fleets = all_fleets(client, STALE_READ).await;
+    let fleets = fleets.map(|list| list.fleets).unwrap_or_default();
+    let names: Vec<_> = fleets.iter().map(|it| it.name.as_str()).collect();
     if names.is_empty() || names.contains(&fleet) {
         return error;
     }
-    match error.downcast::<Refused>() {
-        Ok(mut refused) => {
-            refused.problem.detail = format!("there is no fleet {fleet}{}", hint(fleet, names));
-            refused.into()
+    match error.downcast::<ApiResponseError>() {
+        Ok(mut api_error) => {
+            api_error.problem.detail = format!("there is no fleet {fleet}{}", hint(fleet, names));
+            api_error.into()
         }
         Err(error) => error,
     }
 }
 
-async fn newest(client: &ApiClient, fleet: &str) -> anyhow::Result<Option<api::VersionSummary>> {
-    let path = format!("/v1/fleets/{}/versions?limit=1", encode(fleet));
+async fn newest_version(
+    client: &ApiClient,
+    fleet: &str,
+) -> anyhow::Result<Option<api::VersionSummary>> {
+    let path = format!("/v1/fleets/{}/versions?limit=1", percent_encode(fleet));
     let list: api::VersionList = client.get(&path).await?;
     Ok(list.versions.into_iter().next())
 }
@@ -364,7 +379,7 @@ async fn number_or_newest(
     if let Some(number) = number {
         return Ok(number);
     }
-    match newest(client, fleet).await? {
+    match newest_version(client, fleet).await? {
         Some(newest) => Ok(newest.number),
         None => {
             bail!("fleet {fleet} has no version yet; publish one with `config publish FILE`")
@@ -373,40 +388,44 @@ async fn number_or_newest(
 }
 
 /// Between two versions, or between a version and a file. Without a number the API chooses.
-async fn difference(
+async fn fetch_diff(
     client: &ApiClient,
     fleet: &str,
     (from, to, show_secrets): (Option<u64>, Option<u64>, bool),
     document: Option<Vec<u8>>,
 ) -> anyhow::Result<api::ConfigurationDiff> {
-    let given = [("from", from), ("to", to)];
-    let given = given.map(|(key, number)| number.map(|number| format!("{key}={number}")));
-    let mut query: Vec<_> = given.into_iter().flatten().collect();
-    query.push(secrets(show_secrets).to_owned());
-    let path = format!("/v1/fleets/{}/diff?{}", encode(fleet), query.join("&"));
+    let bounds = [("from", from), ("to", to)];
+    let bounds = bounds.map(|(key, number)| number.map(|number| format!("{key}={number}")));
+    let mut query: Vec<_> = bounds.into_iter().flatten().collect();
+    query.push(secrets_parameter(show_secrets).to_owned());
+    let path = format!(
+        "/v1/fleets/{}/diff?{}",
+        percent_encode(fleet),
+        query.join("&")
+    );
     let Some(body) = document else {
         return client.get(&path).await;
     };
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::POST,
         path,
         headers: vec![("content-type", "application/json".into())],
         body,
-        only_reads: true,
-        ..Ask::default()
+        read_only: true,
+        ..ApiRequest::default()
     };
-    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+    Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
 /// Who may not have the secrets may see the rest.
-fn with_show(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast::<Refused>() {
-        Ok(mut refused) => {
-            if refused.kind() == "forbidden" {
+fn with_show_hint(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast::<ApiResponseError>() {
+        Ok(mut api_error) => {
+            if api_error.kind() == "forbidden" {
                 let advice = ", because it contains secrets; `config show` prints it without them";
-                refused.problem.detail.push_str(advice);
+                api_error.problem.detail.push_str(advice);
             }
-            refused.into()
+            api_error.into()
         }
         Err(error) => error,
     }

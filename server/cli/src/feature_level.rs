@@ -3,17 +3,17 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    watch::Watch,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    watch::WatchArgs,
 };
 
 const PATH: &str = "/v1/feature-level";
 
 #[derive(Subcommand)]
-pub enum FeatureLevel {
+pub enum FeatureLevelCommand {
     /// The group's level, and what each manager supports
-    Status(Watch),
+    Status(WatchArgs),
     /// Enable new features; managers can then no longer be downgraded to a version without them
     Raise {
         /// The level [default: the highest that the answering manager supports]
@@ -21,30 +21,31 @@ pub enum FeatureLevel {
     },
 }
 
-impl FeatureLevel {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl FeatureLevelCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let level = match self {
             Self::Status(watch) => {
-                let shown = watch.show_path::<api::FeatureLevel>(client, PATH, output, table);
-                return shown.await;
+                let result =
+                    watch.show_path::<api::FeatureLevel>(client, PATH, output, format_levels);
+                return result.await;
             }
             Self::Raise { level: Some(level) } => level,
             Self::Raise { level: None } => client.get::<api::FeatureLevel>(PATH).await?.supported,
         };
-        let ask = Ask {
+        let request = ApiRequest {
             method: Method::POST,
             path: PATH.into(),
             headers: vec![("idempotency-key", uuid::Uuid::new_v4().to_string())],
             body: serde_json::to_vec(&serde_json::json!({ "level": level }))?,
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        client.ask(ask).await?;
+        client.request(request).await?;
         let text = format!("the feature level is {level}");
-        output.done("raise-feature-level", &level.to_string(), &text)
+        output.print_confirmation("raise-feature-level", &level.to_string(), &text)
     }
 }
 
-fn table(levels: &api::FeatureLevel) -> String {
+fn format_levels(levels: &api::FeatureLevel) -> String {
     let mut lines = vec![format!("The group uses level {}", levels.level)];
     for manager in &levels.managers {
         let supported = match manager.supported {

@@ -5,28 +5,28 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{delete, encode},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{delete, percent_encode},
     members::all_fleets,
-    policy::{Checks, Policy},
-    rollout::{self, Start, Wait, explained, words},
-    table::Table,
+    policy::{ExternalCheckCommand, FleetPolicyArgs},
+    rollout::{self, StartRolloutArgs, WaitArgs, describe, explain_error},
+    table::TextTable,
     tables::or_dash,
-    watch::Watch,
+    watch::WatchArgs,
 };
 
 #[derive(Subcommand)]
-pub enum Fleets {
+pub enum FleetsCommand {
     /// Fleets with their nodes, newest version, policy, freeze and rollout
-    List(Watch),
+    List(WatchArgs),
     /// Create a fleet; nodes join it with a join token that names it
     Create {
         /// 1 to 63 lower-case letters, digits and hyphens, beginning with a letter
         name: String,
         /// Gateway to check configurations against until the fleet has nodes
         #[arg(long, value_enum)]
-        gateway: Option<Gateway>,
+        gateway: Option<GatewayKindArg>,
     },
     /// Remove a fleet that has no nodes, with its versions and join tokens
     Remove {
@@ -37,10 +37,10 @@ pub enum Fleets {
     ///
     /// Without a word or flags it shows the policy, the freeze, and what a rollout would do. Flags change only what they name. A
     /// rollout that is under way keeps the rules that it began with.
-    Policy(Policy),
+    Policy(FleetPolicyArgs),
     /// External checks, which a fleet's rollouts must pass: set, remove. `fleets policy` lists them
     #[command(subcommand)]
-    Check(Checks),
+    Check(ExternalCheckCommand),
     /// Stop pipelines from starting rollouts; people at a terminal still can, and anybody can roll back
     Freeze {
         /// Fleet to use
@@ -64,55 +64,59 @@ pub enum Fleets {
     /// Change what serves a fleet's traffic, as its policy says, or else node after node
     Gateway {
         /// What its nodes are to run
-        gateway: Gateway,
+        gateway: GatewayKindArg,
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
         #[command(flatten)]
-        wait: Wait,
+        wait: WaitArgs,
         #[command(flatten)]
-        start: Box<Start>,
+        start: Box<StartRolloutArgs>,
     },
 }
 
 /// What serves the traffic on nodes.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum Gateway {
+pub enum GatewayKindArg {
     /// A real KrakenD
     Krakend,
     /// The gateway inside krakend-node
     Embedded,
 }
 
-impl Fleets {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl FleetsCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::List(watch) => {
-                let list = || async { output.text(&all_fleets(client, "").await?, table) };
+                let list = || async { output.render(&all_fleets(client, "").await?, table) };
                 watch.show(output, list).await
             }
             Self::Create { name, gateway } => create(client, &name, gateway, output).await,
             Self::Remove { name } => {
-                delete(client, &path(&name, "")).await?;
+                delete(client, &fleet_path(&name, "")).await?;
                 let text = format!("removed fleet {name} with its versions and join tokens");
-                output.done("remove-fleet", &name, &text)
+                output.print_confirmation("remove-fleet", &name, &text)
             }
             Self::Check(checks) => {
-                crate::rollout::explained(client, checks.fleet(), checks.run(client, output).await)
-                    .await
+                crate::rollout::explain_error(
+                    client,
+                    checks.fleet(),
+                    checks.run(client, output).await,
+                )
+                .await
             }
             Self::Policy(policy) => {
                 let fleet = policy.fleet.clone();
-                explained(client, &fleet, policy.run(client, output).await).await
+                explain_error(client, &fleet, policy.run(client, output).await).await
             }
             Self::Freeze { fleet, reason } => {
-                explained(client, &fleet, freeze(client, &fleet, reason, output).await).await
+                explain_error(client, &fleet, freeze(client, &fleet, reason, output).await).await
             }
             Self::Unfreeze { fleet } => {
-                let done = delete(client, &path(&fleet, "/freeze")).await;
-                explained(client, &fleet, done).await?;
+                let result = delete(client, &fleet_path(&fleet, "/freeze")).await;
+                explain_error(client, &fleet, result).await?;
                 let text = format!("fleet {fleet} is not frozen: pipelines can start rollouts");
-                output.done("unfreeze-fleet", &fleet, &text)
+                output.print_confirmation("unfreeze-fleet", &fleet, &text)
             }
             Self::Gateway {
                 gateway,
@@ -121,10 +125,11 @@ impl Fleets {
                 start,
             } => {
                 let gateway = Some(match gateway {
-                    Gateway::Krakend => api::GatewayKind::Krakend,
-                    Gateway::Embedded => api::GatewayKind::Embedded,
+                    GatewayKindArg::Krakend => api::GatewayKind::Krakend,
+                    GatewayKindArg::Embedded => api::GatewayKind::Embedded,
                 });
-                rollout::begin(client, (&fleet, gateway), (&start, wait), output).await
+                rollout::start_without_version(client, (&fleet, gateway), (&start, wait), output)
+                    .await
             }
         }
     }
@@ -133,49 +138,49 @@ impl Fleets {
 async fn create(
     client: &ApiClient,
     name: &str,
-    gateway: Option<Gateway>,
-    output: Output,
+    gateway: Option<GatewayKindArg>,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
     let gateway = match gateway {
         None => "",
-        Some(Gateway::Krakend) => "?gateway=krakend",
-        Some(Gateway::Embedded) => "?gateway=embedded",
+        Some(GatewayKindArg::Krakend) => "?gateway=krakend",
+        Some(GatewayKindArg::Embedded) => "?gateway=embedded",
     };
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::PUT,
-        path: path(name, gateway),
-        ..Ask::default()
+        path: fleet_path(name, gateway),
+        ..ApiRequest::default()
     };
-    client.ask(ask).await?;
+    client.request(request).await?;
     let text = format!("fleet {name} is ready; add nodes with `token create-join --fleet {name}`");
-    output.done("create-fleet", name, &text)
+    output.print_confirmation("create-fleet", name, &text)
 }
 
 async fn freeze(
     client: &ApiClient,
     fleet: &str,
     reason: String,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
     let body = serde_json::to_value(api::FreezeRequest { reason })?;
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::PUT,
-        ..Ask::post(path(fleet, "/freeze"), &body)
+        ..ApiRequest::post(fleet_path(fleet, "/freeze"), &body)
     };
-    client.ask(ask).await?;
+    client.request(request).await?;
     let text = format!(
         "fleet {fleet} is frozen until `fleets unfreeze{}`: pipelines cannot start rollouts; people at a terminal can, and anybody can roll back",
-        flag(fleet)
+        fleet_flag(fleet)
     );
-    output.done("freeze-fleet", fleet, &text)
+    output.print_confirmation("freeze-fleet", fleet, &text)
 }
 
-pub fn path(fleet: &str, rest: &str) -> String {
-    format!("/v1/fleets/{}{rest}", encode(fleet))
+pub fn fleet_path(fleet: &str, suffix: &str) -> String {
+    format!("/v1/fleets/{}{suffix}", percent_encode(fleet))
 }
 
 /// What a command needs at its end to mean this fleet.
-pub fn flag(fleet: &str) -> String {
+pub fn fleet_flag(fleet: &str) -> String {
     match fleet {
         "default" => String::new(),
         fleet => format!(" --fleet {fleet}"),
@@ -183,14 +188,14 @@ pub fn flag(fleet: &str) -> String {
 }
 
 /// `by maria since TIME: REASON`
-pub fn frozen(freeze: &api::Freeze) -> String {
+pub fn format_freeze(freeze: &api::Freeze) -> String {
     let colon = if freeze.reason.is_empty() { "" } else { ": " };
     let api::Freeze { by, reason, since } = freeze;
     format!("by {by} since {since}{colon}{reason}")
 }
 
 fn table(list: &api::FleetList) -> String {
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         "fleet", "nodes", "version", "policy", "frozen", "rollout", "digest",
     ]);
     for fleet in &list.fleets {
@@ -201,7 +206,7 @@ fn table(list: &api::FleetList) -> String {
             (newest, _) => or_dash(newest),
         };
         let rollout = fleet.rollout.as_ref().map(|it| {
-            let (change, phase) = (words::change(it), words::phase(it.phase));
+            let (change, phase) = (describe::change(it), describe::phase(it.phase));
             format!("{change} {phase}")
         });
         table.add_row([
@@ -220,7 +225,7 @@ fn table(list: &api::FleetList) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     #[test]
     fn the_list_tells_policy_freeze_and_rollout_in_a_few_words() {
@@ -235,7 +240,7 @@ mod tests {
                 reason: String::new(),
                 since: "t".into(),
             }),
-            rollout: Some(made::summary(api::RolloutPhase::RolledBack, &[])),
+            rollout: Some(test_support::summary(api::RolloutPhase::RolledBack, &[])),
             ..api::Fleet::default()
         };
         let text = table(&api::FleetList {

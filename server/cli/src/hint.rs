@@ -3,9 +3,9 @@
 pub use krakend_settings::nearest;
 
 /// `; did you mean NAME?`, or the names there are when they are few.
-pub fn hint<'a>(typed: &str, known: impl IntoIterator<Item = &'a str> + Clone) -> String {
-    if let Some(meant) = nearest(typed, known.clone()) {
-        return format!("; did you mean {meant}?");
+pub fn hint<'a>(input: &str, known: impl IntoIterator<Item = &'a str> + Clone) -> String {
+    if let Some(suggestion) = nearest(input, known.clone()) {
+        return format!("; did you mean {suggestion}?");
     }
     let names: Vec<_> = known.into_iter().take(11).collect();
     match names.len() {
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_typing_error_finds_its_name_and_a_stranger_finds_none() {
+    fn a_typo_gets_a_suggestion_and_an_unrelated_name_does_not() {
         let known = ["node-1", "node-2", "edge-berlin"];
         assert_eq!(nearest("nide-1", known), Some("node-1"));
         assert_eq!(nearest("edge-brelin", known), Some("edge-berlin"));

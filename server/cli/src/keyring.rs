@@ -5,21 +5,21 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{encode, print},
-    watch::Watch,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{percent_encode, print},
+    watch::WatchArgs,
 };
 
 const PATH: &str = "/v1/keyring";
 
 /// A change that waits for nodes is tried again after this long.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
-pub enum Keyring {
+pub enum KeyringCommand {
     /// The keys that gossip accepts, the one in use, and which nodes do not have the newest ring yet
-    List(Watch),
+    List(WatchArgs),
     /// Add a key: all members accept it, none signs with it yet
     Install {
         /// Packets under this key are encrypted, too (XChaCha20-Poly1305)
@@ -44,31 +44,33 @@ pub enum Keyring {
     },
 }
 
-impl Keyring {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl KeyringCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::List(watch) => watch.show_path(client, PATH, output, table).await,
             Self::Install { encrypt } => {
                 let body = serde_json::to_vec(&serde_json::json!({ "encrypt": encrypt }))?;
-                let done = ask(client, Method::POST, PATH.into(), body, 0).await?;
-                print(&done, output, |done| {
-                    let id = done["installed"].as_str().unwrap_or_default();
+                let response = send_with_retry(client, Method::POST, PATH.into(), body, 0).await?;
+                print(&response, output, |response| {
+                    let id = response["installed"].as_str().unwrap_or_default();
                     format!("installed the gossip key {id}; run `keyring use {id}` to sign with it")
                 })
             }
             Self::Use { key, wait } => {
-                let path = format!("{PATH}/{}/use", encode(&key));
-                let done = ask(client, Method::POST, path, Vec::new(), wait).await?;
-                print(&done, output, |done| {
-                    let key = done["in_use"].as_str().unwrap_or_default();
+                let path = format!("{PATH}/{}/use", percent_encode(&key));
+                let response =
+                    send_with_retry(client, Method::POST, path, Vec::new(), wait).await?;
+                print(&response, output, |response| {
+                    let key = response["in_use"].as_str().unwrap_or_default();
                     format!("gossip is signed with {key}; remove the old key with `keyring remove`")
                 })
             }
             Self::Remove { key, wait } => {
-                let path = format!("{PATH}/{}", encode(&key));
-                let done = ask(client, Method::DELETE, path, Vec::new(), wait).await?;
-                print(&done, output, |done| {
-                    let key = done["removed"].as_str().unwrap_or_default();
+                let path = format!("{PATH}/{}", percent_encode(&key));
+                let response =
+                    send_with_retry(client, Method::DELETE, path, Vec::new(), wait).await?;
+                print(&response, output, |response| {
+                    let key = response["removed"].as_str().unwrap_or_default();
                     format!("removed the gossip key {key}")
                 })
             }
@@ -77,38 +79,38 @@ impl Keyring {
 }
 
 /// Repeats what is refused because nodes have not taken the ring over, each time as a new request.
-async fn ask(
+async fn send_with_retry(
     client: &ApiClient,
     method: Method,
     path: String,
     body: Vec<u8>,
     wait_s: u64,
 ) -> anyhow::Result<serde_json::Value> {
-    let until = Instant::now() + Duration::from_secs(wait_s);
+    let deadline = Instant::now() + Duration::from_secs(wait_s);
     loop {
-        let ask = Ask {
+        let request = ApiRequest {
             method: method.clone(),
             path: path.clone(),
             headers: vec![("idempotency-key", uuid::Uuid::new_v4().to_string())],
             body: body.clone(),
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        match client.ask(ask).await {
-            Ok(answer) => return Ok(serde_json::from_slice(&answer)?),
-            Err(error) if Instant::now() < until && is_awaited(&error) => {
-                tokio::time::sleep(AGAIN_AFTER).await;
+        match client.request(request).await {
+            Ok(response) => return Ok(serde_json::from_slice(&response)?),
+            Err(error) if Instant::now() < deadline && is_waiting_for_nodes(&error) => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Err(error) => return Err(error),
         }
     }
 }
 
-fn is_awaited(error: &anyhow::Error) -> bool {
+fn is_waiting_for_nodes(error: &anyhow::Error) -> bool {
     format!("{error:#}").contains("do not hold the gossip key yet")
 }
 
 fn table(status: &api::KeyringStatus) -> String {
-    let mut table = super::table::Table::new(&["key", "in use", "encrypts", "installed", "by"]);
+    let mut table = super::table::TextTable::new(&["key", "in use", "encrypts", "installed", "by"]);
     for key in &status.keys {
         let mark = |on: bool| if on { "yes" } else { "" };
         table.add_row([

@@ -4,41 +4,41 @@
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod audit;
-mod bundle;
 pub mod client;
 mod clock;
 pub mod commands;
 mod configuration;
-mod existing;
-mod failure;
+mod debug_archive;
+mod error_report;
 mod feature_level;
+mod filter_validation;
 mod fleets;
 mod follow;
-mod former;
+mod former_nodes;
 mod hint;
 mod keyring;
 pub mod license;
 mod logs;
-mod looking;
-#[cfg(test)]
-mod made;
 mod members;
 mod nodes;
 mod options;
 pub mod output;
 mod policy;
 mod profile;
-mod refused;
+mod response_error;
 mod rollout;
 mod secret;
+mod stats_and_events;
 mod status;
+pub mod stdio;
 mod table;
 pub mod tables;
+#[cfg(test)]
+mod test_support;
 mod tokens;
-pub mod unnamed;
 mod watch;
 
-pub use commands::{Command, run};
-pub use failure::{finish, in_a_line};
-pub use options::Client;
-pub use output::Output;
+pub use commands::{OperatorCommand, run};
+pub use error_report::{finish, format_error_chain};
+pub use options::ClientOptions;
+pub use output::OutputFormat;

@@ -6,39 +6,39 @@ use http::Method;
 use krakend_api as api;
 
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
     commands::{delete, read_text},
     tables, watch,
 };
 
 #[derive(clap::Subcommand)]
-pub enum License {
+pub enum InstalledLicenseCommand {
     /// Install a licence
     Install {
         /// File with the licence; `-` reads standard input
         file: PathBuf,
     },
     /// Which licence is installed, until when, and how many seats are taken
-    Show(watch::Watch),
+    Show(watch::WatchArgs),
     /// Remove the licence; the free version's limits then apply
     Remove,
 }
 
-impl License {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl InstalledLicenseCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::Show(watch) => {
-                let shown = watch.show_path(client, "/v1/license", output, tables::license);
-                shown.await
+                let result = watch.show_path(client, "/v1/license", output, tables::license);
+                result.await
             }
             Self::Remove => {
                 delete(client, "/v1/license").await?;
                 let text = "removed the licence; the free limits apply";
-                output.done("remove-license", "licence", text)
+                output.print_confirmation("remove-license", "licence", text)
             }
             Self::Install { file } => {
-                let license = ask_license(client, Method::PUT, "/v1/license", &file).await?;
+                let license = send_license(client, Method::PUT, "/v1/license", &file).await?;
                 output.print(&license, tables::license)
             }
         }
@@ -46,23 +46,23 @@ impl License {
 }
 
 /// Asks a manager whether it would install the licence.
-pub async fn verify(client: &ApiClient, file: &Path, output: Output) -> anyhow::Result<()> {
-    let license = ask_license(client, Method::POST, "/v1/license/verify", file).await?;
+pub async fn verify(client: &ApiClient, file: &Path, output: OutputFormat) -> anyhow::Result<()> {
+    let license = send_license(client, Method::POST, "/v1/license/verify", file).await?;
     output.print(&license, tables::license)
 }
 
-async fn ask_license(
+async fn send_license(
     client: &ApiClient,
     method: Method,
     path: &str,
     file: &Path,
 ) -> anyhow::Result<api::License> {
     let token = read_text(file)?;
-    let ask = Ask {
+    let request = ApiRequest {
         method,
         path: path.into(),
         body: serde_json::to_vec(&serde_json::json!({ "token": token.trim() }))?,
-        ..Ask::default()
+        ..ApiRequest::default()
     };
-    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+    Ok(serde_json::from_slice(&client.request(request).await?)?)
 }

@@ -6,10 +6,10 @@ use krakend_api as api;
 use serde::Deserialize;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    failure,
-    follow::{LOOK_EVERY, Trouble},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    error_report,
+    follow::{POLL_INTERVAL, PollRetrier},
     nodes,
 };
 
@@ -18,7 +18,7 @@ const PATH: &str = "/v1/log";
 const MAX_LINES: u32 = 2_000;
 
 #[derive(clap::Args)]
-pub struct Lines {
+pub struct LogArgs {
     /// How many lines, at most 2,000
     #[arg(short = 'n', long, default_value_t = 200)]
     lines: u32,
@@ -28,7 +28,7 @@ pub struct Lines {
 }
 
 #[derive(clap::Args)]
-pub struct LogLevel {
+pub struct LogLevelArgs {
     /// error, warn, info, debug, trace, or a list of target=level [default: show the current level]
     level: Option<String>,
     /// A node, by name or id, instead of the manager
@@ -41,7 +41,7 @@ pub struct LogLevel {
 
 /// An answer of either log.
 #[derive(Deserialize)]
-struct Part {
+struct LogPage {
     /// Absent in a node's.
     manager: Option<String>,
     lines: Vec<api::NodeLogLine>,
@@ -50,96 +50,113 @@ struct Part {
     missed: u64,
 }
 
-impl Lines {
+impl LogArgs {
     /// `log`
-    pub async fn of_manager(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    pub async fn show_manager_log(
+        self,
+        client: &ApiClient,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
         if self.follow {
             // Each manager has a log of its own.
-            return follow(&client.first().await?, PATH, self.lines, output).await;
+            return follow(
+                &client.pinned_to_first_reachable().await?,
+                PATH,
+                self.lines,
+                output,
+            )
+            .await;
         }
         let log: api::ManagerLog = client.get(&format!("{PATH}?lines={}", self.lines)).await?;
-        output.print(&log, |log| nodes::log_lines(&log.lines))
+        output.print(&log, |log| nodes::format_log_lines(&log.lines))
     }
 
     /// `nodes log`
-    pub async fn of_node(
+    pub async fn show_node_log(
         self,
         client: &ApiClient,
         node: &str,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let path = nodes::path(&nodes::find(client, node).await?, "/log");
+        let path = nodes::node_path(&nodes::find(client, node).await?, "/log");
         if self.follow {
             return follow(client, &path, self.lines, output).await;
         }
         let log: api::NodeLog = client.get(&format!("{path}?lines={}", self.lines)).await?;
-        output.print(&log, |log| nodes::log_lines(&log.lines))
+        output.print(&log, |log| nodes::format_log_lines(&log.lines))
     }
 }
 
 /// Each line once. After a restart it goes on with the new program's first line.
-async fn follow(client: &ApiClient, path: &str, lines: u32, output: Output) -> anyhow::Result<()> {
-    let first: Part = client.get(&format!("{path}?lines={lines}")).await?;
-    print(&first, output)?;
-    let mut last = first
+async fn follow(
+    client: &ApiClient,
+    path: &str,
+    lines: u32,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
+    let first: LogPage = client.get(&format!("{path}?lines={lines}")).await?;
+    print_page(&first, output)?;
+    let mut cursor = first
         .last
         .context("its version cannot stream the log: upgrade it, or omit --follow")?;
-    let mut trouble = Trouble::new(output);
+    let mut retrier = PollRetrier::new(output);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let path = format!("{path}?lines={MAX_LINES}&after={last}");
-        let part: Part = match client.get(&path).await {
-            Ok(part) => part,
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let path = format!("{path}?lines={MAX_LINES}&after={cursor}");
+        let page: LogPage = match client.get(&path).await {
+            Ok(page) => page,
             Err(error) => {
-                trouble.bear(error).await?;
+                retrier.back_off(error).await?;
                 continue;
             }
         };
-        trouble.is_over();
-        if part.manager != first.manager {
+        retrier.reset();
+        if page.manager != first.manager {
             bail!("several managers answer in turn: name one with --server to follow its log");
         }
-        print(&part, output)?;
-        last = part.last.unwrap_or(last);
+        print_page(&page, output)?;
+        cursor = page.last.unwrap_or(cursor);
     }
 }
 
-fn print(part: &Part, output: Output) -> anyhow::Result<()> {
-    if part.missed > 0 {
-        let missed = part.missed;
-        let lost = anyhow::anyhow!("dropped {missed} lines that were logged too fast");
-        failure::tell(&lost, output);
+fn print_page(page: &LogPage, output: OutputFormat) -> anyhow::Result<()> {
+    if page.missed > 0 {
+        let missed = page.missed;
+        let warning = anyhow::anyhow!("dropped {missed} lines that were logged too fast");
+        error_report::print_error(&warning, output);
     }
-    let mut lines = part.lines.iter();
-    lines.try_for_each(|line| output.item(line, |it| nodes::log_lines(std::slice::from_ref(it))))
+    let mut lines = page.lines.iter();
+    lines.try_for_each(|line| {
+        output.print_item(line, |it| nodes::format_log_lines(std::slice::from_ref(it)))
+    })
 }
 
-impl LogLevel {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl LogLevelArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (name, path) = match &self.node {
             None => (None, "/v1/log-level".to_owned()),
             Some(node) => {
                 let node = nodes::find(client, node).await?;
-                let path = nodes::path(&node, "/log-level");
+                let path = nodes::node_path(&node, "/log-level");
                 (Some(node.name), path)
             }
         };
         if self.level.is_none() && !self.reset {
-            let holds: api::LogLevel = client.get(&path).await?;
-            return output.print(&holds, |it| it.level.clone().unwrap_or_default());
+            let current: api::LogLevel = client.get(&path).await?;
+            return output.print(&current, |it| it.level.clone().unwrap_or_default());
         }
         let until = match self.reset {
             true => "from its settings",
             false => "until its next start",
         };
-        let ask = Ask {
+        let request = ApiRequest {
             method: Method::PUT,
-            ..Ask::post(path, &serde_json::json!({ "level": self.level }))
+            ..ApiRequest::post(path, &serde_json::json!({ "level": self.level }))
         };
-        let set: api::LogLevel = serde_json::from_slice(&client.ask(ask).await?)?;
-        output.print(&set, |set| {
+        let updated: api::LogLevel = serde_json::from_slice(&client.request(request).await?)?;
+        output.print(&updated, |updated| {
             let name = name.as_deref().unwrap_or("the manager that answered");
-            let level = set.level.as_deref().unwrap_or_default();
+            let level = updated.level.as_deref().unwrap_or_default();
             format!("{name} logs at {level}, {until}")
         })
     }

@@ -4,18 +4,18 @@ use krakend_api as api;
 use krakend_settings::parse_duration;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{delete, encode, print},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{delete, percent_encode, print},
     hint::hint,
     tables,
-    watch::Watch,
+    watch::WatchArgs,
 };
 
 #[derive(Subcommand)]
-pub enum Managers {
+pub enum ManagersCommand {
     /// List managers with their roles and lag; the same as `managers` alone
-    List(Watch),
+    List(WatchArgs),
     /// Invite a new manager: prints what to put on its machine
     Add {
         /// How long the invitation is valid, for example 1h
@@ -40,57 +40,75 @@ pub enum Managers {
 }
 
 /// `managers …`
-pub async fn managers(client: &ApiClient, command: Managers, output: Output) -> anyhow::Result<()> {
+pub async fn run_managers(
+    client: &ApiClient,
+    command: ManagersCommand,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
     match command {
-        Managers::List(watch) => {
+        ManagersCommand::List(watch) => {
             let path = "/v1/managers";
             watch
                 .show_path(client, path, output, tables::managers)
                 .await
         }
-        Managers::Add { ttl } => {
+        ManagersCommand::Add { ttl } => {
             let body = serde_json::json!({ "ttl_s": ttl });
-            let made = client.ask(Ask::post("/v1/managers", &body)).await?;
-            let made: api::ManagerInvitation = serde_json::from_slice(&made)?;
-            print(&made, output, invitation)
+            let response = client
+                .request(ApiRequest::post("/v1/managers", &body))
+                .await?;
+            let response: api::ManagerInvitation = serde_json::from_slice(&response)?;
+            print(&response, output, format_invitation)
         }
-        Managers::Remove { manager } => {
-            delete(client, &format!("/v1/managers/{}", encode(&manager))).await?;
+        ManagersCommand::Remove { manager } => {
+            delete(
+                client,
+                &format!("/v1/managers/{}", percent_encode(&manager)),
+            )
+            .await?;
             let text =
                 format!("removed {manager} from the group; stop it and delete its data directory");
-            output.done("remove-manager", &manager, &text)
+            output.print_confirmation("remove-manager", &manager, &text)
         }
-        Managers::Promote { manager } => {
-            let path = format!("/v1/managers/{}/promote", encode(&manager));
-            client.ask(Ask::post(path, &serde_json::json!({}))).await?;
-            output.done(
+        ManagersCommand::Promote { manager } => {
+            let path = format!("/v1/managers/{}/promote", percent_encode(&manager));
+            client
+                .request(ApiRequest::post(path, &serde_json::json!({})))
+                .await?;
+            output.print_confirmation(
                 "promote-manager",
                 &manager,
                 &format!("{manager} has a vote"),
             )
         }
-        Managers::TransferLeadership { manager } => {
+        ManagersCommand::TransferLeadership { manager } => {
             let body = serde_json::json!({ "to": manager });
-            let done = client.ask(Ask::post("/v1/leadership", &body)).await?;
-            let done: api::LeadershipTransfer = serde_json::from_slice(&done)?;
-            print(&done, output, |done| format!("{} leads", done.leader_name))
+            let transfer = client
+                .request(ApiRequest::post("/v1/leadership", &body))
+                .await?;
+            let transfer: api::LeadershipTransfer = serde_json::from_slice(&transfer)?;
+            print(&transfer, output, |transfer| {
+                format!("{} leads", transfer.leader_name)
+            })
         }
     }
 }
 
 /// As a manager has them that may have no leader.
-pub const STALE: &str = "&consistency=stale";
+pub const STALE_READ: &str = "&consistency=stale";
 
 /// All fleets, page by page. `read` goes into the query, behind other parameters.
-pub async fn all_fleets(client: &ApiClient, read: &str) -> anyhow::Result<api::FleetList> {
+pub async fn all_fleets(client: &ApiClient, extra_query: &str) -> anyhow::Result<api::FleetList> {
     let mut all = api::FleetList {
         fleets: Vec::new(),
         next_cursor: None,
     };
     loop {
         let cursor = all.next_cursor.take();
-        let cursor = cursor.map_or(String::new(), |it| format!("&cursor={}", encode(&it)));
-        let path = format!("/v1/fleets?limit=1000{read}{cursor}");
+        let cursor = cursor.map_or(String::new(), |it| {
+            format!("&cursor={}", percent_encode(&it))
+        });
+        let path = format!("/v1/fleets?limit=1000{extra_query}{cursor}");
         let page: api::FleetList = client.get(&path).await?;
         all.fleets.extend(page.fleets);
         all.next_cursor = page.next_cursor;
@@ -101,19 +119,19 @@ pub async fn all_fleets(client: &ApiClient, read: &str) -> anyhow::Result<api::F
 }
 
 /// One fleet by its name.
-pub async fn fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
+pub async fn find_fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
     let all = all_fleets(client, "").await?;
-    is_one_of(&all, name)?;
+    ensure_fleet_listed(&all, name)?;
     let found = all.fleets.into_iter().find(|it| it.name == name);
     Ok(found.unwrap_or_default())
 }
 
 /// Refuses a name that no fleet has: an empty list would say that there is one.
-pub async fn must_exist(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-    is_one_of(&all_fleets(client, STALE).await?, fleet)
+pub async fn ensure_fleet_exists(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+    ensure_fleet_listed(&all_fleets(client, STALE_READ).await?, fleet)
 }
 
-pub fn is_one_of(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
+pub fn ensure_fleet_listed(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
     let names: Vec<_> = list.fleets.iter().map(|it| it.name.as_str()).collect();
     match names.contains(&fleet) {
         true => Ok(()),
@@ -121,12 +139,12 @@ pub fn is_one_of(list: &api::FleetList, fleet: &str) -> anyhow::Result<()> {
     }
 }
 
-fn invitation(made: &api::ManagerInvitation) -> String {
+fn format_invitation(invitation: &api::ManagerInvitation) -> String {
     format!(
         "On the new manager's machine, until {}:\n\n  /etc/krakend/manager-join-token (mode 0600)\n    {}\n\n  /etc/krakend/cluster-manager.yml\n    advertise: <its name or address>\n    join: [{}]\n\nThen start krakend-cluster-manager there. It joins as a learner and becomes a voter once it has been stable for ten seconds.",
-        made.expires_at,
-        made.token,
-        made.join.join(", ")
+        invitation.expires_at,
+        invitation.token,
+        invitation.join.join(", ")
     )
 }
 
@@ -149,12 +167,13 @@ mod tests {
     #[tokio::test]
     async fn fleets_are_read_to_the_last_page() {
         let pages = [page("a", Some("a")), page("b", None)];
-        let (client, asked) = crate::made::manager(pages.map(|it| ("200 OK", it)).into()).await;
+        let (client, requests) =
+            crate::test_support::mock_manager(pages.map(|it| ("200 OK", it)).into()).await;
         let all = all_fleets(&client, "").await;
         let all = all.expect("read").fleets.into_iter().map(|it| it.name);
         assert_eq!(all.collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(
-            asked.try_iter().collect::<Vec<_>>(),
+            requests.try_iter().collect::<Vec<_>>(),
             [
                 "GET /v1/fleets?limit=1000 HTTP/1.1",
                 "GET /v1/fleets?limit=1000&cursor=a HTTP/1.1"

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 
-use crate::{Output, profile::Flags};
+use crate::{OutputFormat, profile::ExplicitFlags};
 
 /// Which manager a command asks, and as whom.
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Connection and output")]
-pub struct Client {
+pub struct ClientOptions {
     /// URLs of managers, separated by commas; the next is tried when one does not answer [default: http://127.0.0.1:9897]
     #[arg(
         long,
@@ -44,19 +44,19 @@ pub struct Client {
         env = "KRAKEND_CM_OUTPUT",
         default_value = "table"
     )]
-    pub output: Output,
+    pub output: OutputFormat,
     #[arg(skip)]
-    pub flags: Flags,
+    pub flags: ExplicitFlags,
     /// From the environment.
     #[arg(skip)]
     pub token: Option<String>,
 }
 
-impl Client {
+impl ClientOptions {
     /// Adds what clap does not fill in: which values came as flags, and the token in the environment.
     pub fn complete(&mut self, matches: &ArgMatches) {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        self.flags = Flags {
+        self.flags = ExplicitFlags {
             server: is_flag("server"),
             token_file: is_flag("token_file"),
             ca_file: is_flag("ca_file"),

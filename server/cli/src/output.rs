@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// How answers are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// For people: aligned columns, cut only where a terminal is too narrow
     #[default]
     Table,
@@ -19,15 +19,15 @@ pub enum Output {
     Yaml,
 }
 
-impl Output {
+impl OutputFormat {
     /// The value as text; `table` says it for people.
-    pub fn text<T: Serialize + ?Sized>(
+    pub fn render<T: Serialize + ?Sized>(
         self,
         value: &T,
-        table: impl FnOnce(&T) -> String,
+        format_table: impl FnOnce(&T) -> String,
     ) -> anyhow::Result<String> {
         Ok(match self {
-            Self::Table => table(value),
+            Self::Table => format_table(value),
             Self::Json => serde_json::to_string_pretty(value)?,
             Self::Yaml => serde_yaml_ng::to_string(value)?.trim_end().to_owned(),
         })
@@ -36,40 +36,40 @@ impl Output {
     pub fn print<T: Serialize + ?Sized>(
         self,
         value: &T,
-        table: impl FnOnce(&T) -> String,
+        format_table: impl FnOnce(&T) -> String,
     ) -> anyhow::Result<()> {
-        say(&self.text(value, table)?).map(drop)
+        print_line(&self.render(value, format_table)?).map(drop)
     }
 
     /// Prints one of many that come over time: a line, with json too, or a document of a stream in YAML.
     ///
     /// # Errors
     /// An end without words when nobody reads any more.
-    pub fn item<T: Serialize + ?Sized>(
+    pub fn print_item<T: Serialize + ?Sized>(
         self,
         value: &T,
-        line: impl FnOnce(&T) -> String,
+        format_line: impl FnOnce(&T) -> String,
     ) -> anyhow::Result<()> {
         let text = match self {
-            Self::Table => line(value),
+            Self::Table => format_line(value),
             Self::Json => serde_json::to_string(value)?,
             Self::Yaml => format!("---\n{}", serde_yaml_ng::to_string(value)?.trim_end()),
         };
-        match say(&text)? {
+        match print_line(&text)? {
             true => Ok(()),
-            false => Err(Ended::with(0, "")),
+            false => Err(ExitCodeError::with_code(0, "")),
         }
     }
 
     /// Says what was done where the API answers without a body: `text` for people, for programs the words of the audit trail.
-    pub fn done(self, action: &str, subject: &str, text: &str) -> anyhow::Result<()> {
-        let done = serde_json::json!({ "action": action, "subject": subject });
-        self.print(&done, |_| text.to_owned())
+    pub fn print_confirmation(self, action: &str, subject: &str, text: &str) -> anyhow::Result<()> {
+        let confirmation = serde_json::json!({ "action": action, "subject": subject });
+        self.print(&confirmation, |_| text.to_owned())
     }
 }
 
 /// Writes lines to standard output. False when its reader has gone, such as `head`, which has seen enough.
-pub fn say(text: &str) -> anyhow::Result<bool> {
+pub fn print_line(text: &str) -> anyhow::Result<bool> {
     Ok(console::print_line(text)?)
 }
 
@@ -87,21 +87,21 @@ pub fn write_to(file: Option<&Path>, content: &[u8]) -> anyhow::Result<()> {
 
 /// An end that programs tell apart from other trouble.
 #[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-pub struct Ended {
+#[error("{message}")]
+pub struct ExitCodeError {
     pub code: u8,
     /// On standard error; nothing where it is empty.
-    pub text: String,
+    pub message: String,
     /// The text without its advice, for a caller whose next step outdates that advice.
     pub cause: Option<String>,
 }
 
-impl Ended {
-    pub fn with(code: u8, text: impl Into<String>) -> anyhow::Error {
-        let text = text.into();
+impl ExitCodeError {
+    pub fn with_code(code: u8, message: impl Into<String>) -> anyhow::Error {
+        let message = message.into();
         Self {
             code,
-            text,
+            message,
             cause: None,
         }
         .into()
@@ -109,12 +109,12 @@ impl Ended {
 }
 
 /// `status`: the group is reached, and something wants an operator.
-pub const DEGRADED: u8 = 2;
+pub const EXIT_DEGRADED: u8 = 2;
 /// `config wait`: a gateway refuses the version, or its staged rollout is rolled back, halted or aborted.
-pub const REFUSED: u8 = 3;
+pub const EXIT_REFUSED: u8 = 3;
 /// `config wait`: not all nodes have it within the time.
-pub const LATE: u8 = 4;
+pub const EXIT_TIMEOUT: u8 = 4;
 /// `config wait`: another publication took the place of its staged rollout.
-pub const SUPERSEDED: u8 = 5;
+pub const EXIT_SUPERSEDED: u8 = 5;
 /// The command line is wrong.
-pub const WRONG_USE: u8 = 2;
+pub const EXIT_USAGE: u8 = 2;

@@ -8,86 +8,89 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
     commands::delete,
-    fleets::{flag, frozen, path},
-    output::{Ended, WRONG_USE},
-    rollout::words::{batches, rules},
-    tables::{labelled, span},
+    fleets::{fleet_flag, fleet_path, format_freeze},
+    output::{EXIT_USAGE, ExitCodeError},
+    rollout::describe::{batches, rules},
+    tables::{format_duration, format_labelled},
 };
-pub use checks::Checks;
-use flags::as_typed;
+pub use checks::ExternalCheckCommand;
+use flags::format_as_flags;
 pub use flags::{HEADING, PolicyFlags};
-pub use judge_flags::JudgeFlags;
+pub use judge_flags::RolloutJudgeFlags;
 
 #[derive(clap::Args)]
-pub struct Policy {
+pub struct FleetPolicyArgs {
     /// Start afresh [default: keep what the flags do not name]
     #[arg(value_name = "POLICY")]
-    afresh: Option<Afresh>,
+    afresh: Option<PolicyPreset>,
     /// Fleet to use
     #[arg(long, default_value = "default")]
     pub fleet: String,
     #[command(flatten)]
     flags: Box<PolicyFlags>,
     #[command(flatten)]
-    judge: Box<JudgeFlags>,
+    judge: Box<RolloutJudgeFlags>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Afresh {
+enum PolicyPreset {
     /// Canary, batches and windows that suit the fleet's size when a rollout begins, changed by the flags
     Recommended,
     /// No policy: a version goes to all nodes at once
     None,
 }
 
-impl Policy {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl FleetPolicyArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let (fleet, flags) = (self.fleet.as_str(), &self.flags);
-        if !self.judge.is_empty() && self.afresh != Some(Afresh::None) {
-            require_judge(&of(client, fleet).await?)?;
+        if !self.judge.is_empty() && self.afresh != Some(PolicyPreset::None) {
+            require_judge_support(&fetch(client, fleet).await?)?;
         }
-        let mut found = match self.afresh {
-            None if flags.is_empty() => of(client, fleet).await?,
+        let mut fleet_policy = match self.afresh {
+            None if flags.is_empty() => fetch(client, fleet).await?,
             None => {
-                let kept = of(client, fleet).await?.policy.unwrap_or_default();
-                put(client, fleet, &flags.over(kept)).await?
+                let base = fetch(client, fleet).await?.policy.unwrap_or_default();
+                put(client, fleet, &flags.apply_to(base)).await?
             }
-            Some(Afresh::Recommended) => {
+            Some(PolicyPreset::Recommended) => {
                 let recommended = api::RolloutPolicy {
                     recommended: true,
                     ..api::RolloutPolicy::default()
                 };
-                put(client, fleet, &flags.over(recommended)).await?
+                put(client, fleet, &flags.apply_to(recommended)).await?
             }
-            Some(Afresh::None) if flags.is_empty() && self.judge.is_empty() => {
-                delete(client, &path(fleet, "/policy")).await?;
-                of(client, fleet).await?
+            Some(PolicyPreset::None) if flags.is_empty() && self.judge.is_empty() => {
+                delete(client, &fleet_path(fleet, "/policy")).await?;
+                fetch(client, fleet).await?
             }
-            Some(Afresh::None) => {
+            Some(PolicyPreset::None) => {
                 let text = "`none` removes the policy, and flags change it: omit one or the other";
-                return Err(Ended::with(WRONG_USE, text));
+                return Err(ExitCodeError::with_code(EXIT_USAGE, text));
             }
         };
-        let current = found.judge.clone().unwrap_or_default();
-        let kept = Some(current.clone()).filter(|_| self.afresh.is_none());
-        let wanted = self.judge.over(kept.unwrap_or_default());
-        if wanted != current {
-            let request = Ask {
+        let current = fleet_policy.judge.clone().unwrap_or_default();
+        let base = Some(current.clone()).filter(|_| self.afresh.is_none());
+        let desired = self.judge.apply_to(base.unwrap_or_default());
+        if desired != current {
+            let request = ApiRequest {
                 method: Method::PUT,
-                ..Ask::post(path(fleet, "/policy/judge"), &serde_json::to_value(wanted)?)
+                ..ApiRequest::post(
+                    fleet_path(fleet, "/policy/judge"),
+                    &serde_json::to_value(desired)?,
+                )
             };
-            client.ask(request).await?;
-            found = of(client, fleet).await?;
+            client.request(request).await?;
+            fleet_policy = fetch(client, fleet).await?;
         }
-        output.print(&found, shown)
+        output.print(&fleet_policy, format_policy)
     }
 }
 
 /// An older manager would ignore the judge's options.
-pub fn require_judge(policy: &api::FleetPolicy) -> anyhow::Result<()> {
+pub fn require_judge_support(policy: &api::FleetPolicy) -> anyhow::Result<()> {
     anyhow::ensure!(
         policy.judge.is_some(),
         "this manager is too old for expectations, thresholds and checks, so nothing was changed: upgrade every manager, then run `feature-level raise`"
@@ -95,8 +98,8 @@ pub fn require_judge(policy: &api::FleetPolicy) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub async fn of(client: &ApiClient, fleet: &str) -> anyhow::Result<api::FleetPolicy> {
-    client.get(&path(fleet, "/policy")).await
+pub async fn fetch(client: &ApiClient, fleet: &str) -> anyhow::Result<api::FleetPolicy> {
+    client.get(&fleet_path(fleet, "/policy")).await
 }
 
 async fn put(
@@ -104,33 +107,39 @@ async fn put(
     fleet: &str,
     policy: &api::RolloutPolicy,
 ) -> anyhow::Result<api::FleetPolicy> {
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::PUT,
-        ..Ask::post(path(fleet, "/policy"), &serde_json::to_value(policy)?)
+        ..ApiRequest::post(fleet_path(fleet, "/policy"), &serde_json::to_value(policy)?)
     };
-    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+    Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
-fn shown(found: &api::FleetPolicy) -> String {
-    let policy = match found.policy.as_ref().map(as_typed) {
+fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
+    let policy = match fleet_policy.policy.as_ref().map(format_as_flags) {
         None => format!(
             "none: a version goes to all nodes at once; `fleets policy recommended{}` stages it",
-            flag(&found.fleet)
+            fleet_flag(&fleet_policy.fleet)
         ),
-        Some(typed) if typed.is_empty() => "the defaults".into(),
-        Some(typed) => typed,
+        Some(flags) if flags.is_empty() => "the defaults".into(),
+        Some(flags) => flags,
     };
-    let freeze = found.freeze.as_ref().map_or("none".into(), frozen);
-    let mut rows = vec![("Fleet", found.fleet.clone()), ("Policy", policy)];
-    let judge = found.judge.as_ref().and_then(judge_flags::as_typed);
+    let freeze = fleet_policy
+        .freeze
+        .as_ref()
+        .map_or("none".into(), format_freeze);
+    let mut rows = vec![("Fleet", fleet_policy.fleet.clone()), ("Policy", policy)];
+    let judge = fleet_policy
+        .judge
+        .as_ref()
+        .and_then(judge_flags::format_as_flags);
     rows.extend(judge.map(|it| ("Judge", it)));
     rows.extend(
-        found
+        fleet_policy
             .checks
             .iter()
             .map(|it| ("Check", checks::describe(it))),
     );
-    let has_windows = found
+    let has_windows = fleet_policy
         .preview
         .as_ref()
         .is_some_and(|it| it.rules.verify_s > 0);
@@ -141,23 +150,26 @@ fn shown(found: &api::FleetPolicy) -> String {
         ));
     }
     rows.push(("Freeze", freeze));
-    let head = labelled(rows);
-    let Some(preview) = &found.preview else {
+    let head = format_labelled(rows);
+    let Some(preview) = &fleet_policy.preview else {
         return head;
     };
     let mut rows = vec![
         ("Batches", batches(&preview.batches, &preview.rules)),
-        ("Takes", takes(preview.duration_s, &preview.rules)),
+        ("Takes", format_estimate(preview.duration_s, &preview.rules)),
     ];
     rows.extend(rules(&preview.rules));
-    format!("{head}\n\nA rollout that began now:\n{}", labelled(rows))
+    format!(
+        "{head}\n\nA rollout that began now:\n{}",
+        format_labelled(rows)
+    )
 }
 
 /// `about 15m`, from the sum of its windows.
-pub fn takes(windows_s: u64, rules: &api::RolloutRules) -> String {
+pub fn format_estimate(windows_s: u64, rules: &api::RolloutRules) -> String {
     let time = match windows_s {
         0 => "as long as the nodes need to switch".into(),
-        seconds => format!("about {}", span(seconds)),
+        seconds => format!("about {}", format_duration(seconds)),
     };
     match rules.approval {
         true => format!("{time}, plus the wait for approval"),
@@ -168,11 +180,11 @@ pub fn takes(windows_s: u64, rules: &api::RolloutRules) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     #[test]
     fn a_policy_is_shown_with_the_freeze_and_what_a_rollout_would_do() {
-        let mut found = api::FleetPolicy {
+        let mut fleet_policy = api::FleetPolicy {
             fleet: "edge".into(),
             policy: None,
             freeze: None,
@@ -181,30 +193,31 @@ mod tests {
             checks: Vec::new(),
         };
         assert!(
-            shown(&found).contains("all nodes at once; `fleets policy recommended --fleet edge`")
+            format_policy(&fleet_policy)
+                .contains("all nodes at once; `fleets policy recommended --fleet edge`")
         );
-        found.policy = Some(api::RolloutPolicy {
+        fleet_policy.policy = Some(api::RolloutPolicy {
             recommended: true,
             verify_s: Some(300),
             ..api::RolloutPolicy::default()
         });
-        found.freeze = Some(api::Freeze {
+        fleet_policy.freeze = Some(api::Freeze {
             by: "maria".into(),
             reason: "sale".into(),
             since: "t".into(),
         });
-        found.preview = Some(api::RolloutPreview {
-            rules: made::rules(),
+        fleet_policy.preview = Some(api::RolloutPreview {
+            rules: test_support::rules(),
             batches: vec![1, 1, 1],
             duration_s: 600,
         });
-        let text = shown(&found);
+        let text = format_policy(&fleet_policy);
         for part in [
             "Policy      recommended --verify 5m\n",
             "Freeze      by maria since t: sale\n",
             "Batches     a canary of 1 node, then 2 batches of 1 node\n",
             "Takes       about 10m\n",
-            &labelled(rules(&made::rules())),
+            &format_labelled(rules(&test_support::rules())),
         ] {
             assert!(text.contains(part), "{part}\n{text}");
         }

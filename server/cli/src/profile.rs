@@ -7,26 +7,26 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use krakend_settings::{list, read_text, texts};
+use krakend_settings::{parse_list, read_text, texts};
 use serde::Deserialize;
 
-use super::{Client, hint::hint};
+use super::{ClientOptions, hint::hint};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
 
 /// The file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct File {
+struct ProfilesFile {
     /// The profile that is used when none is named.
     current: Option<String>,
-    profiles: BTreeMap<String, Profile>,
+    profiles: BTreeMap<String, ConnectionProfile>,
 }
 
 /// One group of managers, and how to ask them.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Profile {
+struct ConnectionProfile {
     #[serde(deserialize_with = "texts")]
     servers: Option<Vec<String>>,
     token_file: Option<PathBuf>,
@@ -35,45 +35,47 @@ struct Profile {
 
 /// What holds for one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct ConnectionSettings {
     pub servers: Vec<String>,
-    pub token: Option<Token>,
+    pub token: Option<TokenSource>,
     pub ca_file: Option<PathBuf>,
 }
 
 /// The API token, or the file that has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Token {
+pub enum TokenSource {
     Text(String),
     File(PathBuf),
 }
 
 /// Which options of a [`Client`] were flags; the others that are there come from the environment.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Flags {
+pub struct ExplicitFlags {
     pub server: bool,
     pub token_file: bool,
     pub ca_file: bool,
     pub profile: bool,
 }
 
-impl Target {
+impl ConnectionSettings {
     /// Reads the profile file where it is there or was named.
-    pub fn of(options: &Client) -> anyhow::Result<Self> {
-        let (path, named) = match (&options.config, default_file()) {
+    pub fn load(options: &ClientOptions) -> anyhow::Result<Self> {
+        let (path, is_explicit) = match (&options.config, default_file()) {
             (Some(path), _) => (path.clone(), true),
             (None, Some(path)) => (path, false),
-            (None, None) => return Self::resolve(options, File::default(), None),
+            (None, None) => return Self::resolve(options, ProfilesFile::default(), None),
         };
         let text = match read_text(&path) {
             Ok(text) => text,
-            Err(error) if !named && error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            Err(error) if !is_explicit && error.kind() == std::io::ErrorKind::NotFound => {
+                String::new()
+            }
             Err(error) => {
                 return Err(error).with_context(|| format!("reading {}", path.display()));
             }
         };
-        let file: File = match text.trim().is_empty() {
-            true => File::default(),
+        let file: ProfilesFile = match text.trim().is_empty() {
+            true => ProfilesFile::default(),
             false => serde_yaml_ng::from_str(&text).with_context(|| {
                 format!(
                     "{} is invalid; expected `profiles:`, under it a name, and under that `servers: [URL]`, `token_file: FILE`, `ca_file: FILE`",
@@ -84,10 +86,14 @@ impl Target {
         Self::resolve(options, file, Some(&path))
     }
 
-    fn resolve(options: &Client, mut file: File, path: Option<&Path>) -> anyhow::Result<Self> {
+    fn resolve(
+        options: &ClientOptions,
+        mut file: ProfilesFile,
+        path: Option<&Path>,
+    ) -> anyhow::Result<Self> {
         let name = options.profile.clone().or(file.current.take());
         let profile = match name {
-            None => Profile::default(),
+            None => ConnectionProfile::default(),
             Some(name) => match file.profiles.remove(&name) {
                 Some(profile) => profile,
                 None => {
@@ -98,37 +104,42 @@ impl Target {
                 }
             },
         };
-        let beside = |file: PathBuf| match path.and_then(Path::parent) {
-            Some(dir) => dir.join(from_home(file)),
+        let resolve_path = |file: PathBuf| match path.and_then(Path::parent) {
+            Some(dir) => dir.join(expand_tilde(file)),
             None => file,
         };
         let flags = options.flags;
-        let some = |servers: &[String]| Some(parse_list(servers)).filter(|it| !it.is_empty());
-        let given = (some(&options.server), flags.server);
-        let own = some(&profile.servers.unwrap_or_default());
-        let servers = first(given, (own, flags.profile));
+        let non_empty = |servers: &[String]| Some(parse_list(servers)).filter(|it| !it.is_empty());
+        let given = (non_empty(&options.server), flags.server);
+        let from_profile = non_empty(&profile.servers.unwrap_or_default());
+        let servers = by_precedence(given, (from_profile, flags.profile));
         let token = options.token.clone().filter(|_| !flags.token_file);
-        let token = token.map(Token::Text);
-        let token = token.or_else(|| options.token_file.clone().map(Token::File));
-        let own = profile.token_file.map(|file| Token::File(beside(file)));
+        let token = token.map(TokenSource::Text);
+        let token = token.or_else(|| options.token_file.clone().map(TokenSource::File));
+        let from_profile = profile
+            .token_file
+            .map(|file| TokenSource::File(resolve_path(file)));
         let ca_file = (options.ca_file.clone(), flags.ca_file);
         Ok(Self {
             servers: servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]),
-            token: first((token, flags.token_file), (own, flags.profile)),
-            ca_file: first(ca_file, (profile.ca_file.map(beside), flags.profile)),
+            token: by_precedence((token, flags.token_file), (from_profile, flags.profile)),
+            ca_file: by_precedence(ca_file, (profile.ca_file.map(resolve_path), flags.profile)),
         })
     }
 }
 
 /// What was given, and what the profile says; only a profile that a flag names goes before the environment.
-fn first<T>((given, is_flag): (Option<T>, bool), (own, is_named): (Option<T>, bool)) -> Option<T> {
-    match is_named && !is_flag {
-        true => own.or(given),
-        false => given.or(own),
+fn by_precedence<T>(
+    (given, is_flag): (Option<T>, bool),
+    (from_profile, is_profile_flag): (Option<T>, bool),
+) -> Option<T> {
+    match is_profile_flag && !is_flag {
+        true => from_profile.or(given),
+        false => given.or(from_profile),
     }
 }
 
-fn from_home(path: PathBuf) -> PathBuf {
+fn expand_tilde(path: PathBuf) -> PathBuf {
     match (path.strip_prefix("~"), home()) {
         (Ok(rest), Some(home)) => home.join(rest),
         _ => path,
@@ -153,15 +164,15 @@ mod tests {
 
     const FILE: &str = "current: prod\nprofiles:\n  prod:\n    servers: [https://a:9897, https://b:9897]\n    token_file: prod.token\n  lab:\n    servers: [http://lab:9897]\n";
 
-    fn options(profile: Option<&str>, server: &[&str]) -> (tempfile::TempDir, Client) {
+    fn options(profile: Option<&str>, server: &[&str]) -> (tempfile::TempDir, ClientOptions) {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("config.yml");
         std::fs::write(&path, FILE).expect("written");
-        let client = Client {
+        let client = ClientOptions {
             server: server.iter().map(|it| (*it).to_owned()).collect(),
             profile: profile.map(str::to_owned),
             config: Some(path),
-            ..Client::default()
+            ..ClientOptions::default()
         };
         (dir, client)
     }
@@ -169,48 +180,59 @@ mod tests {
     #[test]
     fn a_flag_wins_over_the_profile_and_the_profile_over_the_default() {
         let (dir, client) = options(None, &[]);
-        let target = Target::of(&client).expect("read");
+        let target = ConnectionSettings::load(&client).expect("read");
         assert_eq!(target.servers, ["https://a:9897", "https://b:9897"]);
-        let token = Token::File(dir.path().join("prod.token"));
+        let token = TokenSource::File(dir.path().join("prod.token"));
         assert_eq!(target.token, Some(token));
         let (_dir, client) = options(Some("lab"), &[]);
-        let target = Target::of(&client).expect("read");
+        let target = ConnectionSettings::load(&client).expect("read");
         assert_eq!(target.servers, ["http://lab:9897"]);
         let (_dir, client) = options(Some("lab"), &["http://x:1"]);
-        assert_eq!(Target::of(&client).expect("read").servers, ["http://x:1"]);
+        assert_eq!(
+            ConnectionSettings::load(&client).expect("read").servers,
+            ["http://x:1"]
+        );
     }
 
     #[test]
     fn flags_win_over_the_environment_and_that_over_the_current_profile() {
         let (dir, mut client) = options(Some("prod"), &["http://production:1"]);
         client.token = Some("of production".into());
-        let target = Target::of(&client).expect("read");
+        let target = ConnectionSettings::load(&client).expect("read");
         assert_eq!(target.servers, ["http://production:1"]);
-        assert_eq!(target.token, Some(Token::Text("of production".into())));
+        assert_eq!(
+            target.token,
+            Some(TokenSource::Text("of production".into()))
+        );
 
         client.flags.profile = true;
-        let target = Target::of(&client).expect("read");
+        let target = ConnectionSettings::load(&client).expect("read");
         assert_eq!(target.servers, ["https://a:9897", "https://b:9897"]);
         let file = dir.path().join("prod.token");
-        assert_eq!(target.token, Some(Token::File(file)));
+        assert_eq!(target.token, Some(TokenSource::File(file)));
 
         client.flags.server = true;
         client.flags.token_file = true;
         client.token_file = Some("mine".into());
-        let target = Target::of(&client).expect("read");
+        let target = ConnectionSettings::load(&client).expect("read");
         assert_eq!(target.servers, ["http://production:1"]);
-        assert_eq!(target.token, Some(Token::File("mine".into())));
+        assert_eq!(target.token, Some(TokenSource::File("mine".into())));
     }
 
     #[test]
     fn a_profile_that_is_not_there_and_a_file_that_is_wrong_are_named() {
         let (_dir, client) = options(Some("prdo"), &[]);
-        let text = Target::of(&client).expect_err("unknown").to_string();
+        let text = ConnectionSettings::load(&client)
+            .expect_err("unknown")
+            .to_string();
         assert!(text.contains("did you mean prod?"), "{text}");
         let (_dir, client) = options(None, &[]);
         let path = client.config.clone().expect("named");
         std::fs::write(&path, "profils: {}").expect("written");
-        let text = format!("{:#}", Target::of(&client).expect_err("wrong"));
+        let text = format!(
+            "{:#}",
+            ConnectionSettings::load(&client).expect_err("wrong")
+        );
         assert!(
             text.contains("profils") && text.contains("config.yml"),
             "{text}"

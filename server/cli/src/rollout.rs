@@ -1,10 +1,10 @@
 //! `rollout …`: how far changes are, and what people do to a staged one.
 
 mod by_node;
+pub mod describe;
+mod details;
 pub mod follow;
-mod shown;
 mod start;
-pub mod words;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
@@ -13,39 +13,39 @@ use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    configuration::with_fleets,
-    fleets::{flag, path},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    configuration::with_fleet_hint,
+    fleets::{fleet_flag, fleet_path},
     members,
-    refused::Refused,
-    tables::word,
-    watch::Watch,
+    response_error::ApiResponseError,
+    tables::variant_name,
+    watch::WatchArgs,
 };
-pub use by_node::RolloutOf;
-pub use follow::{Patience, Wait};
-use follow::{conclude, follow, verdict};
-pub use start::{Start, begin, is_attended, outlook};
+pub use by_node::RolloutProgressArgs;
+pub use follow::{WaitArgs, WaitDeadline};
+use follow::{follow, print_verdict, verdict};
+pub use start::{StartRolloutArgs, format_plan, is_attended, start_without_version};
 
 /// As many as a fleet keeps.
-const LISTED: u32 = 50;
+const MAX_LISTED_ROLLOUTS: u32 = 50;
 
 #[derive(Subcommand)]
-pub enum Rollouts {
+pub enum RolloutCommand {
     /// A fleet's staged rollouts, newest first
     List {
         /// Fleet to use
         #[arg(long, default_value = "default")]
         fleet: String,
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Everything about one staged rollout: rules, batches, nodes, and new against old
     Show {
         #[command(flatten)]
-        which: Which,
+        which: RolloutSelector,
         #[command(flatten)]
-        watch: Watch,
+        watch: WatchArgs,
     },
     /// Follow a staged rollout to its end
     ///
@@ -53,40 +53,40 @@ pub enum Rollouts {
     /// over, and 5 when another publication takes its place. A pause and an approval are waited for.
     Watch {
         #[command(flatten)]
-        which: Which,
+        which: RolloutSelector,
         /// Stop waiting after this time, for example 30m; the rollout goes on [default: no limit]
         #[arg(long, value_name = "TIME", value_parser = parse_duration)]
         timeout: Option<u64>,
     },
     /// Switch no further node until `rollout resume`
-    Pause(Which),
+    Pause(RolloutSelector),
     /// Go on after a pause or a halt, accepting the finding that caused it
-    Resume(Act),
+    Resume(RolloutActionArgs),
     /// Go on after the canary, or without waiting for more requests
-    Approve(Act),
+    Approve(RolloutActionArgs),
     /// Return the switched nodes to what they had; also in the hour after a rollout is complete
     ///
     /// With --wait it exits with 0 once they are back, since that is what was asked for.
-    Abort(Act),
+    Abort(RolloutActionArgs),
     /// Allow content that failed again, and roll it out anew if it is the newest version
     ///
     /// The flags override those of the failed rollout.
-    Retry(Box<Retry>),
+    Retry(Box<RetryRolloutArgs>),
 }
 
 #[derive(clap::Args)]
-pub struct Retry {
+pub struct RetryRolloutArgs {
     #[command(flatten)]
-    act: Act,
+    act: RolloutActionArgs,
     /// The finding that stopped it is intended, and does not stop it again
     #[arg(long)]
     accept: bool,
     #[command(flatten)]
-    start: Start,
+    start: StartRolloutArgs,
 }
 
 #[derive(clap::Args)]
-pub struct Which {
+pub struct RolloutSelector {
     /// Number of the rollout, as in `rollout list` [default: the fleet's newest]
     id: Option<u64>,
     /// Fleet to use
@@ -95,26 +95,29 @@ pub struct Which {
 }
 
 #[derive(clap::Args)]
-pub struct Act {
+pub struct RolloutActionArgs {
     #[command(flatten)]
-    which: Which,
+    which: RolloutSelector,
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitArgs,
 }
 
-impl Rollouts {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let (fleet, done) = match &self {
+impl RolloutCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let (fleet, result) = match &self {
             Self::List { fleet, watch } => {
                 let list = || async {
-                    let list = newest(client, fleet, LISTED).await?;
-                    output.text(&list, |list| shown::list(fleet, list))
+                    let list = fetch_newest(client, fleet, MAX_LISTED_ROLLOUTS).await?;
+                    output.render(&list, |list| details::list(fleet, list))
                 };
                 (fleet, watch.show(output, list).await)
             }
             Self::Show { which, watch } => {
                 let show = || async {
-                    output.text(&find(client, &which.fleet, which.id).await?, shown::whole)
+                    output.render(
+                        &find(client, &which.fleet, which.id).await?,
+                        details::format_rollout,
+                    )
                 };
                 (&which.fleet, watch.show(output, show).await)
             }
@@ -122,110 +125,118 @@ impl Rollouts {
                 (&which.fleet, which.watch(client, *timeout, output).await)
             }
             Self::Pause(which) => {
-                let done = which.act(client, Action::Pause, &[], None, output).await;
-                (&which.fleet, done)
+                let result = which
+                    .perform(client, Action::Pause, &[], None, output)
+                    .await;
+                (&which.fleet, result)
             }
             Self::Resume(act) => act.run(client, Action::Resume, output).await,
             Self::Approve(act) => act.run(client, Action::Approve, output).await,
             Self::Abort(act) => act.run(client, Action::Abort, output).await,
             Self::Retry(retry) => (&retry.act.which.fleet, retry.run(client, output).await),
         };
-        explained(client, fleet, done).await
+        explain_error(client, fleet, result).await
     }
 }
 
-impl Retry {
-    async fn run(&self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let Act { which, wait } = &self.act;
+impl RetryRolloutArgs {
+    async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let RolloutActionArgs { which, wait } = &self.act;
         if self.accept || self.start.has_flags() {
-            crate::policy::require_judge(&crate::policy::of(client, &which.fleet).await?)?;
+            crate::policy::require_judge_support(
+                &crate::policy::fetch(client, &which.fleet).await?,
+            )?;
         }
         let mut parameters = self.start.prepare(client, &which.fleet).await?;
         parameters.extend(self.accept.then(|| "accept=true".to_owned()));
         which
-            .act(client, Action::Retry, &parameters, Some(*wait), output)
+            .perform(client, Action::Retry, &parameters, Some(*wait), output)
             .await
     }
 }
 
-impl Act {
+impl RolloutActionArgs {
     /// The fleet, and how it went.
     async fn run(
         &self,
         client: &ApiClient,
         action: Action,
-        output: Output,
+        output: OutputFormat,
     ) -> (&String, anyhow::Result<()>) {
         // A person's abort bars the content, and a pipeline's does not.
         let parameters = Vec::from_iter(is_attended().then(|| "attended=true".to_owned()));
-        let done = self
+        let result = self
             .which
-            .act(client, action, &parameters, Some(self.wait), output);
-        (&self.which.fleet, done.await)
+            .perform(client, action, &parameters, Some(self.wait), output);
+        (&self.which.fleet, result.await)
     }
 }
 
-impl Which {
+impl RolloutSelector {
     /// For programs the rollout, however it ends.
     async fn watch(
         &self,
         client: &ApiClient,
-        limit_s: Option<u64>,
-        output: Output,
+        timeout_s: Option<u64>,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let patience = Patience::from_now(limit_s);
+        let deadline = WaitDeadline::from_now(timeout_s);
         let id = id_or_newest(client, &self.fleet, self.id).await?;
-        let last = follow(client, (&self.fleet, id), patience, output).await?;
+        let last = follow(client, (&self.fleet, id), deadline, output).await?;
         if self.id.is_none()
-            && output == Output::Table
+            && output == OutputFormat::Table
             && last.summary.phase != api::RolloutPhase::Superseded
-            && let Ok(fleet) = members::fleet(client, &self.fleet).await
+            && let Ok(fleet) = members::find_fleet(client, &self.fleet).await
             && let (None, Some(newest)) = (&fleet.rollout, fleet.version)
         {
-            let flag = flag(&self.fleet);
+            let flag = fleet_flag(&self.fleet);
             print_stderr!(
                 "note: v{newest} went to all nodes at once after this rollout; `config wait{flag}` follows it"
             );
         }
-        if output != Output::Table {
+        if output != OutputFormat::Table {
             output.print(&last, |_| String::new())?;
         }
-        conclude(verdict(&last.summary, patience), output)
+        print_verdict(verdict(&last.summary, deadline), output)
     }
 
-    async fn act(
+    async fn perform(
         &self,
         client: &ApiClient,
         action: Action,
         parameters: &[String],
-        wait: Option<Wait>,
-        output: Output,
+        wait: Option<WaitArgs>,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
         let fleet = self.fleet.as_str();
         let id = id_or_newest(client, fleet, self.id).await?;
-        let mut path = path(fleet, &format!("/rollouts/{id}/{}", word(action)));
+        let mut path = fleet_path(fleet, &format!("/rollouts/{id}/{}", variant_name(action)));
         if !parameters.is_empty() {
             path = format!("{path}?{}", parameters.join("&"));
         }
-        let after = client.ask(Ask::post(path, &serde_json::json!({}))).await?;
-        let after: api::RolloutSummary = serde_json::from_slice(&after)?;
+        let updated = client
+            .request(ApiRequest::post(path, &serde_json::json!({})))
+            .await?;
+        let updated: api::RolloutSummary = serde_json::from_slice(&updated)?;
         // A retry of older content begins nothing, so there is nothing to wait for.
-        let moves = action != Action::Retry || after.id != id;
-        let patience = wait.filter(|_| moves).and_then(Wait::patience);
-        output.print(&after, |after| done(action, id, after, patience.is_some()))?;
-        let Some(patience) = patience else {
+        let can_wait = action != Action::Retry || updated.id != id;
+        let deadline = wait.filter(|_| can_wait).and_then(WaitArgs::deadline);
+        output.print(&updated, |updated| {
+            format_action_result(action, id, updated, deadline.is_some())
+        })?;
+        let Some(deadline) = deadline else {
             return Ok(());
         };
-        let last = follow(client, (fleet, after.id), patience, output).await?;
-        let ended = match (action, last.summary.phase) {
+        let last = follow(client, (fleet, updated.id), deadline, output).await?;
+        let outcome = match (action, last.summary.phase) {
             (Action::Abort, api::RolloutPhase::RolledBack)
                 if last.summary.unconfirmed_nodes.is_empty() =>
             {
-                Ok(words::line(&last.summary))
+                Ok(describe::status_line(&last.summary))
             }
-            _ => verdict(&last.summary, patience),
+            _ => verdict(&last.summary, deadline),
         };
-        conclude(ended, output)
+        print_verdict(outcome, output)
     }
 }
 
@@ -234,20 +245,27 @@ pub async fn abort_and_wait(
     client: &ApiClient,
     fleet: &str,
     id: u64,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<String> {
-    let path = path(fleet, &format!("/rollouts/{id}/abort"));
-    client.ask(Ask::post(path, &serde_json::json!({}))).await?;
-    let last = follow(client, (fleet, id), Patience::from_now(None), output).await?;
-    Ok(words::line(&last.summary))
+    let path = fleet_path(fleet, &format!("/rollouts/{id}/abort"));
+    client
+        .request(ApiRequest::post(path, &serde_json::json!({})))
+        .await?;
+    let last = follow(client, (fleet, id), WaitDeadline::from_now(None), output).await?;
+    Ok(describe::status_line(&last.summary))
 }
 
 /// What an action on rollout `id` did, and what comes next for who does not wait.
-fn done(action: Action, id: u64, after: &api::RolloutSummary, waits: bool) -> String {
-    let name = words::name(after);
+fn format_action_result(
+    action: Action,
+    id: u64,
+    updated: &api::RolloutSummary,
+    waits: bool,
+) -> String {
+    let name = describe::name(updated);
     let text = match action {
-        Action::Pause => return words::with_advice(format!("paused {name}"), after),
-        Action::Retry if after.id == id => {
+        Action::Pause => return describe::with_advice(format!("paused {name}"), updated),
+        Action::Retry if updated.id == id => {
             return format!("the content of {name} may be published again; no rollout began");
         }
         Action::Retry => format!("{name} begins, as a retry of rollout {id}"),
@@ -257,12 +275,19 @@ fn done(action: Action, id: u64, after: &api::RolloutSummary, waits: bool) -> St
     };
     match waits {
         true => text,
-        false => format!("{text}; follow it with {}", words::command("watch", after)),
+        false => format!(
+            "{text}; follow it with {}",
+            describe::suggested_command("watch", updated)
+        ),
     }
 }
 
-async fn newest(client: &ApiClient, fleet: &str, limit: u32) -> anyhow::Result<api::RolloutList> {
-    let path = path(fleet, &format!("/rollouts?limit={limit}"));
+async fn fetch_newest(
+    client: &ApiClient,
+    fleet: &str,
+    limit: u32,
+) -> anyhow::Result<api::RolloutList> {
+    let path = fleet_path(fleet, &format!("/rollouts?limit={limit}"));
     client.get(&path).await
 }
 
@@ -270,9 +295,9 @@ async fn id_or_newest(client: &ApiClient, fleet: &str, id: Option<u64>) -> anyho
     if let Some(id) = id {
         return Ok(id);
     }
-    let list = newest(client, fleet, 1).await?;
+    let list = fetch_newest(client, fleet, 1).await?;
     let id = list.rollouts.first().map(|it| it.id);
-    id.with_context(|| shown::none_yet(fleet))
+    id.with_context(|| details::no_rollouts_message(fleet))
 }
 
 /// Without an id the fleet's newest.
@@ -282,42 +307,46 @@ pub async fn find(
     id: Option<u64>,
 ) -> anyhow::Result<api::StagedRollout> {
     let id = id_or_newest(client, fleet, id).await?;
-    client.get(&path(fleet, &format!("/rollouts/{id}"))).await
+    client
+        .get(&fleet_path(fleet, &format!("/rollouts/{id}")))
+        .await
 }
 
 /// Says so where the manager is too old for staged rollouts, or has no such fleet.
-pub async fn explained<T>(
+pub async fn explain_error<T>(
     client: &ApiClient,
     fleet: &str,
-    done: anyhow::Result<T>,
+    result: anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    match done {
+    match result {
         Err(error) if is_unknown_route(&error) => bail!(
             "this manager is too old for staged rollouts, so nothing was changed: upgrade every manager, then run `feature-level raise`"
         ),
-        Err(error) => Err(with_fleets(client, error, fleet).await),
-        done => done,
+        Err(error) => Err(with_fleet_hint(client, error, fleet).await),
+        result => result,
     }
 }
 
 /// A rollout that does not exist is a problem of the same type, so the words tell them apart.
 fn is_unknown_route(error: &anyhow::Error) -> bool {
-    let refused = error.downcast_ref::<Refused>();
-    refused.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))
+    let api_error = error.downcast_ref::<ApiResponseError>();
+    api_error.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made::summary;
+    use crate::test_support::summary;
 
     #[test]
     fn a_retry_says_whether_it_began_a_rollout() {
-        let after = summary(api::RolloutPhase::Pending, &[]);
+        let updated = summary(api::RolloutPhase::Pending, &[]);
         assert_eq!(
-            done(Action::Retry, 6, &after, false),
+            format_action_result(Action::Retry, 6, &updated, false),
             "rollout 7 (v2) begins, as a retry of rollout 6; follow it with `rollout watch 7 --fleet edge`"
         );
-        assert!(done(Action::Retry, 7, &after, false).ends_with("no rollout began"));
+        assert!(
+            format_action_result(Action::Retry, 7, &updated, false).ends_with("no rollout began")
+        );
     }
 }

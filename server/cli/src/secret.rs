@@ -3,19 +3,19 @@ use http::Method;
 use krakend_api as api;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
     commands::print,
     tables::plural,
-    watch::Watch,
+    watch::WatchArgs,
 };
 
 const PATH: &str = "/v1/secret";
 
 #[derive(Subcommand)]
-pub enum Secret {
+pub enum GroupSecretCommand {
     /// Who holds and uses which secret, who still needs the old one, and what to do next
-    Status(Watch),
+    Status(WatchArgs),
     /// Switch to the newest secret; fails until every voter has it
     Rotate {
         /// Name of another secret that all managers hold, see `secret status` [default: the first in the answering manager's file]
@@ -24,30 +24,32 @@ pub enum Secret {
     },
 }
 
-impl Secret {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl GroupSecretCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let to = match self {
-            Self::Status(watch) => return watch.show_path(client, PATH, output, table).await,
+            Self::Status(watch) => {
+                return watch.show_path(client, PATH, output, format_status).await;
+            }
             Self::Rotate { to } => to,
         };
-        let ask = Ask {
+        let request = ApiRequest {
             method: Method::POST,
             path: format!("{PATH}/rotate"),
             headers: vec![("idempotency-key", uuid::Uuid::new_v4().to_string())],
             body: serde_json::to_vec(&serde_json::json!({ "to": to }))?,
-            ..Ask::default()
+            ..ApiRequest::default()
         };
-        let done: serde_json::Value = serde_json::from_slice(&client.ask(ask).await?)?;
-        print(&done, output, |done| {
+        let response: serde_json::Value = serde_json::from_slice(&client.request(request).await?)?;
+        print(&response, output, |response| {
             format!(
                 "the group uses the secret {}; `secret status` says when the old one can go",
-                done["in_use"].as_str().unwrap_or_default()
+                response["in_use"].as_str().unwrap_or_default()
             )
         })
     }
 }
 
-fn table(status: &api::SecretStatus) -> String {
+fn format_status(status: &api::SecretStatus) -> String {
     let since = status.since.as_deref();
     let since = since.map_or(String::new(), |since| format!(" since {since}"));
     let mut lines = vec![format!("The group uses {}{since}", status.in_use)];

@@ -6,24 +6,24 @@ use krakend_api as api;
 use serde::Serialize;
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    members::{STALE, all_fleets},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    members::{STALE_READ, all_fleets},
     nodes,
-    output::{DEGRADED, Ended},
-    rollout::words,
-    table::{Paint, has_colours, painted},
-    tables::{plural, word},
-    watch::Watch,
+    output::{EXIT_DEGRADED, ExitCodeError},
+    rollout::describe,
+    table::{HighlightColour, has_colours, highlighted},
+    tables::{plural, variant_name},
+    watch::WatchArgs,
 };
 
-const STATUS: &str = "/v1/status?consistency=stale";
+const STATUS_PATH: &str = "/v1/status?consistency=stale";
 /// For a manager that may know more than the one that answered.
-const SECOND_OPINION_WITHIN: Duration = Duration::from_secs(3);
+const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How far a fleet's living nodes are with its newest version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Rollout {
+pub struct VersionProgress {
     pub fleet: String,
     pub version: Option<u64>,
     pub nodes: u32,
@@ -33,15 +33,15 @@ pub struct Rollout {
 
 /// The same with its staged rollout.
 #[derive(Serialize)]
-struct Standing {
+struct FleetRolloutStatus {
     #[serde(flatten)]
-    rollout: Rollout,
+    rollout: VersionProgress,
     staged: Option<api::RolloutSummary>,
 }
 
 /// How far the manager is behind the leader that is furthest behind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Lag {
+struct ReplicationLag {
     manager: String,
     entries: u64,
     ms: Option<u64>,
@@ -49,7 +49,7 @@ struct Lag {
 
 /// The whole answer.
 #[derive(Serialize)]
-struct Summary {
+struct StatusSummary {
     healthy: bool,
     /// Why not.
     problems: Vec<String>,
@@ -57,86 +57,90 @@ struct Summary {
     status: api::GroupStatus,
     nodes_draining: u32,
     /// Absent where no leader says it, or nobody follows.
-    furthest_behind: Option<Lag>,
+    furthest_behind: Option<ReplicationLag>,
     commit_p99_ms: Option<f64>,
     entries_per_s: Option<f64>,
-    rollouts: Vec<Standing>,
+    rollouts: Vec<FleetRolloutStatus>,
     license: api::License,
     /// The level that `feature-level raise` would give, when all managers support a higher one than the group uses.
     feature_level_due: Option<u32>,
 }
 
-pub async fn run(client: &ApiClient, watch: Watch, output: Output) -> anyhow::Result<()> {
+pub async fn run(client: &ApiClient, watch: WatchArgs, output: OutputFormat) -> anyhow::Result<()> {
     if watch.watch.is_some() {
         return watch
             .show(output, || async {
-                let summary = ask(client).await?;
-                output.text(&summary, shown)
+                let summary = fetch_summary(client).await?;
+                output.render(&summary, format_summary)
             })
             .await;
     }
-    let summary = ask(client).await?;
-    output.print(&summary, shown)?;
+    let summary = fetch_summary(client).await?;
+    output.print(&summary, format_summary)?;
     match summary.healthy {
         true => Ok(()),
-        false => Err(Ended::with(DEGRADED, "")),
+        false => Err(ExitCodeError::with_code(EXIT_DEGRADED, "")),
     }
 }
 
 /// From a manager that knows a leader, else from whichever answers: one that is cut off or was removed sees a group that is down.
-async fn ask(client: &ApiClient) -> anyhow::Result<Summary> {
-    let status: api::GroupStatus = client.get(STATUS).await?;
+async fn fetch_summary(client: &ApiClient) -> anyhow::Result<StatusSummary> {
+    let status: api::GroupStatus = client.get(STATUS_PATH).await?;
     if status.leader_id.is_none()
         && client.servers().len() > 1
-        && let Some((informed, status)) = with_leader(client).await
+        && let Some((manager, status)) = find_manager_with_leader(client).await
     {
-        return summary(&informed, status).await;
+        return build_summary(&manager, status).await;
     }
-    summary(client, status).await
+    build_summary(client, status).await
 }
 
-async fn summary(client: &ApiClient, status: api::GroupStatus) -> anyhow::Result<Summary> {
+async fn build_summary(
+    client: &ApiClient,
+    status: api::GroupStatus,
+) -> anyhow::Result<StatusSummary> {
     let license: api::License = client.get("/v1/license?consistency=stale").await?;
-    let fleets = all_fleets(client, STALE).await?;
-    let nodes = nodes::all_stale(client).await?;
+    let fleets = all_fleets(client, STALE_READ).await?;
+    let nodes = nodes::fetch_all_stale(client).await?;
     let managers: api::ManagerList = client.get("/v1/managers?consistency=stale").await?;
     // A manager of an earlier version has none.
-    let measured = client.get("/v1/measurements?consistency=stale").await;
-    let measured: Option<api::Measurements> = measured.ok();
-    let rollouts = fleets.fleets.iter().map(|it| Standing {
-        rollout: rollout(it, &nodes),
+    let measurements = client.get("/v1/measurements?consistency=stale").await;
+    let measurements: Option<api::Measurements> = measurements.ok();
+    let rollouts = fleets.fleets.iter().map(|it| FleetRolloutStatus {
+        rollout: version_progress(it, &nodes),
         staged: it.rollout.clone(),
     });
     let rollouts: Vec<_> = rollouts.collect();
     let problems = problems(&status, &license, &refusals(&nodes));
     let draining = nodes
         .iter()
-        .filter(|it| lives(it) && it.draining_since.is_some());
+        .filter(|it| is_live(it) && it.draining_since.is_some());
     let levels = client.get("/v1/feature-level?consistency=stale").await;
-    Ok(Summary {
-        feature_level_due: levels.ok().as_ref().and_then(due_level),
+    Ok(StatusSummary {
+        feature_level_due: levels.ok().as_ref().and_then(available_level),
         healthy: problems.is_empty(),
         problems,
         status,
         nodes_draining: draining.count() as u32,
         furthest_behind: furthest_behind(&managers.managers),
-        commit_p99_ms: measured.as_ref().and_then(|it| it.commit_p99_ms),
-        entries_per_s: measured.as_ref().and_then(|it| it.entries_per_s),
+        commit_p99_ms: measurements.as_ref().and_then(|it| it.commit_p99_ms),
+        entries_per_s: measurements.as_ref().and_then(|it| it.entries_per_s),
         rollouts,
         license,
     })
 }
 
-async fn with_leader(client: &ApiClient) -> Option<(ApiClient, api::GroupStatus)> {
+async fn find_manager_with_leader(client: &ApiClient) -> Option<(ApiClient, api::GroupStatus)> {
     for server in client.servers() {
-        let manager = client.only(server);
-        let ask = Ask {
-            path: STATUS.into(),
-            within: SECOND_OPINION_WITHIN,
-            ..Ask::default()
+        let manager = client.pinned_to(server);
+        let request = ApiRequest {
+            path: STATUS_PATH.into(),
+            timeout: LEADER_PROBE_TIMEOUT,
+            ..ApiRequest::default()
         };
-        let told = manager.ask(ask).await.ok();
-        let status = told.and_then(|body| serde_json::from_slice::<api::GroupStatus>(&body).ok());
+        let response = manager.request(request).await.ok();
+        let status =
+            response.and_then(|body| serde_json::from_slice::<api::GroupStatus>(&body).ok());
         if let Some(status) = status.filter(|it| it.leader_id.is_some()) {
             return Some((manager, status));
         }
@@ -144,12 +148,12 @@ async fn with_leader(client: &ApiClient) -> Option<(ApiClient, api::GroupStatus)
     None
 }
 
-fn furthest_behind(managers: &[api::Manager]) -> Option<Lag> {
+fn furthest_behind(managers: &[api::Manager]) -> Option<ReplicationLag> {
     let followers = managers
         .iter()
         .filter(|it| it.role != api::ManagerRole::Leader);
     let lags = followers.filter_map(|it| {
-        Some(Lag {
+        Some(ReplicationLag {
             manager: it.name.clone(),
             entries: it.behind?,
             ms: it.lag_ms,
@@ -158,14 +162,14 @@ fn furthest_behind(managers: &[api::Manager]) -> Option<Lag> {
     lags.max_by_key(|it| (it.entries, it.ms))
 }
 
-fn lives(node: &api::Node) -> bool {
+fn is_live(node: &api::Node) -> bool {
     matches!(
         node.state,
         api::NodeState::Active | api::NodeState::Unreachable
     )
 }
 
-pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
+pub fn version_progress(fleet: &api::Fleet, nodes: &[api::Node]) -> VersionProgress {
     // After a restart of the fleet, its newest version may still be one that failed.
     let is_settled =
         (fleet.rollout.as_ref()).is_some_and(|it| it.phase == api::RolloutPhase::Complete);
@@ -173,30 +177,33 @@ pub fn rollout(fleet: &api::Fleet, nodes: &[api::Node]) -> Rollout {
         .completed_version
         .filter(|_| is_settled)
         .or(fleet.version);
-    let mut rollout = Rollout {
+    let mut progress = VersionProgress {
         fleet: fleet.name.clone(),
         version,
-        ..Rollout::default()
+        ..VersionProgress::default()
     };
     for node in nodes
         .iter()
-        .filter(|it| it.fleet == fleet.name && lives(it))
+        .filter(|it| it.fleet == fleet.name && is_live(it))
     {
-        rollout.nodes += 1;
+        progress.nodes += 1;
         // A higher number than the fleet's newest is of another group, whose data was lost.
         if version.is_some() && (version..=fleet.version).contains(&node.applied_version) {
-            rollout.applied += 1;
+            progress.applied += 1;
         } else if node.refusal.is_some() && node.desired_version == version {
-            rollout.refused += 1;
+            progress.refused += 1;
         }
     }
-    rollout
+    progress
 }
 
 /// Each node is measured by its own desired version, which during and after a staged rollout need not be the newest.
 fn refusals(nodes: &[api::Node]) -> Vec<String> {
     let mut refusing = BTreeMap::<_, u32>::new();
-    for node in nodes.iter().filter(|it| lives(it) && it.refusal.is_some()) {
+    for node in nodes
+        .iter()
+        .filter(|it| is_live(it) && it.refusal.is_some())
+    {
         if let Some(version) = node
             .desired_version
             .filter(|it| node.applied_version != Some(*it))
@@ -204,17 +211,17 @@ fn refusals(nodes: &[api::Node]) -> Vec<String> {
             *refusing.entry((&node.fleet, version)).or_default() += 1;
         }
     }
-    let told = refusing.into_iter().map(|((fleet, version), count)| {
+    let messages = refusing.into_iter().map(|((fleet, version), count)| {
         let verb = if count == 1 { "refuses" } else { "refuse" };
         format!("{} of {fleet} {verb} v{version}", plural(count, "node"))
     });
-    told.collect()
+    messages.collect()
 }
 
 fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[String]) -> Vec<String> {
     let mut problems = Vec::new();
-    let mut add = |wrong: bool, text: String| {
-        if wrong {
+    let mut add = |is_problem: bool, text: String| {
+        if is_problem {
             problems.push(text);
         }
     };
@@ -222,14 +229,14 @@ fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[Strin
         status.leader_id.is_none(),
         "there is no leader, so nothing can be written; nodes keep serving".into(),
     );
-    let silent = status.voters.saturating_sub(status.reachable_voters);
+    let unreachable = status.voters.saturating_sub(status.reachable_voters);
     add(
-        silent > 0 && status.leader_id.is_some(),
+        unreachable > 0 && status.leader_id.is_some(),
         format!(
             "{} of {} {} not answer",
-            plural(silent, "manager"),
+            plural(unreachable, "manager"),
             status.voters,
-            if silent == 1 { "does" } else { "do" }
+            if unreachable == 1 { "does" } else { "do" }
         ),
     );
     add(
@@ -243,8 +250,8 @@ fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[Strin
     for refusal in refusals {
         add(true, refusal.clone());
     }
-    let ended = license.subscriber.is_some() && license.state == api::LicenseState::Free;
-    add(ended, "the licence has expired".into());
+    let has_expired = license.subscriber.is_some() && license.state == api::LicenseState::Free;
+    add(has_expired, "the licence has expired".into());
     add(
         license.state == api::LicenseState::Grace,
         "the licence has expired and is in its grace period".into(),
@@ -264,19 +271,19 @@ fn problems(status: &api::GroupStatus, license: &api::License, refusals: &[Strin
     problems
 }
 
-fn due_level(levels: &api::FeatureLevel) -> Option<u32> {
+fn available_level(levels: &api::FeatureLevel) -> Option<u32> {
     let lowest = levels.managers.iter().map(|it| it.supported).min()??;
     (lowest > levels.level).then_some(lowest)
 }
 
-fn shown(summary: &Summary) -> String {
+fn format_summary(summary: &StatusSummary) -> String {
     let (status, license) = (&summary.status, &summary.license);
     let colours = has_colours();
     let verdict = match summary.healthy {
-        true => painted("healthy", Paint::Good, colours),
+        true => highlighted("healthy", HighlightColour::Good, colours),
         false => format!(
             "{}: {}",
-            painted("degraded", Paint::Bad, colours),
+            highlighted("degraded", HighlightColour::Bad, colours),
             summary.problems.join("; ")
         ),
     };
@@ -284,7 +291,7 @@ fn shown(summary: &Summary) -> String {
         Some(name) => format!("{name} leads, term {}", status.term),
         None => "no leader: no writes; nodes keep serving".into(),
     };
-    let lose = match status.can_lose {
+    let fault_tolerance = match status.can_lose {
         0 if status.reachable_voters < status.voters / 2 + 1 => "writes are blocked".into(),
         0 => "no manager can be lost".into(),
         n => format!("can lose {}", plural(n, "manager")),
@@ -292,7 +299,7 @@ fn shown(summary: &Summary) -> String {
     // Only a leader knows who answers.
     let managers = match status.leader_id {
         Some(_) => format!(
-            "{} of {} answer, {lose}",
+            "{} of {} answer, {fault_tolerance}",
             status.reachable_voters, status.voters
         ),
         None => format!(
@@ -307,7 +314,7 @@ fn shown(summary: &Summary) -> String {
     if summary.nodes_draining > 0 {
         nodes.push_str(&format!("; {} draining", summary.nodes_draining));
     }
-    let left = license
+    let days_left = license
         .days_left
         .map_or(String::new(), |days| format!(", {days} days left"));
     let mut lines = vec![
@@ -328,13 +335,13 @@ fn shown(summary: &Summary) -> String {
     if let Some(lag) = behind.filter(|lag| lag.entries > 0) {
         lines.insert(4, lag_line(lag));
     }
-    for (at, rollout) in summary.rollouts.iter().enumerate() {
-        let head = if at == 0 { "Rollout" } else { "" };
-        lines.push(format!("{head:<11}{}", standing_line(rollout)));
+    for (index, rollout) in summary.rollouts.iter().enumerate() {
+        let label = if index == 0 { "Rollout" } else { "" };
+        lines.push(format!("{label:<11}{}", fleet_status_line(rollout)));
     }
     lines.push(format!(
-        "Licence    {}, {} of {} seats in use{left}",
-        word(license.state),
+        "Licence    {}, {} of {} seats in use{days_left}",
+        variant_name(license.state),
         license.seats_used,
         license.max_nodes
     ));
@@ -346,9 +353,9 @@ fn shown(summary: &Summary) -> String {
     if status.alarms.is_empty() {
         lines.push("Alarms     none".into());
     }
-    for (at, alarm) in status.alarms.iter().enumerate() {
-        let head = if at == 0 { "Alarms" } else { "" };
-        lines.push(format!("{head:<11}{}: {}", alarm.kind, alarm.message));
+    for (index, alarm) in status.alarms.iter().enumerate() {
+        let label = if index == 0 { "Alarms" } else { "" };
+        lines.push(format!("{label:<11}{}: {}", alarm.kind, alarm.message));
     }
     if let Some(backup) = &status.last_backup {
         lines.push(format!(
@@ -364,39 +371,42 @@ fn shown(summary: &Summary) -> String {
 }
 
 /// Of a staged rollout that runs, waits or failed its own sentence: nodes without the newest version are then not pending.
-fn standing_line(standing: &Standing) -> String {
-    let is_news =
+fn fleet_status_line(status: &FleetRolloutStatus) -> String {
+    let is_noteworthy =
         |it: &&api::RolloutSummary| it.phase != api::RolloutPhase::Complete || it.reason.is_some();
-    match standing.staged.as_ref().filter(is_news) {
+    match status.staged.as_ref().filter(is_noteworthy) {
         Some(staged) => {
-            let line = words::line(staged).replace(['\n', '\r'], " ");
+            let line = describe::status_line(staged).replace(['\n', '\r'], " ");
             format!("{}: {line}", staged.fleet)
         }
-        None => rollout_line(&standing.rollout),
+        None => progress_line(&status.rollout),
     }
 }
 
-pub fn rollout_line(rollout: &Rollout) -> String {
-    let fleet = &rollout.fleet;
-    let Some(version) = rollout.version else {
-        return format!("{fleet}: no version yet, {}", plural(rollout.nodes, "node"));
+pub fn progress_line(progress: &VersionProgress) -> String {
+    let fleet = &progress.fleet;
+    let Some(version) = progress.version else {
+        return format!(
+            "{fleet}: no version yet, {}",
+            plural(progress.nodes, "node")
+        );
     };
-    let pending = rollout.nodes - rollout.applied - rollout.refused;
+    let pending = progress.nodes - progress.applied - progress.refused;
     let mut line = format!(
         "{fleet}: v{version} on {} of {}",
-        rollout.applied,
-        plural(rollout.nodes, "node")
+        progress.applied,
+        plural(progress.nodes, "node")
     );
     if pending > 0 {
         line.push_str(&format!(", {pending} pending"));
     }
-    if rollout.refused > 0 {
-        line.push_str(&format!(", {} refuse it", rollout.refused));
+    if progress.refused > 0 {
+        line.push_str(&format!(", {} refuse it", progress.refused));
     }
     line
 }
 
-fn lag_line(lag: &Lag) -> String {
+fn lag_line(lag: &ReplicationLag) -> String {
     let entries = match lag.entries {
         1 => "1 entry".into(),
         n => format!("{n} entries"),
@@ -409,7 +419,7 @@ fn lag_line(lag: &Lag) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     #[test]
     fn a_node_is_a_problem_only_where_it_refuses_its_own_desired_version() {
@@ -417,7 +427,7 @@ mod tests {
             applied_version: Some(applied),
             desired_version: Some(desired),
             refusal: Some("no".into()),
-            ..made::node("a", "a", "active")
+            ..test_support::node("a", "a", "active")
         };
         assert_eq!(refusals(&[node(1, 1), node(2, 2)]), [""; 0]);
         assert_eq!(
@@ -430,23 +440,23 @@ mod tests {
     }
 
     #[test]
-    fn a_staged_rollout_is_told_until_it_has_ended_well() {
-        let told = |phase| {
-            standing_line(&Standing {
-                rollout: Rollout {
+    fn a_staged_rollout_is_reported_until_it_has_succeeded() {
+        let line_for = |phase| {
+            fleet_status_line(&FleetRolloutStatus {
+                rollout: VersionProgress {
                     fleet: "edge".into(),
                     version: Some(2),
                     nodes: 3,
                     applied: 3,
                     refused: 0,
                 },
-                staged: Some(made::summary(phase, &[])),
+                staged: Some(test_support::summary(phase, &[])),
             })
         };
-        let failed = told(api::RolloutPhase::RolledBack);
+        let failed = line_for(api::RolloutPhase::RolledBack);
         assert_eq!(failed, "edge: rollout 7: its sentence");
         assert_eq!(
-            told(api::RolloutPhase::Complete),
+            line_for(api::RolloutPhase::Complete),
             "edge: v2 on 3 of 3 nodes"
         );
     }
@@ -482,7 +492,7 @@ mod tests {
                 name: String::new(),
                 supported,
             };
-            due_level(&api::FeatureLevel {
+            available_level(&api::FeatureLevel {
                 level: 11,
                 supported: 12,
                 managers: supported.map(manager).into(),

@@ -4,19 +4,19 @@ use std::fmt;
 use std::io::IsTerminal;
 
 /// Between two columns.
-const GAP: &str = "  ";
+const COLUMN_GAP: &str = "  ";
 /// A cut column keeps so much.
-const LEAST: usize = 8;
+const MIN_COLUMN_WIDTH: usize = 8;
 /// The last column is left out where it would keep less than this, since what is left of an id tells nothing,
-const USEFUL: usize = 12;
+const MIN_LAST_COLUMN_WIDTH: usize = 12;
 /// and those before it so much, which is a time.
-const KEPT: usize = 24;
+const RESERVED_COLUMN_WIDTH: usize = 24;
 /// Ends the head where columns are left out.
-const MORE: &str = " …";
+const OMITTED_COLUMNS_MARKER: &str = " …";
 
 /// How a cell stands out on a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Paint {
+pub enum HighlightColour {
     Good,
     Warning,
     Bad,
@@ -24,13 +24,13 @@ pub enum Paint {
 
 /// Whether standard output is a terminal that shall have colours (https://no-color.org).
 pub fn has_colours() -> bool {
-    let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-    std::io::stdout().is_terminal() && !set("NO_COLOR") && !dumb
+    std::io::stdout().is_terminal() && !is_set("NO_COLOR") && !dumb
 }
 
 /// Columns of standard output, when it is a terminal.
-fn width() -> Option<usize> {
+fn terminal_width() -> Option<usize> {
     if !std::io::stdout().is_terminal() {
         return None;
     }
@@ -38,91 +38,94 @@ fn width() -> Option<usize> {
 }
 
 /// The text in the colour of what it means.
-pub fn painted(text: &str, paint: Paint, colours: bool) -> String {
+pub fn highlighted(text: &str, highlight: HighlightColour, colours: bool) -> String {
     if !colours {
         return text.to_owned();
     }
-    let code = match paint {
-        Paint::Good => "32",
-        Paint::Warning => "33",
-        Paint::Bad => "31",
+    let code = match highlight {
+        HighlightColour::Good => "32",
+        HighlightColour::Warning => "33",
+        HighlightColour::Bad => "31",
     };
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
 /// One value.
 #[derive(Clone, Debug)]
-pub struct Cell {
+pub struct TableCell {
     text: String,
-    paint: Option<Paint>,
+    highlight: Option<HighlightColour>,
 }
 
-impl Cell {
-    pub fn painted(text: impl Into<String>, paint: Option<Paint>) -> Self {
+impl TableCell {
+    pub fn highlighted(text: impl Into<String>, highlight: Option<HighlightColour>) -> Self {
         Self {
             text: text.into(),
-            paint,
+            highlight,
         }
     }
 }
 
-impl<T: Into<String>> From<T> for Cell {
+impl<T: Into<String>> From<T> for TableCell {
     fn from(text: T) -> Self {
-        Self::painted(text, None)
+        Self::highlighted(text, None)
     }
 }
 
 /// Rows under a head.
-pub struct Table {
-    head: Vec<String>,
-    rows: Vec<Vec<Cell>>,
+pub struct TextTable {
+    header: Vec<String>,
+    rows: Vec<Vec<TableCell>>,
     width: Option<usize>,
     colours: bool,
 }
 
-impl Table {
-    pub fn new(head: &[&str]) -> Self {
+impl TextTable {
+    pub fn new(header: &[&str]) -> Self {
         Self {
-            head: head.iter().map(|title| title.to_uppercase()).collect(),
+            header: header.iter().map(|title| title.to_uppercase()).collect(),
             rows: Vec::new(),
-            width: width(),
+            width: terminal_width(),
             colours: has_colours(),
         }
     }
 
-    pub fn add_row<C: Into<Cell>>(&mut self, cells: impl IntoIterator<Item = C>) {
+    pub fn add_row<C: Into<TableCell>>(&mut self, cells: impl IntoIterator<Item = C>) {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
     /// Of the columns that have room. On a terminal the last ones go, then the widest give: json has all of it.
     fn widths(&self) -> Vec<usize> {
-        let mut widths: Vec<_> = self.head.iter().map(|title| length(title)).collect();
+        let mut widths: Vec<_> = self.header.iter().map(|title| char_count(title)).collect();
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(length(&cell.text));
+                *width = (*width).max(char_count(&cell.text));
             }
         }
         let Some(mut limit) = self.width else {
             return widths;
         };
-        let all = widths.len();
+        let column_count = widths.len();
         while let [others @ .., last] = widths.as_slice()
             && others.len() > 1
         {
-            let before: usize = others.iter().map(|it| (*it).min(KEPT) + GAP.len()).sum();
-            if before + (*last).min(USEFUL) <= limit {
+            let before: usize = others
+                .iter()
+                .map(|it| (*it).min(RESERVED_COLUMN_WIDTH) + COLUMN_GAP.len())
+                .sum();
+            if before + (*last).min(MIN_LAST_COLUMN_WIDTH) <= limit {
                 break;
             }
-            if widths.len() == all {
-                limit = limit.saturating_sub(length(MORE));
+            if widths.len() == column_count {
+                limit = limit.saturating_sub(char_count(OMITTED_COLUMNS_MARKER));
             }
             widths.pop();
         }
-        let gaps = GAP.len() * widths.len().saturating_sub(1);
+        let gaps = COLUMN_GAP.len() * widths.len().saturating_sub(1);
         while widths.iter().sum::<usize>() + gaps > limit {
             let widest = widths.iter_mut().max_by_key(|width| **width);
             match widest {
-                Some(width) if *width > LEAST => *width -= 1,
+                Some(width) if *width > MIN_COLUMN_WIDTH => *width -= 1,
                 _ => break,
             }
         }
@@ -130,43 +133,43 @@ impl Table {
     }
 }
 
-fn length(text: &str) -> usize {
+fn char_count(text: &str) -> usize {
     text.chars().count()
 }
 
 /// At most `width` characters, with a mark where something is missing.
-fn cut(text: &str, width: usize) -> String {
-    if length(text) <= width {
+fn truncate(text: &str, width: usize) -> String {
+    if char_count(text) <= width {
         return text.to_owned();
     }
-    let kept: String = text.chars().take(width.saturating_sub(1)).collect();
-    format!("{kept}…")
+    let prefix: String = text.chars().take(width.saturating_sub(1)).collect();
+    format!("{prefix}…")
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TextTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let widths = self.widths();
-        let head: Vec<Cell> = self.head.iter().map(|it| it.as_str().into()).collect();
-        for (at, row) in std::iter::once(&head).chain(&self.rows).enumerate() {
-            if at > 0 {
+        let header: Vec<TableCell> = self.header.iter().map(|it| it.as_str().into()).collect();
+        for (index, row) in std::iter::once(&header).chain(&self.rows).enumerate() {
+            if index > 0 {
                 writeln!(f)?;
             }
             let last = widths.len().saturating_sub(1);
             for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
                 // A line of a log or a message may hold others.
-                let text = cut(&cell.text.replace(['\n', '\r'], " "), *width);
+                let text = truncate(&cell.text.replace(['\n', '\r'], " "), *width);
                 let pad = match column == last {
                     true => 0,
-                    false => width - length(&text) + GAP.len(),
+                    false => width - char_count(&text) + COLUMN_GAP.len(),
                 };
-                match cell.paint {
-                    Some(paint) => f.write_str(&painted(&text, paint, self.colours))?,
+                match cell.highlight {
+                    Some(highlight) => f.write_str(&highlighted(&text, highlight, self.colours))?,
                     None => f.write_str(&text)?,
                 }
                 write!(f, "{:pad$}", "")?;
             }
-            if at == 0 && widths.len() < row.len() {
-                f.write_str(MORE)?;
+            if index == 0 && widths.len() < row.len() {
+                f.write_str(OMITTED_COLUMNS_MARKER)?;
             }
         }
         Ok(())
@@ -178,10 +181,14 @@ mod tests {
     use super::*;
 
     fn table(width: Option<usize>, colours: bool) -> String {
-        let mut table = Table::new(&["name", "state", "address"]);
+        let mut table = TextTable::new(&["name", "state", "address"]);
         (table.width, table.colours) = (width, colours);
-        let good = Cell::painted("active", Some(Paint::Good));
-        table.add_row([Cell::from("nöde-1"), good, "192.168.100.100:8080".into()]);
+        let good = TableCell::highlighted("active", Some(HighlightColour::Good));
+        table.add_row([
+            TableCell::from("nöde-1"),
+            good,
+            "192.168.100.100:8080".into(),
+        ]);
         table.add_row(["n", "down", "-"]);
         table.to_string()
     }
@@ -200,16 +207,16 @@ mod tests {
         assert!(text.contains("192.168.100…"), "{text}");
         assert!(text.contains("\x1b[32mactive\x1b[0m  "), "{text}");
         let plain = text.replace("\x1b[32m", "").replace("\x1b[0m", "");
-        assert!(plain.lines().all(|line| length(line) <= 28), "{plain}");
+        assert!(plain.lines().all(|line| char_count(line) <= 28), "{plain}");
     }
 
     #[test]
-    fn columns_that_would_tell_nothing_are_left_out_and_the_head_says_so() {
+    fn columns_too_narrow_to_be_useful_are_dropped_and_the_header_marks_it() {
         assert_eq!(
             table(Some(24), false),
             "NAME    STATE …\nnöde-1  active\nn       down"
         );
-        let mut wide = Table::new(&["endpoint", "calls"]);
+        let mut wide = TextTable::new(&["endpoint", "calls"]);
         wide.width = Some(30);
         wide.add_row(["/a/very/long/path/that/goes/on/and/on", "1"]);
         assert!(wide.to_string().ends_with("…  1"), "{wide}");

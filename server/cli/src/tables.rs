@@ -1,21 +1,21 @@
 use krakend_api as api;
 
-use super::{rollout::words::phase, table::Table};
+use super::{rollout::describe::phase, table::TextTable};
 
-pub fn table(head: &[&str]) -> Table {
-    Table::new(head)
+pub fn table(header: &[&str]) -> TextTable {
+    TextTable::new(header)
 }
 
 /// `1 node`, `2 nodes`.
-pub fn plural(count: u32, what: &str) -> String {
+pub fn plural(count: u32, noun: &str) -> String {
     match count {
-        1 => format!("1 {what}"),
-        n => format!("{n} {what}s"),
+        1 => format!("1 {noun}"),
+        n => format!("{n} {noun}s"),
     }
 }
 
 /// `1h30m`, as flags take it.
-pub fn span(seconds: u64) -> String {
+pub fn format_duration(seconds: u64) -> String {
     let parts = [
         (seconds / 3_600, 'h'),
         (seconds / 60 % 60, 'm'),
@@ -31,7 +31,7 @@ pub fn span(seconds: u64) -> String {
 }
 
 /// A line for each row, with the labels in a column.
-pub fn labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
+pub fn format_labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let lines = rows
         .into_iter()
         .map(|(name, text)| format!("{name:<12}{text}"));
@@ -61,7 +61,7 @@ fn finding(finding: &api::Finding) -> String {
     )
 }
 
-pub fn word<T: serde::Serialize>(value: T) -> String {
+pub fn variant_name<T: serde::Serialize>(value: T) -> String {
     let value = serde_json::to_value(value).unwrap_or_default();
     value.as_str().unwrap_or_default().into()
 }
@@ -75,12 +75,12 @@ pub fn one_decimal(value: Option<f64>) -> String {
 }
 
 /// `4.6 ms`, or `no data`.
-pub fn ms(value: Option<f64>) -> String {
+pub fn format_ms(value: Option<f64>) -> String {
     value.map_or_else(|| "no data".into(), |value| format!("{value:.1} ms"))
 }
 
 /// In units of 1,000, as networks count.
-pub fn bytes(count: u64) -> String {
+pub fn format_bytes(count: u64) -> String {
     let units = ["B", "kB", "MB", "GB", "TB"];
     let mut value = count as f64;
     let mut unit = units[0];
@@ -112,7 +112,7 @@ pub fn managers(list: &api::ManagerList) -> String {
     for manager in &list.managers {
         table.add_row([
             manager.name.clone(),
-            word(manager.role),
+            variant_name(manager.role),
             or_dash(manager.behind),
             or_dash(manager.lag_ms),
             or_dash(manager.fsync_p99_ms),
@@ -127,7 +127,7 @@ pub fn managers(list: &api::ManagerList) -> String {
 }
 
 /// Nothing while the newest version serves and none has failed.
-fn version_mark(list: &api::VersionList, version: &api::VersionSummary) -> &'static str {
+fn version_suffix(list: &api::VersionList, version: &api::VersionSummary) -> &'static str {
     let is_first = list
         .versions
         .first()
@@ -145,14 +145,14 @@ pub fn versions(list: &api::VersionList) -> String {
         return "no versions yet; publish one with `config publish FILE`".into();
     }
     let is_staged = list.versions.iter().any(|it| it.rollout_phase.is_some());
-    let mut head = vec!["version", "published", "by", "message", "bytes", "digest"];
+    let mut header = vec!["version", "published", "by", "message", "bytes", "digest"];
     if is_staged {
-        head.insert(1, "rollout");
+        header.insert(1, "rollout");
     }
-    let mut table = table(&head);
+    let mut table = table(&header);
     for version in &list.versions {
         let mut row = vec![
-            format!("v{}{}", version.number, version_mark(list, version)),
+            format!("v{}{}", version.number, version_suffix(list, version)),
             version.published_at.clone(),
             version.author.clone(),
             version.message.clone(),
@@ -195,7 +195,7 @@ pub fn license(license: &api::License) -> String {
         0 => String::new(),
         n => format!(": over by {n}; running nodes keep their seats, new ones cannot join"),
     };
-    let left = license.days_left.map_or(String::new(), |days| match days {
+    let days_left = license.days_left.map_or(String::new(), |days| match days {
         0.. => format!(" ({days} days left)"),
         _ => format!(" ({} days ago)", days.unsigned_abs()),
     });
@@ -204,11 +204,11 @@ pub fn license(license: &api::License) -> String {
         license.seats_used, license.max_nodes
     );
     let state = match &license.subscriber {
-        Some(_) => word(license.state),
-        None => format!("{}: no licence is installed", word(license.state)),
+        Some(_) => variant_name(license.state),
+        None => format!("{}: no licence is installed", variant_name(license.state)),
     };
     let expires = license.expires_at.as_ref();
-    let then = license.subscriber.as_ref();
+    let subscriber = license.subscriber.as_ref();
     let features = Some(license.features.join(", "));
     let rows = [
         ("State", Some(state)),
@@ -216,19 +216,22 @@ pub fn license(license: &api::License) -> String {
         ("Level", Some(license.level.clone())),
         ("Seats", Some(seats)),
         ("Valid from", license.not_before.clone()),
-        ("Expires", expires.map(|at| format!("{at}{left}"))),
+        ("Expires", expires.map(|at| format!("{at}{days_left}"))),
         ("Grace ends", license.grace_ends_at.clone()),
-        ("Then", then.map(|_| plural(license.free_max_nodes, "node"))),
+        (
+            "Then",
+            subscriber.map(|_| plural(license.free_max_nodes, "node")),
+        ),
         ("Features", features.filter(|it| !it.is_empty())),
         ("For group", license.group.clone()),
     ];
-    let told = rows
+    let present = rows
         .into_iter()
         .filter_map(|(name, text)| Some(format!("{name:<12}{}", text?)));
-    let mut lines: Vec<_> = told.collect();
+    let mut lines: Vec<_> = present.collect();
     for check in &license.checks {
-        let found = check.problem.as_deref().unwrap_or("verifies it");
-        lines.push(format!("{:<12}{found} ({})", check.manager, check.at));
+        let result = check.problem.as_deref().unwrap_or("verifies it");
+        lines.push(format!("{:<12}{result} ({})", check.manager, check.at));
     }
     lines.join("\n")
 }
@@ -246,7 +249,7 @@ pub fn events(list: &api::EventList) -> String {
 }
 
 /// All of it in one line.
-fn sums(statistics: &api::Statistics) -> String {
+fn format_totals(statistics: &api::Statistics) -> String {
     let (totals, latency) = (&statistics.totals, &statistics.latency);
     if totals.requests == 0 {
         return "no requests in this period".into();
@@ -255,11 +258,11 @@ fn sums(statistics: &api::Statistics) -> String {
     format!(
         "{} requests, {share:.2} % failed (5xx), {} sent; p50 {}, p90 {}, p99 {}, p99.9 {}",
         totals.requests,
-        bytes(totals.bytes_sent),
-        ms(latency.p50_ms),
-        ms(latency.p90_ms),
-        ms(latency.p99_ms),
-        ms(latency.p999_ms),
+        format_bytes(totals.bytes_sent),
+        format_ms(latency.p50_ms),
+        format_ms(latency.p90_ms),
+        format_ms(latency.p99_ms),
+        format_ms(latency.p999_ms),
     )
 }
 
@@ -276,7 +279,7 @@ pub fn statistics(statistics: &api::Statistics) -> String {
             row.totals.status_5xx.to_string(),
             one_decimal(row.latency.p50_ms),
             one_decimal(row.latency.p99_ms),
-            bytes(row.totals.bytes_sent),
+            format_bytes(row.totals.bytes_sent),
         ]);
     }
     let mut backends = table(&["backend", "calls", "errors", "timed out", "p99 ms"]);
@@ -285,19 +288,19 @@ pub fn statistics(statistics: &api::Statistics) -> String {
             backend_name(&row.host, &row.url_pattern),
             row.calls.to_string(),
             row.errors.to_string(),
-            counted(row.timeouts),
+            format_timeouts(row.timeouts),
             one_decimal(row.latency.p99_ms),
         ]);
     }
     let over_time = match statistics.backend_points.as_slice() {
         [] => String::new(),
-        points => format!("\n\n{}", over_time(points)),
+        points => format!("\n\n{}", time_series_table(points)),
     };
-    let sums = sums(statistics);
+    let totals = format_totals(statistics);
     if statistics.endpoints.is_empty() && statistics.backends.is_empty() {
-        return sums;
+        return totals;
     }
-    format!("{sums}\n\n{endpoints}\n\n{backends}{over_time}")
+    format!("{totals}\n\n{endpoints}\n\n{backends}{over_time}")
 }
 
 /// The row that sums the rest has `(other)` in both places.
@@ -308,14 +311,14 @@ fn backend_name(host: &str, url_pattern: &str) -> String {
     }
 }
 
-fn over_time(points: &[api::BackendPoint]) -> Table {
+fn time_series_table(points: &[api::BackendPoint]) -> TextTable {
     let mut table = table(&["from", "calls", "errors", "timed out", "p50 ms", "p99 ms"]);
     for point in points {
         table.add_row([
             point.start.clone(),
             point.calls.to_string(),
             point.errors.to_string(),
-            counted(point.timeouts),
+            format_timeouts(point.timeouts),
             one_decimal(point.latency.p50_ms),
             one_decimal(point.latency.p99_ms),
         ]);
@@ -323,13 +326,13 @@ fn over_time(points: &[api::BackendPoint]) -> Table {
     table
 }
 
-fn counted(timeouts: Option<u64>) -> String {
+fn format_timeouts(timeouts: Option<u64>) -> String {
     timeouts.map_or_else(|| "no data".into(), |count| count.to_string())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{backend_name, bytes};
+    use super::{backend_name, format_bytes};
 
     #[test]
     fn the_rest_of_the_backends_is_named_once() {
@@ -338,9 +341,9 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_told_in_the_unit_that_keeps_them_short() {
-        let told = [0, 999, 1_000, 999_949, 999_950, 7_260_000_000].map(bytes);
-        let short = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "7.3 GB"];
-        assert_eq!(told, short);
+    fn bytes_are_formatted_in_the_unit_that_keeps_them_short() {
+        let formatted = [0, 999, 1_000, 999_949, 999_950, 7_260_000_000].map(format_bytes);
+        let expected = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "7.3 GB"];
+        assert_eq!(formatted, expected);
     }
 }

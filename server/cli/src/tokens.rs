@@ -7,17 +7,17 @@ use krakend_settings::parse_duration;
 use serde_json::{Value, json};
 
 use super::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{delete, encode},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{delete, percent_encode},
     hint::hint,
-    table::{Cell, Paint, Table},
-    tables::{or_dash, word},
-    watch::Watch,
+    table::{HighlightColour, TableCell, TextTable},
+    tables::{or_dash, variant_name},
+    watch::WatchArgs,
 };
 
 #[derive(Subcommand)]
-pub enum Token {
+pub enum TokenCommand {
     /// Create an API token; copy it now, it won't be shown again
     Create {
         /// Its owner or purpose, as shown in the audit trail
@@ -51,9 +51,9 @@ pub enum Token {
         uses: u32,
     },
     /// List API tokens with name, role and expiry, never their values
-    List(Watch),
+    List(WatchArgs),
     /// List join tokens with creator, purpose and state, never their values
-    ListJoin(Watch),
+    ListJoin(WatchArgs),
     /// Revoke an API or join token
     Revoke {
         /// Id from `token list` or `token list-join`, or an API token's unique name
@@ -63,16 +63,16 @@ pub enum Token {
 }
 
 /// The fleets of `--fleets`. An empty list means all of them, which a variable that nobody has set must not bring about.
-fn bound_to(given: &[String]) -> anyhow::Result<Vec<String>> {
-    let fleets = krakend_settings::parse_list(given);
-    if fleets.is_empty() && !given.is_empty() {
+fn parse_fleet_scope(arguments: &[String]) -> anyhow::Result<Vec<String>> {
+    let fleets = krakend_settings::parse_list(arguments);
+    if fleets.is_empty() && !arguments.is_empty() {
         bail!("--fleets names no fleet: name one, or leave the flag out for all fleets");
     }
     Ok(fleets)
 }
 
-impl Token {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl TokenCommand {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
             Self::Create {
                 name,
@@ -83,70 +83,76 @@ impl Token {
                 concurrent,
             } => {
                 let body = json!({
-                    "name": name, "role": role, "ttl_s": ttl, "fleets": bound_to(&fleets)?,
+                    "name": name, "role": role, "ttl_s": ttl, "fleets": parse_fleet_scope(&fleets)?,
                     "requests_per_s": requests_per_s, "concurrent": concurrent,
                 });
-                let made = client.ask(Ask::post("/v1/tokens", &body)).await?;
-                let made: Value = serde_json::from_slice(&made)?;
+                let created = client
+                    .request(ApiRequest::post("/v1/tokens", &body))
+                    .await?;
+                let created: Value = serde_json::from_slice(&created)?;
                 krakend_settings::restrict_stdout_permissions();
-                output.print(&made, |made| text(&made["token"]))
+                output.print(&created, |created| text_or_dash(&created["token"]))
             }
             Self::CreateJoin { fleet, ttl, uses } => {
                 let body = json!({ "fleet": fleet, "ttl_s": ttl, "max_uses": uses });
-                let made = client.ask(Ask::post("/v1/join-tokens", &body)).await?;
-                let made: api::NewJoinToken = serde_json::from_slice(&made)?;
+                let created = client
+                    .request(ApiRequest::post("/v1/join-tokens", &body))
+                    .await?;
+                let created: api::NewJoinToken = serde_json::from_slice(&created)?;
                 krakend_settings::restrict_stdout_permissions();
-                output.print(&made, |made| made.token.clone())
+                output.print(&created, |created| created.token.clone())
             }
             Self::List(watch) => {
                 watch
                     .show(output, || async {
-                        let list = all(client, "/v1/tokens", "tokens").await?;
-                        output.text(&list, api_tokens)
+                        let list = fetch_all(client, "/v1/tokens", "tokens").await?;
+                        output.render(&list, api_token_table)
                     })
                     .await
             }
             Self::ListJoin(watch) => {
                 watch
                     .show(output, || async {
-                        let list = all(client, "/v1/join-tokens", "join_tokens").await?;
+                        let list = fetch_all(client, "/v1/join-tokens", "join_tokens").await?;
                         let list: api::JoinTokenList = serde_json::from_value(list)?;
-                        output.text(&list, join_tokens)
+                        output.render(&list, join_token_table)
                     })
                     .await
             }
             Self::Revoke { token } => {
                 let id = match token.parse::<uuid::Uuid>() {
                     Ok(_) => token.clone(),
-                    Err(_) => named(&all(client, "/v1/tokens", "tokens").await?, &token)?,
+                    Err(_) => {
+                        id_by_name(&fetch_all(client, "/v1/tokens", "tokens").await?, &token)?
+                    }
                 };
-                delete(client, &format!("/v1/tokens/{}", encode(&id))).await?;
-                output.done("revoke-token", &id, &format!("{token} is revoked"))
+                delete(client, &format!("/v1/tokens/{}", percent_encode(&id))).await?;
+                output.print_confirmation("revoke-token", &id, &format!("{token} is revoked"))
             }
         }
     }
 }
 
 /// A list with all its pages.
-async fn all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<Value> {
+async fn fetch_all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<Value> {
     let mut list: Value = client.get(path).await?;
     while let Some(cursor) = list["next_cursor"].as_str() {
-        let path = format!("{path}?cursor={}", encode(cursor));
+        let path = format!("{path}?cursor={}", percent_encode(cursor));
         let mut page: Value = client.get(&path).await?;
         list["next_cursor"] = page["next_cursor"].take();
-        if let (Some(all), Some(more)) = (list[key].as_array_mut(), page[key].as_array_mut()) {
-            all.append(more);
+        if let (Some(items), Some(more)) = (list[key].as_array_mut(), page[key].as_array_mut()) {
+            items.append(more);
         }
     }
     Ok(list)
 }
 
 /// The id of the only API token of that name.
-fn named(list: &Value, name: &str) -> anyhow::Result<String> {
+fn id_by_name(list: &Value, name: &str) -> anyhow::Result<String> {
     let tokens = || list["tokens"].as_array().into_iter().flatten();
     let found: Vec<_> = tokens().filter(|token| token["name"] == name).collect();
     match found.as_slice() {
-        [one] => Ok(text(&one["id"])),
+        [one] => Ok(text_or_dash(&one["id"])),
         [] => {
             let names: Vec<_> = tokens().filter_map(|it| it["name"].as_str()).collect();
             bail!(
@@ -161,35 +167,35 @@ fn named(list: &Value, name: &str) -> anyhow::Result<String> {
     }
 }
 
-fn text(value: &Value) -> String {
+fn text_or_dash(value: &Value) -> String {
     value.as_str().unwrap_or("-").to_owned()
 }
 
-fn api_tokens(list: &Value) -> String {
-    let mut table = Table::new(&["name", "role", "changes", "expires", "created by", "id"]);
+fn api_token_table(list: &Value) -> String {
+    let mut table = TextTable::new(&["name", "role", "changes", "expires", "created by", "id"]);
     for token in list["tokens"].as_array().into_iter().flatten() {
         let fleets = token["fleets"].as_array().into_iter().flatten();
         let fleets: Vec<_> = fleets.filter_map(Value::as_str).collect();
         table.add_row([
-            text(&token["name"]),
-            text(&token["role"]),
+            text_or_dash(&token["name"]),
+            text_or_dash(&token["role"]),
             match fleets.is_empty() {
                 true => "all fleets".into(),
                 false => fleets.join(" "),
             },
-            text(&token["expires_at"]),
-            text(&token["created_by"]),
-            text(&token["id"]),
+            text_or_dash(&token["expires_at"]),
+            text_or_dash(&token["created_by"]),
+            text_or_dash(&token["id"]),
         ]);
     }
     table.to_string()
 }
 
-fn join_tokens(list: &api::JoinTokenList) -> String {
+fn join_token_table(list: &api::JoinTokenList) -> String {
     if list.join_tokens.is_empty() {
         return "no join tokens; create one with `token create-join`".into();
     }
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         "for",
         "fleet",
         "uses left",
@@ -200,13 +206,13 @@ fn join_tokens(list: &api::JoinTokenList) -> String {
     ]);
     for token in &list.join_tokens {
         // One that can be used is what a leak is about.
-        let paint = token.usable.then_some(Paint::Good);
-        table.add_row::<Cell>([
-            word(token.role).into(),
+        let highlight = token.usable.then_some(HighlightColour::Good);
+        table.add_row::<TableCell>([
+            variant_name(token.role).into(),
             or_dash(token.fleet.clone()).into(),
             format!("{} of {}", token.uses_left, token.max_uses).into(),
             match token.usable || token.uses_left == 0 {
-                true => Cell::painted(token.expires_at.clone(), paint),
+                true => TableCell::highlighted(token.expires_at.clone(), highlight),
                 false => format!("{} (expired)", token.expires_at).into(),
             },
             token.created_by.as_str().into(),
@@ -225,8 +231,8 @@ mod tests {
     fn a_token_goes_by_its_name_while_no_other_has_it() {
         let token = |name: &str, id: &str| json!({ "name": name, "id": id });
         let list = json!({ "tokens": [token("ci", "1"), token("bob", "2"), token("bob", "3")] });
-        assert_eq!(named(&list, "ci").expect("one"), "1");
-        let error = |name| named(&list, name).expect_err("not one").to_string();
+        assert_eq!(id_by_name(&list, "ci").expect("one"), "1");
+        let error = |name| id_by_name(&list, name).expect_err("not one").to_string();
         assert!(error("bob").starts_with("2 API tokens are called bob"));
         assert!(error("cii").contains("did you mean ci?"));
     }

@@ -4,45 +4,47 @@ use std::{future::Future, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Output, client::ApiClient, failure, output::say, table};
+use super::{OutputFormat, client::ApiClient, error_report, output::print_line, table};
 
 /// `--watch`, alone or with seconds.
 #[derive(Clone, Copy, clap::Args)]
-pub struct Watch {
+pub struct WatchArgs {
     /// Refresh until Ctrl-C, every 2 seconds or as given; with json and yaml one document each time
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", require_equals = true,
           value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub watch: Option<u64>,
 }
 
-impl Watch {
+impl WatchArgs {
     /// Shows what `ask` gives: once, and then its error is the end; or again and again, and then an error is shown until
     /// the next answer.
-    pub async fn show<F>(self, output: Output, ask: impl Fn() -> F) -> anyhow::Result<()>
+    pub async fn show<F>(self, output: OutputFormat, fetch: impl Fn() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = anyhow::Result<String>>,
     {
         let Some(seconds) = self.watch else {
-            return say(&ask().await?).map(drop);
+            return print_line(&fetch().await?).map(drop);
         };
-        let screen = output == Output::Table && table::has_colours();
+        let clears_screen = output == OutputFormat::Table && table::has_colours();
         loop {
-            let text = match ask().await {
+            let text = match fetch().await {
                 Ok(text) => text,
-                Err(error) if output == Output::Table => failure::in_a_line(&error),
+                Err(error) if output == OutputFormat::Table => {
+                    error_report::format_error_chain(&error)
+                }
                 Err(error) => {
-                    failure::tell(&error, output);
+                    error_report::print_error(&error, output);
                     String::new()
                 }
             };
-            let reads_on = match (screen, output) {
-                (true, _) => say(&format!("\x1b[H\x1b[2J{text}\n\n{}", footer(seconds))),
-                (false, Output::Table) => say(&format!("{text}\n")),
+            let is_stdout_open = match (clears_screen, output) {
+                (true, _) => print_line(&format!("\x1b[H\x1b[2J{text}\n\n{}", footer(seconds))),
+                (false, OutputFormat::Table) => print_line(&format!("{text}\n")),
                 (false, _) if text.is_empty() => Ok(true),
-                (false, Output::Yaml) => say(&format!("---\n{text}")),
-                (false, Output::Json) => say(&text),
+                (false, OutputFormat::Yaml) => print_line(&format!("---\n{text}")),
+                (false, OutputFormat::Json) => print_line(&text),
             };
-            if !reads_on? {
+            if !is_stdout_open? {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -54,12 +56,12 @@ impl Watch {
         self,
         client: &ApiClient,
         path: &str,
-        output: Output,
-        table: fn(&T) -> String,
+        output: OutputFormat,
+        format_table: fn(&T) -> String,
     ) -> anyhow::Result<()> {
         self.show(output, || async {
             let value: T = client.get(path).await?;
-            output.text(&value, table)
+            output.render(&value, format_table)
         })
         .await
     }

@@ -100,7 +100,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<exit::StartAgain>() => start_again(),
         Err(error) => {
-            tracing::error!("{}", krakend_cli::in_a_line(&error));
+            tracing::error!("{}", krakend_cli::format_error_chain(&error));
             if error.is::<exit::WrongSettings>() {
                 ExitCode::from(EXIT_SETTINGS)
             } else if error.is::<exit::DamagedFiles>() {

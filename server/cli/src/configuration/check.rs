@@ -6,24 +6,24 @@ use http::Method;
 use krakend_api as api;
 
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::encode,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
     tables,
 };
 
-pub struct CheckRequest<'r> {
+pub struct ConfigCheckRequest<'r> {
     pub file: &'r Path,
     pub fleet: &'r str,
     pub allow_warnings: bool,
 }
 
-impl CheckRequest<'_> {
+impl ConfigCheckRequest<'_> {
     pub async fn send(
         &self,
         client: &ApiClient,
         body: Vec<u8>,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
         let (file, fleet) = (self.file, self.fleet);
         let allow = if self.allow_warnings {
@@ -31,30 +31,30 @@ impl CheckRequest<'_> {
         } else {
             ""
         };
-        let summary = matches!(output, Output::Table);
-        let declared = super::expectations::of_directory(file)?;
-        let expect =
-            (!declared.is_empty()).then(|| format!("&expect={}", encode(&declared.join(","))));
-        let ask = Ask {
+        let summary = matches!(output, OutputFormat::Table);
+        let declared = super::expectations::read_from_directory(file)?;
+        let expect = (!declared.is_empty())
+            .then(|| format!("&expect={}", percent_encode(&declared.join(","))));
+        let request = ApiRequest {
             method: Method::POST,
             path: format!(
                 "/v1/fleets/{}/check?summary={summary}{allow}{}",
-                encode(fleet),
+                percent_encode(fleet),
                 expect.unwrap_or_default()
             ),
             headers: vec![("content-type", "application/json".into())],
             body,
-            only_reads: true,
-            ..Ask::default()
+            read_only: true,
+            ..ApiRequest::default()
         };
-        let answer = client.ask(ask).await?;
+        let response = client.request(request).await?;
         // A list: that is all an older manager gives, and what programs read here.
-        let checked = match serde_json::from_slice(&answer) {
+        let checked = match serde_json::from_slice(&response) {
             Ok(findings) => api::Checked {
                 findings,
                 ..api::Checked::default()
             },
-            Err(_) => serde_json::from_slice(&answer)?,
+            Err(_) => serde_json::from_slice(&response)?,
         };
         output.print(&checked.findings, |findings| {
             let mut lines = tables::findings(findings, &checked.summary);

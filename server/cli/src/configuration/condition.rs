@@ -7,9 +7,9 @@ use krakend_log::print_stderr;
 use serde_json::Value;
 
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::encode,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
 };
 
 /// Such a job starts together with the managers, which then still have to form their group and create its fleet and token.
@@ -23,7 +23,7 @@ const DECLARATION_LEVEL: u32 = 12;
 
 /// When to publish.
 #[derive(Clone, Copy, clap::Args)]
-pub struct Condition {
+pub struct PublishCondition {
     /// Publish only if the fleet has no version, or only ones that every node refused. Waits up to 5 minutes for managers, fleet and token
     #[arg(long, conflicts_with_all = ["if_changed", "parent"])]
     pub if_empty: bool,
@@ -33,23 +33,23 @@ pub struct Condition {
     if_changed: bool,
 }
 
-impl Condition {
+impl PublishCondition {
     /// Waits until the fleet can be read, if there is a condition.
     pub async fn await_fleet(
         self,
         client: &ApiClient,
         fleet: &str,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
         if !self.if_empty && !self.if_changed {
             return Ok(());
         }
         let (started, mut reported) = (Instant::now(), String::new());
-        while let Err(error) = super::newest(client, fleet).await {
+        while let Err(error) = super::newest_version(client, fleet).await {
             if started.elapsed() >= STARTUP_TIMEOUT {
                 return Err(error);
             }
-            if output == Output::Table && error.to_string() != reported {
+            if output == OutputFormat::Table && error.to_string() != reported {
                 reported = error.to_string();
                 print_stderr!("waiting: {reported}");
             }
@@ -59,7 +59,7 @@ impl Condition {
     }
 
     /// The version that makes publishing `document` unnecessary.
-    pub async fn existing(
+    pub async fn existing_version(
         self,
         client: &ApiClient,
         fleet: &str,
@@ -67,7 +67,10 @@ impl Condition {
     ) -> anyhow::Result<Option<api::VersionSummary>> {
         if self.if_empty {
             // A first version that no node accepts leaves the fleet without a ready node, so only such a job can replace it.
-            let path = format!("/v1/fleets/{}/versions?limit={PAGE_SIZE}", encode(fleet));
+            let path = format!(
+                "/v1/fleets/{}/versions?limit={PAGE_SIZE}",
+                percent_encode(fleet)
+            );
             let mut versions = client.get::<api::VersionList>(&path).await?.versions;
             let is_refused =
                 |it: &api::VersionSummary| it.status == Some(api::VersionStatus::Refused);
@@ -79,7 +82,7 @@ impl Condition {
         if !self.if_changed {
             return Ok(None);
         }
-        let Some(last) = last_of_this_token(client, fleet)
+        let Some(last) = last_published_by_token(client, fleet)
             .await?
             .filter(|it| !it.pruned)
         else {
@@ -102,7 +105,7 @@ impl Condition {
         let level: api::FeatureLevel = client.get("/v1/feature-level").await?;
         let path = format!(
             "/v1/fleets/{}/versions?limit={MAX_REVERT_VERSIONS}",
-            encode(fleet)
+            percent_encode(fleet)
         );
         let versions = client.get::<api::VersionList>(&path).await?.versions;
         let is_candidate = |it: &&api::VersionSummary| {
@@ -112,7 +115,8 @@ impl Condition {
         };
         for version in versions.iter().filter(is_candidate) {
             if has_content(client, fleet, version, document).await? {
-                let diff = super::lost::difference(client, document, fleet).await?;
+                let diff =
+                    super::removed_endpoints::diff_against_served(client, document, fleet).await?;
                 return Ok(diff.declarable.into_iter().map(|it| it.expect).collect());
             }
         }
@@ -126,7 +130,11 @@ impl Condition {
     }
 
     /// Prints the response of a publication that changed nothing.
-    pub fn report(self, version: &api::VersionSummary, output: Output) -> anyhow::Result<()> {
+    pub fn report_unchanged(
+        self,
+        version: &api::VersionSummary,
+        output: OutputFormat,
+    ) -> anyhow::Result<()> {
         let number = version.number;
         let unchanged =
             serde_json::json!({ "number": number, "digest": version.digest, "unchanged": true });
@@ -151,15 +159,15 @@ async fn has_content(
     version: &api::VersionSummary,
     document: &[u8],
 ) -> anyhow::Result<bool> {
-    let request = Ask {
+    let request = ApiRequest {
         path: format!(
             "/v1/fleets/{}/versions/{}/document",
-            encode(fleet),
+            percent_encode(fleet),
             version.number
         ),
-        ..Ask::default()
+        ..ApiRequest::default()
     };
-    let published: Value = serde_json::from_slice(&client.ask(request).await?)?;
+    let published: Value = serde_json::from_slice(&client.request(request).await?)?;
     Ok(serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published))
 }
 
@@ -178,12 +186,15 @@ pub(super) async fn successor(
     version: &api::VersionSummary,
 ) -> anyhow::Result<Option<u64>> {
     let list: api::VersionList = client
-        .get(&format!("/v1/fleets/{}/versions?limit=1", encode(fleet)))
+        .get(&format!(
+            "/v1/fleets/{}/versions?limit=1",
+            percent_encode(fleet)
+        ))
         .await?;
     Ok(list.serving_version.filter(|it| *it > version.number))
 }
 
-async fn last_of_this_token(
+async fn last_published_by_token(
     client: &ApiClient,
     fleet: &str,
 ) -> anyhow::Result<Option<api::VersionSummary>> {
@@ -192,7 +203,7 @@ async fn last_of_this_token(
     loop {
         let path = format!(
             "/v1/fleets/{}/versions?limit={PAGE_SIZE}{cursor}",
-            encode(fleet)
+            percent_encode(fleet)
         );
         let page: api::VersionList = client.get(&path).await?;
         let found = page

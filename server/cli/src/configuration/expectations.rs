@@ -4,22 +4,22 @@ use std::path::Path;
 
 use krakend_api as api;
 
-use super::source::text_of;
-use crate::policy::judge_flags::quoted;
+use super::source::read_limited_text;
+use crate::policy::judge_flags::shell_quote;
 
 const FILES: [&str; 2] = ["expect", "expect.txt"];
 /// Changes that are listed.
 const MAX_LISTED: usize = 20;
 
 /// One `FINDING[:ENDPOINT]` a line, with comments after `#`. A pasted flag counts too.
-pub fn of_directory(path: &Path) -> anyhow::Result<Vec<String>> {
+pub fn read_from_directory(path: &Path) -> anyhow::Result<Vec<String>> {
     let mut expectations = Vec::new();
     for file in FILES
         .map(|it| path.join(it))
         .iter()
         .filter(|it| it.is_file())
     {
-        let text = text_of(file)?;
+        let text = read_limited_text(file)?;
         let lines = text
             .lines()
             .map(|it| it.split('#').next().unwrap_or_default().trim());
@@ -39,8 +39,8 @@ pub fn of_directory(path: &Path) -> anyhow::Result<Vec<String>> {
 /// Whether a declaration covers a diff's candidate, which always has the form `finding` or `finding:METHOD /path`.
 pub fn covers(declared: &str, candidate: &str) -> bool {
     fn parts(text: &str) -> (String, String, &str) {
-        let (head, path) = text.split_at(text.find('/').unwrap_or(text.len()));
-        let (finding, method) = head.split_once(':').unwrap_or((head, ""));
+        let (heading, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (finding, method) = heading.split_once(':').unwrap_or((heading, ""));
         let finding = finding.trim().to_ascii_lowercase().replace('_', "-");
         (
             finding,
@@ -67,20 +67,21 @@ fn excuses(declared: &str, candidate: &str) -> bool {
 }
 
 /// The changes that a staged rollout would take for faults, each with the flag that declares it.
-pub fn undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
-    let open = diff.declarable.iter();
-    let open: Vec<_> = open
+pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
+    let remaining = diff.declarable.iter();
+    let remaining: Vec<_> = remaining
         .filter(|it| !declared.iter().any(|known| excuses(known, &it.expect)))
         .collect();
-    let listed = open.iter().take(MAX_LISTED);
+    let listed = remaining.iter().take(MAX_LISTED);
     let mut lines: Vec<_> = listed
-        .map(|it| format!("  {}: --expect {}", it.description, quoted(&it.expect)))
+        .map(|it| format!("  {}: --expect {}", it.description, shell_quote(&it.expect)))
         .collect();
     lines.extend(
-        (open.len() > MAX_LISTED).then(|| format!("  and {} more", open.len() - MAX_LISTED)),
+        (remaining.len() > MAX_LISTED)
+            .then(|| format!("  and {} more", remaining.len() - MAX_LISTED)),
     );
-    let head = "these changes fail a staged rollout if clients notice them; declare those that you intend, by flag or in the directory's file `expect`:";
-    (!open.is_empty()).then(|| format!("{head}\n{}", lines.join("\n")))
+    let heading = "these changes fail a staged rollout if clients notice them; declare those that you intend, by flag or in the directory's file `expect`:";
+    (!remaining.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
 }
 
 /// The declarations that match no change. One that stays in a repository would excuse a later mistake.
@@ -124,7 +125,7 @@ mod tests {
         let text =
             "\u{feff}# why\r\nremoved:/old # moved\r\n\r\n--expect 'client-errors:GET /a'\r\n";
         std::fs::write(dir.path().join("expect"), text).expect("written");
-        let read = of_directory(dir.path()).expect("read");
+        let read = read_from_directory(dir.path()).expect("read");
         assert_eq!(read, ["removed:/old", "client-errors:GET /a"]);
     }
 
@@ -142,7 +143,7 @@ mod tests {
             "removed:/old".to_owned(),
             "rejections-gone:/admin".to_owned(),
         ];
-        let text = undeclared(&diff, &declared).expect("one is left");
+        let text = format_undeclared(&diff, &declared).expect("one is left");
         assert!(
             text.ends_with(":\n  GET /orders is removed: --expect 'removed:GET /orders'"),
             "{text}"
@@ -153,7 +154,7 @@ mod tests {
             ("client-errors:/o*", true),
             ("client-errors", false),
         ] {
-            let text = undeclared(&diff, &[declared.to_owned()]);
+            let text = format_undeclared(&diff, &[declared.to_owned()]);
             assert_eq!(text.is_none(), is_excused, "{declared}");
         }
     }

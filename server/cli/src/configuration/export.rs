@@ -10,11 +10,11 @@ use krakend_document::ConfigFormat;
 use krakend_log::print_stderr;
 use serde_json::Value;
 
-use super::back::number_or_serving;
-use super::source::MAIN;
-use super::{number_or_newest, with_show};
-use crate::client::{ApiClient, Ask};
-use crate::{commands::encode, output::write_to};
+use super::default_version::number_or_serving;
+use super::source::MAIN_FILE_NAMES;
+use super::{number_or_newest, with_show_hint};
+use crate::client::{ApiClient, ApiRequest};
+use crate::{commands::percent_encode, output::write_to};
 
 pub async fn run(
     client: &ApiClient,
@@ -30,11 +30,14 @@ pub async fn run(
     // A publication's parent is the newest version, also where the edit starts from an older, serving one.
     let parent = number_or_newest(client, fleet, number).await?;
     let number = number_or_serving(client, fleet, number).await?;
-    let ask = Ask {
-        path: format!("/v1/fleets/{}/versions/{number}/document", encode(fleet)),
-        ..Ask::default()
+    let request = ApiRequest {
+        path: format!(
+            "/v1/fleets/{}/versions/{number}/document",
+            percent_encode(fleet)
+        ),
+        ..ApiRequest::default()
     };
-    let document = client.ask(ask).await.map_err(with_show)?;
+    let document = client.request(request).await.map_err(with_show_hint)?;
     let flags = match dir {
         Some(dir) => write_directory(client, fleet, &document, dir).await?,
         None => {
@@ -68,11 +71,11 @@ fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
 }
 
 async fn download(client: &ApiClient, fleet: &str, file: &FileRef) -> anyhow::Result<Vec<u8>> {
-    let ask = Ask {
-        path: format!("/v1/fleets/{}/files/{}", encode(fleet), file.sha256),
-        ..Ask::default()
+    let request = ApiRequest {
+        path: format!("/v1/fleets/{}/files/{}", percent_encode(fleet), file.sha256),
+        ..ApiRequest::default()
     };
-    client.ask(ask).await
+    client.request(request).await
 }
 
 /// Whether the document differs from the rendering of its template, as after an edit in the dashboard or `config adopt`.
@@ -97,8 +100,8 @@ async fn write_directory(
         "{} is not empty: name a new directory",
         dir.display()
     );
-    let mut manifest = BundleManifest::from_document(document).map_err(|why| anyhow!(why))?;
-    let mut all: Vec<(PathBuf, Vec<u8>)> = Vec::new();
+    let mut manifest = BundleManifest::from_document(document).map_err(|reason| anyhow!(reason))?;
+    let mut files: Vec<(PathBuf, Vec<u8>)> = Vec::new();
     let sources = manifest.as_ref().map(|it| &it.sources);
     let is_edited = match sources.and_then(|it| it.get(TemplateRecord::FILE)) {
         Some(record) => is_edited(document, &download(client, fleet, record).await?),
@@ -113,21 +116,21 @@ async fn write_directory(
     for (name, file) in manifest.iter().flat_map(BundleManifest::all_files) {
         let path = bundle_relative_path(name)
             .with_context(|| format!("the version's file {name:?} leads out of its directory"))?;
-        all.push((dir.join(path), download(client, fleet, file).await?));
+        files.push((dir.join(path), download(client, fleet, file).await?));
     }
     match &manifest {
-        None => all.push((dir.join(MAIN[1]), document.into())),
+        None => files.push((dir.join(MAIN_FILE_NAMES[1]), document.into())),
         Some(manifest) if manifest.sources.is_empty() => {
             let mut root: serde_json::Map<String, Value> = serde_json::from_slice(document)?;
             root.shift_remove(MANIFEST_KEY);
-            all.push((
-                dir.join(MAIN[1]),
+            files.push((
+                dir.join(MAIN_FILE_NAMES[1]),
                 format!("{:#}\n", Value::from(root)).into_bytes(),
             ));
         }
         Some(_) => {}
     }
-    for (path, content) in all {
+    for (path, content) in files {
         let parent = path.parent().unwrap_or(dir);
         std::fs::create_dir_all(parent).with_context(|| format!("making {}", parent.display()))?;
         write_to(Some(&path), &content)?;

@@ -8,10 +8,10 @@ use krakend_document::{ConfigFormat, MigrateError, TranslationNote, migrate, mig
 use krakend_log::{console, print_stderr};
 use serde::Serialize;
 
-use crate::{Output, commands::read};
+use crate::{OutputFormat, commands::read_file};
 
 #[derive(clap::Args)]
-pub struct Migrate {
+pub struct MigrateArgs {
     /// The configuration (JSON, YAML or TOML), or a template or partial; `-` reads standard input and writes standard output
     file: PathBuf,
     /// Only say what would change
@@ -23,17 +23,17 @@ pub struct Migrate {
 }
 
 #[derive(Serialize)]
-struct Summary {
+struct MigrationSummary {
     file: String,
     written: bool,
     changes: Vec<String>,
     warnings: Vec<String>,
 }
 
-impl Migrate {
-    pub fn run(&self, output: Output) -> anyhow::Result<()> {
+impl MigrateArgs {
+    pub fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
         let file = self.file.display().to_string();
-        let bytes = read(&self.file)?;
+        let bytes = read_file(&self.file)?;
         // UTF-8 keeps its byte order mark; anything else is written as UTF-8, which is all that KrakenD reads.
         let text = String::from_utf8(bytes.clone()).or_else(|_| krakend_settings::decode(&bytes));
         let text = text.with_context(|| format!("reading {file}"))?;
@@ -54,7 +54,7 @@ impl Migrate {
             anyhow::anyhow!("{file} was not changed: {error}{advice}")
         })?;
         let lines = |notes: &[TranslationNote]| notes.iter().map(ToString::to_string).collect();
-        let summary = Summary {
+        let summary = MigrationSummary {
             file,
             written: !self.dry_run && migration.text != text,
             changes: lines(&migration.translation.changes),
@@ -62,14 +62,14 @@ impl Migrate {
         };
         if krakend_settings::is_stdio(&self.file) && !self.dry_run {
             console::write(migration.text.as_bytes())?;
-            print_stderr!("{}", describe(&summary));
+            print_stderr!("{}", format_summary(&summary));
             return Ok(());
         }
         if summary.written {
-            replace(&self.file, &migration.text)
+            replace_atomically(&self.file, &migration.text)
                 .with_context(|| format!("writing {}", summary.file))?;
         }
-        output.print(&summary, describe)
+        output.print(&summary, format_summary)
     }
 }
 
@@ -78,14 +78,16 @@ fn is_settings_file(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else {
         return false;
     };
-    let named = std::env::var_os("FC_SETTINGS").and_then(|it| Path::new(&it).canonicalize().ok());
+    let settings_dir =
+        std::env::var_os("FC_SETTINGS").and_then(|it| Path::new(&it).canonicalize().ok());
     let mut parents = path.ancestors().skip(1).take(2);
-    let is_inside = path.parent() == named.as_deref() || parents.any(|it| it.ends_with("settings"));
+    let is_inside =
+        path.parent() == settings_dir.as_deref() || parents.any(|it| it.ends_with("settings"));
     let is_main = path.file_stem().is_some_and(|it| it == "krakend");
     is_inside && !is_main && path.extension().is_some_and(|it| it == "json")
 }
 
-fn describe(summary: &Summary) -> String {
+fn format_summary(summary: &MigrationSummary) -> String {
     let file = &summary.file;
     let outcome = match (summary.changes.is_empty(), summary.written) {
         (true, _) if summary.warnings.is_empty() => format!("{file} needs no change"),
@@ -104,7 +106,7 @@ fn describe(summary: &Summary) -> String {
 }
 
 /// Replaces the file as a whole or not at all, behind a link too, and keeps its owner and permissions.
-fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+fn replace_atomically(path: &Path, text: &str) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt, fchown};
     let path = path.canonicalize()?;
     let metadata = std::fs::metadata(&path)?;

@@ -4,25 +4,25 @@ use anyhow::bail;
 use http::Method;
 use krakend_api as api;
 
-use super::{newest, wait};
+use super::{newest_version, wait};
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::encode,
-    output::{Ended, LATE, REFUSED},
-    refused::Refused,
-    rollout::{self, Wait},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
+    output::{EXIT_REFUSED, EXIT_TIMEOUT, ExitCodeError},
+    response_error::ApiResponseError,
+    rollout::{self, WaitArgs},
     tables::{self, plural},
 };
 
 /// Changes that a publication lists.
-const MAX_TOLD: usize = 20;
+const MAX_LISTED_CHANGES: usize = 20;
 
 /// What follows a publication.
 #[derive(Clone, Copy, clap::Args)]
-pub struct After {
+pub struct PostPublishArgs {
     #[command(flatten)]
-    wait: Wait,
+    wait: WaitArgs,
     /// Abort this version's rollout if it halts or the time is over, and wait until the nodes are back. The exit code stays 3 or 4
     #[arg(long, requires = "wait")]
     abort_on_failure: bool,
@@ -31,9 +31,9 @@ pub struct After {
     show_secrets: bool,
 }
 
-impl After {
+impl PostPublishArgs {
     pub fn waits(self) -> bool {
-        self.wait.patience().is_some()
+        self.wait.deadline().is_some()
     }
 
     /// For the nodes, where that is wanted.
@@ -41,35 +41,35 @@ impl After {
         self,
         client: &ApiClient,
         (fleet, published): (&str, &api::Published),
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
         let version = (fleet, published.number);
-        let result = match (published.rollout, self.wait.patience()) {
+        let result = match (published.rollout, self.wait.deadline()) {
             (Some(id), Some(_)) => self.wait.follow(client, (fleet, id), output).await,
-            (None, Some(patience)) => {
-                return wait::after_publishing(client, version, patience, output).await;
+            (None, Some(deadline)) => {
+                return wait::after_publishing(client, version, deadline, output).await;
             }
             (_, None) => return Ok(()),
         };
         if result.is_ok() {
-            wait::note_seat_waiters(client, fleet, published.number, output).await;
+            wait::report_nodes_without_seat(client, fleet, published.number, output).await;
         }
         self.abort_if_failed(client, version, result, output).await
     }
 
     /// The same for a version that was published earlier.
-    pub async fn wait_for(
+    pub async fn wait_for_existing(
         self,
         client: &ApiClient,
         fleet: &str,
         number: u64,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let Some(patience) = self.wait.patience() else {
+        let Some(deadline) = self.wait.deadline() else {
             return Ok(());
         };
         let version = (fleet, number);
-        let result = wait::after_publishing(client, version, patience, output).await;
+        let result = wait::after_publishing(client, version, deadline, output).await;
         self.abort_if_failed(client, version, result, output).await
     }
 
@@ -78,16 +78,16 @@ impl After {
         client: &ApiClient,
         (fleet, number): (&str, u64),
         mut result: anyhow::Result<()>,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let ended = result.as_mut().err().and_then(|it| it.downcast_mut());
-        let is_failure = |it: &&mut Ended| matches!(it.code, REFUSED | LATE);
-        if let Some(ended) = ended.filter(is_failure).filter(|_| self.abort_on_failure) {
-            let text = &ended.text;
-            ended.text = match wait::abort_unfinished(client, fleet, number, output).await {
+        let exit = result.as_mut().err().and_then(|it| it.downcast_mut());
+        let is_failure = |it: &&mut ExitCodeError| matches!(it.code, EXIT_REFUSED | EXIT_TIMEOUT);
+        if let Some(exit) = exit.filter(is_failure).filter(|_| self.abort_on_failure) {
+            let text = &exit.message;
+            exit.message = match wait::abort_unfinished(client, fleet, number, output).await {
                 Ok(None) => return result,
                 Ok(Some(line)) => {
-                    format!("{}\naborted; {line}", ended.cause.as_ref().unwrap_or(text))
+                    format!("{}\naborted; {line}", exit.cause.as_ref().unwrap_or(text))
                 }
                 Err(error) => {
                     format!("{text}\nthe rollout of v{number} could not be aborted: {error:#}")
@@ -99,8 +99,8 @@ impl After {
 }
 
 /// How a difference is asked for.
-pub fn secrets(show: bool) -> &'static str {
-    match show {
+pub fn secrets_parameter(show_secrets: bool) -> &'static str {
+    match show_secrets {
         true => "secrets=shown",
         false => "secrets=hidden",
     }
@@ -113,17 +113,17 @@ pub async fn publish(
     parent: Option<&str>,
     parameters: &[String],
 ) -> anyhow::Result<api::Published> {
-    let more: String = parameters.iter().flat_map(|it| ["&", it]).collect();
-    let precondition = match digest_of(client, fleet, parent).await? {
+    let extra_query: String = parameters.iter().flat_map(|it| ["&", it]).collect();
+    let precondition = match parent_digest(client, fleet, parent).await? {
         Some(digest) => ("if-match", format!("\"{digest}\"")),
         None => ("if-none-match", "*".into()),
     };
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::POST,
         path: format!(
-            "/v1/fleets/{}/versions?message={}{more}",
-            encode(fleet),
-            encode(message)
+            "/v1/fleets/{}/versions?message={}{extra_query}",
+            percent_encode(fleet),
+            percent_encode(message)
         ),
         headers: vec![
             precondition,
@@ -131,24 +131,26 @@ pub async fn publish(
             ("content-type", "application/json".into()),
         ],
         body,
-        ..Ask::default()
+        ..ApiRequest::default()
     };
-    let done = client.ask(ask).await;
-    let done = done.map_err(|error| match error.downcast::<Refused>() {
-        Ok(refused) => refused.with_flags().into(),
+    let response = client.request(request).await;
+    let response = response.map_err(|error| match error.downcast::<ApiResponseError>() {
+        Ok(api_error) => api_error.with_parent_hint().into(),
         Err(error) => error,
     });
-    Ok(serde_json::from_slice(&done?)?)
+    Ok(serde_json::from_slice(&response?)?)
 }
 
 /// The digest of the version that a publication starts from; none where there is no version yet, which is version 0.
-async fn digest_of(
+async fn parent_digest(
     client: &ApiClient,
     fleet: &str,
     parent: Option<&str>,
 ) -> anyhow::Result<Option<String>> {
     let Some(parent) = parent else {
-        return Ok(newest(client, fleet).await?.map(|newest| newest.digest));
+        return Ok(newest_version(client, fleet)
+            .await?
+            .map(|newest| newest.digest));
     };
     let number = match parent.trim_start_matches('v').parse::<u64>() {
         Ok(0) => return Ok(None),
@@ -159,7 +161,7 @@ async fn digest_of(
     let before = number.saturating_add(1);
     let path = format!(
         "/v1/fleets/{}/versions?limit=1&cursor={before}",
-        encode(fleet)
+        percent_encode(fleet)
     );
     let list: api::VersionList = client.get(&path).await?;
     match list.versions.into_iter().find(|it| it.number == number) {
@@ -170,65 +172,71 @@ async fn digest_of(
 
 /// What people were told of a publication. It is done, so what cannot be had is left out.
 #[derive(Default)]
-pub struct Told {
+pub struct PublishReport {
     pub staged: Option<api::StagedRollout>,
     /// Against the version that it replaces on the nodes.
     pub diff: Option<api::ConfigurationDiff>,
 }
 
 /// Prints what was published and, for people, what that changes and what happens next.
-pub async fn tell(
+pub async fn print_report(
     client: &ApiClient,
     (fleet, published): (&str, &api::Published),
     note: &str,
-    after: After,
-    output: Output,
-) -> anyhow::Result<Told> {
-    let mut told = Told::default();
-    if output == Output::Table && !published.unchanged {
+    after: PostPublishArgs,
+    output: OutputFormat,
+) -> anyhow::Result<PublishReport> {
+    let mut report = PublishReport::default();
+    if output == OutputFormat::Table && !published.unchanged {
         if published.rollout.is_some() {
-            told.staged = rollout::find(client, fleet, published.rollout).await.ok();
+            report.staged = rollout::find(client, fleet, published.rollout).await.ok();
         }
-        told.diff = replaced(client, fleet, published.number, after.show_secrets).await;
+        report.diff =
+            diff_against_replaced(client, fleet, published.number, after.show_secrets).await;
     }
     output.print(published, |published| {
         let mut lines = vec![format!("{}{note}", tables::published(published))];
-        lines.extend(told.diff.as_ref().map(in_short));
+        lines.extend(report.diff.as_ref().map(format_diff_summary));
         lines.extend(
-            told.staged
+            report
+                .staged
                 .as_ref()
-                .map(|it| rollout::outlook(it, after.wait)),
+                .map(|it| rollout::format_plan(it, after.wait)),
         );
         lines.join("\n")
     })?;
-    Ok(told)
+    Ok(report)
 }
 
 /// Against the version that served before; `None` for a fleet's first.
-async fn replaced(
+async fn diff_against_replaced(
     client: &ApiClient,
     fleet: &str,
     number: u64,
-    show: bool,
+    show_secrets: bool,
 ) -> Option<api::ConfigurationDiff> {
     let path = format!(
         "/v1/fleets/{}/diff?to={number}&{}",
-        encode(fleet),
-        secrets(show)
+        percent_encode(fleet),
+        secrets_parameter(show_secrets)
     );
     let diff: api::ConfigurationDiff = client.get(&path).await.ok()?;
     (diff.from > 0).then_some(diff)
 }
 
 /// A line for each change, as far as anybody reads them.
-fn in_short(diff: &api::ConfigurationDiff) -> String {
-    let mut lines = vec![format!("it replaces v{}: {}", diff.from, counts(diff))];
-    for change in diff.changes.iter().take(MAX_TOLD) {
+fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
+    let mut lines = vec![format!(
+        "it replaces v{}: {}",
+        diff.from,
+        format_counts(diff)
+    )];
+    for change in diff.changes.iter().take(MAX_LISTED_CHANGES) {
         let details = change.details.join("; ");
         let colon = if details.is_empty() { "" } else { ": " };
-        lines.push(format!("{}{colon}{details}", head(change)));
+        lines.push(format!("{}{colon}{details}", change_heading(change)));
     }
-    let more = diff.changes.len().saturating_sub(MAX_TOLD);
+    let more = diff.changes.len().saturating_sub(MAX_LISTED_CHANGES);
     if more > 0 {
         lines.push(format!(
             "and {more} more: `config diff {} {}`",
@@ -239,7 +247,7 @@ fn in_short(diff: &api::ConfigurationDiff) -> String {
 }
 
 /// The structural differences, as a person reads them.
-pub fn changes(diff: &api::ConfigurationDiff) -> String {
+pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
     let to = match diff.to {
         0 => "the file".into(),
         number => format!("v{number}"),
@@ -248,13 +256,13 @@ pub fn changes(diff: &api::ConfigurationDiff) -> String {
         "{}: v{} → {to}: {}",
         diff.fleet,
         diff.from,
-        counts(diff)
+        format_counts(diff)
     )];
     for change in &diff.changes {
         match change.details.as_slice() {
-            [one] => lines.push(format!("{}: {one}", head(change))),
+            [one] => lines.push(format!("{}: {one}", change_heading(change))),
             several => {
-                lines.push(head(change));
+                lines.push(change_heading(change));
                 lines.extend(several.iter().map(|detail| format!("    {detail}")));
             }
         }
@@ -262,7 +270,7 @@ pub fn changes(diff: &api::ConfigurationDiff) -> String {
     lines.join("\n")
 }
 
-fn counts(diff: &api::ConfigurationDiff) -> String {
+fn format_counts(diff: &api::ConfigurationDiff) -> String {
     if diff.changes.is_empty() {
         return "nothing changes".into();
     }
@@ -274,7 +282,7 @@ fn counts(diff: &api::ConfigurationDiff) -> String {
     )
 }
 
-fn head(change: &api::ConfigurationChange) -> String {
+fn change_heading(change: &api::ConfigurationChange) -> String {
     let mark = match change.kind {
         api::ChangeKind::Added => '+',
         api::ChangeKind::Changed => '~',
@@ -288,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_publication_tells_a_line_for_each_change_and_where_the_rest_is() {
+    fn the_summary_has_a_line_for_each_change_and_points_to_the_full_diff() {
         let change = |subject: String, details: &[&str]| api::ConfigurationChange {
             kind: api::ChangeKind::Changed,
             subject,
@@ -303,7 +311,7 @@ mod tests {
             ),
             change("/name".into(), &[]),
         ];
-        changes.extend((2..25).map(|at| change(format!("/{at}"), &[])));
+        changes.extend((2..25).map(|index| change(format!("/{index}"), &[])));
         let diff = api::ConfigurationDiff {
             fleet: "default".into(),
             from: 3,
@@ -316,9 +324,9 @@ mod tests {
             files: Vec::new(),
             declarable: Vec::new(),
         };
-        let text = in_short(&diff);
+        let text = format_diff_summary(&diff);
         let lines: Vec<_> = text.lines().collect();
-        assert_eq!(lines.len(), 1 + MAX_TOLD + 1);
+        assert_eq!(lines.len(), 1 + MAX_LISTED_CHANGES + 1);
         assert_eq!(
             lines[..3],
             [

@@ -14,32 +14,32 @@ use krakend_log::print_stderr;
 use serde_json::Value;
 
 use super::lua_modules;
-use super::template::{self, TemplateRequest};
+use super::template::{self, TemplateRenderRequest};
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{encode, read},
-    refused::Refused,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{percent_encode, read_file},
+    response_error::ApiResponseError,
 };
 
 /// Looked for in a directory, in this order.
-pub(super) const MAIN: [&str; 5] = [
+pub(super) const MAIN_FILE_NAMES: [&str; 5] = [
     "krakend.tmpl",
     "krakend.json",
     "krakend.yml",
     "krakend.yaml",
     "krakend.toml",
 ];
-const SPECS: &str = "specs";
+const SPECS_DIR: &str = "specs";
 
 /// Compiles the scripts and key sets that a document names, read through the callback, and returns the errors. The program that
 /// has the gateway's code passes it in.
-pub type FileCheck = fn(&[u8], &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String>;
+pub type BundleFileValidator = fn(&[u8], &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String>;
 
 /// How a configuration is read.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Bundles and variables")]
-pub struct Reading {
+pub struct ConfigSourceArgs {
     /// In a directory, the file to start from [default: krakend.tmpl, .json, .yml, .yaml or .toml]
     #[arg(long, value_name = "FILE")]
     main: Option<String>,
@@ -47,17 +47,17 @@ pub struct Reading {
     #[arg(long)]
     variables: bool,
     /// The value of a variable on nodes that have none of their own, and in a template's preview; can be repeated
-    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
     values: Vec<(String, String)>,
     /// A made-up value for a template's preview only, such as for a secret that it takes apart; every node must have its own
-    #[arg(long = "example", value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(long = "example", value_name = "NAME=VALUE", value_parser = parse_variable)]
     examples: Vec<(String, String)>,
     /// Accept a protection that has no effect, such as a misspelt token check, and a template's missing includes, settings and values
     #[arg(long)]
     pub allow_warnings: bool,
 }
 
-fn variable(text: &str) -> Result<(String, String), String> {
+fn parse_variable(text: &str) -> Result<(String, String), String> {
     let pair = text
         .split_once('=')
         .filter(|(name, _)| !name.trim().is_empty());
@@ -67,12 +67,12 @@ fn variable(text: &str) -> Result<(String, String), String> {
 
 /// A document, and the contents that it names.
 #[derive(Debug, Default)]
-pub struct Source {
+pub struct ConfigSource {
     pub document: Vec<u8>,
     contents: BTreeMap<String, Vec<u8>>,
 }
 
-impl Source {
+impl ConfigSource {
     fn add(&mut self, content: Vec<u8>) -> FileRef {
         let file = FileRef::from_content(&content);
         self.contents.insert(file.sha256.clone(), content);
@@ -80,7 +80,7 @@ impl Source {
     }
 
     /// Refuses broken scripts and key sets. A manager's check cannot, because it does not get the files.
-    pub fn check_files(&self, check: FileCheck) -> anyhow::Result<()> {
+    pub fn check_files(&self, check: BundleFileValidator) -> anyhow::Result<()> {
         let Ok(Some(manifest)) = BundleManifest::from_document(&self.document) else {
             return Ok(());
         };
@@ -124,14 +124,14 @@ impl Source {
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> anyhow::Result<()> {
         for (sha256, content) in self.contents.iter().filter(|it| is_wanted(it.0)) {
-            let ask = Ask {
+            let request = ApiRequest {
                 method: Method::PUT,
-                path: format!("/v1/fleets/{}/files/{sha256}", encode(fleet)),
+                path: format!("/v1/fleets/{}/files/{sha256}", percent_encode(fleet)),
                 headers: vec![("content-type", "application/octet-stream".into())],
                 body: content.clone(),
-                ..Ask::default()
+                ..ApiRequest::default()
             };
-            client.ask(ask).await?;
+            client.request(request).await?;
         }
         Ok(())
     }
@@ -139,22 +139,22 @@ impl Source {
 
 /// A configuration before its manifest is attached.
 #[derive(Default)]
-struct Draft {
+struct ConfigDraft {
     text: String,
     manifest: BundleManifest,
-    source: Source,
+    source: ConfigSource,
     notes: Vec<String>,
 }
 
-impl Reading {
+impl ConfigSourceArgs {
     pub async fn read(
         &self,
         client: &ApiClient,
         (path, fleet): (&Path, &str),
-        output: Output,
-    ) -> anyhow::Result<Source> {
+        output: OutputFormat,
+    ) -> anyhow::Result<ConfigSource> {
         let draft = if path.is_dir() {
-            self.read_directory(client, fleet, path, &self.main_in(path)?)
+            self.read_directory(client, fleet, path, &self.find_main_file(path)?)
                 .await?
         } else {
             ensure!(
@@ -162,10 +162,10 @@ impl Reading {
                 "--main is for a directory, and {} is none",
                 path.display()
             );
-            let document = read(path)?;
+            let document = read_file(path)?;
             let text = krakend_settings::decode(&document).unwrap_or_default();
             if path.is_file() && template::is_single_template(&path.to_string_lossy(), &text) {
-                let (dir, main) = directory_of(path)?;
+                let (dir, main) = split_template_path(path)?;
                 self.read_directory(client, fleet, &dir, &main).await?
             } else {
                 // One that was exported has its manifest, and stays as it is.
@@ -175,30 +175,30 @@ impl Reading {
                     && !has_secrets
                     && ConfigFormat::from_path(path) == ConfigFormat::Json
                 {
-                    return Ok(Source {
+                    return Ok(ConfigSource {
                         document,
-                        ..Source::default()
+                        ..ConfigSource::default()
                     });
                 }
-                self.plain(path, text, has_secrets)?
+                self.plain_draft(path, text, has_secrets)?
             }
         };
-        let Draft {
+        let ConfigDraft {
             text,
             manifest,
             mut source,
             notes,
         } = draft;
-        manifest.check_size().map_err(|why| anyhow!(why))?;
+        manifest.check_size().map_err(|reason| anyhow!(reason))?;
         if manifest != BundleManifest::default() {
             ensure!(
                 BundleManifest::from_document(text.as_bytes()) == Ok(None),
                 "the configuration has `{MANIFEST_KEY}` already: publish the file alone and without flags for variables, or remove that member"
             );
-            knows_bundles(client, fleet).await?;
+            require_bundle_support(client, fleet).await?;
         }
         // Programs read problems there, and nothing else.
-        for note in notes.iter().filter(|_| output == Output::Table) {
+        for note in notes.iter().filter(|_| output == OutputFormat::Table) {
             print_stderr!("{note}");
         }
         source.document = manifest.attach(&text).into_bytes();
@@ -214,13 +214,18 @@ impl Reading {
     }
 
     /// A file that is no template.
-    fn plain(&self, path: &Path, text: String, has_secrets: bool) -> anyhow::Result<Draft> {
+    fn plain_draft(
+        &self,
+        path: &Path,
+        text: String,
+        has_secrets: bool,
+    ) -> anyhow::Result<ConfigDraft> {
         let format = ConfigFormat::from_path(path);
-        let mut draft = Draft {
+        let mut draft = ConfigDraft {
             text: format
                 .to_json(text)
                 .with_context(|| format!("reading {}", path.display()))?,
-            ..Draft::default()
+            ..ConfigDraft::default()
         };
         if format != ConfigFormat::Json {
             draft.notes.push(format!(
@@ -238,16 +243,16 @@ impl Reading {
         fleet: &str,
         dir: &Path,
         main: &str,
-    ) -> anyhow::Result<Draft> {
-        let text = text_of(&dir.join(main))?;
-        let mut source = Source::default();
-        let specs = specs(dir, &mut source)?;
+    ) -> anyhow::Result<ConfigDraft> {
+        let text = read_limited_text(&dir.join(main))?;
+        let mut source = ConfigSource::default();
+        let specs = read_specs(dir, &mut source)?;
         let mut spec_texts = source
             .contents
             .values()
             .map(|it| String::from_utf8_lossy(it));
         let has_secrets = has_secret(&text) || spec_texts.any(|it| has_secret(&it));
-        let request = TemplateRequest {
+        let request = TemplateRenderRequest {
             client,
             fleet,
             dir,
@@ -265,7 +270,7 @@ impl Reading {
         };
         let mut selectable = BTreeSet::new();
         let mut draft = match rendered {
-            None => self.plain(&dir.join(main), text, has_secrets)?,
+            None => self.plain_draft(&dir.join(main), text, has_secrets)?,
             Some(rendered) => {
                 let mut manifest = BundleManifest {
                     variables: rendered.variables,
@@ -279,11 +284,11 @@ impl Reading {
                     }
                     manifest.sources.insert(name, source.add(text.into_bytes()));
                 }
-                Draft {
+                ConfigDraft {
                     text: rendered.document,
                     manifest,
                     notes: rendered.notes,
-                    ..Draft::default()
+                    ..ConfigDraft::default()
                 }
             }
         };
@@ -295,13 +300,15 @@ impl Reading {
                 draft
                     .manifest
                     .files
-                    .insert(path, source.add(content_of(&found)?));
+                    .insert(path, source.add(read_limited(&found)?));
             }
         }
-        draft
-            .manifest
-            .files
-            .extend(files(dir, &draft.text, &mut source, &mut draft.notes)?);
+        draft.manifest.files.extend(referenced_files(
+            dir,
+            &draft.text,
+            &mut source,
+            &mut draft.notes,
+        )?);
         let modules = Vec::from_iter(lua_modules::loaded_files(dir, &draft.text)).join(", ");
         ensure!(
             modules.is_empty() || self.allow_warnings,
@@ -312,32 +319,34 @@ impl Reading {
         Ok(draft)
     }
 
-    fn main_in(&self, dir: &Path) -> anyhow::Result<String> {
+    fn find_main_file(&self, dir: &Path) -> anyhow::Result<String> {
         let recorded = template::recorded_layout(dir)?.map(|layout| layout.main);
         if let Some(main) = self.main.clone().or(recorded) {
             return bundle_relative_path(&main)
                 .with_context(|| format!("--main {main} is not inside {}", dir.display()));
         }
-        let found = MAIN.into_iter().find(|it| dir.join(it).is_file());
-        let none = || {
+        let found = MAIN_FILE_NAMES
+            .into_iter()
+            .find(|it| dir.join(it).is_file());
+        let not_found = || {
             format!(
                 "{} has none of {}: name the configuration with --main",
                 dir.display(),
-                MAIN.join(", ")
+                MAIN_FILE_NAMES.join(", ")
             )
         };
-        found.map(Into::into).with_context(none)
+        found.map(Into::into).with_context(not_found)
     }
 }
 
 /// The directory and the main file of a template that was named directly. As for KrakenD, paths start at the working directory, if
 /// the file is below it.
-fn directory_of(file: &Path) -> anyhow::Result<(PathBuf, String)> {
-    let below_here = file
+fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
+    let relative = file
         .to_str()
         .filter(|_| file.is_relative())
         .and_then(bundle_relative_path);
-    if let Some(main) = below_here {
+    if let Some(main) = relative {
         return Ok((".".into(), main));
     }
     let parts = file
@@ -355,58 +364,58 @@ pub(super) fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
 }
 
 /// A manager of the first release would hand the references to its nodes as they are.
-async fn knows_bundles(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
-    let asked = client
-        .get::<Value>(&format!("/v1/fleets/{}/policy", encode(fleet)))
+async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
+    let response = client
+        .get::<Value>(&format!("/v1/fleets/{}/policy", percent_encode(fleet)))
         .await;
-    match asked {
+    match response {
         Err(error)
             if error
-                .downcast_ref::<Refused>()
+                .downcast_ref::<ApiResponseError>()
                 .is_some_and(|it| it.kind() == "not-found") =>
         {
             bail!("the manager is too old for bundles and variables: upgrade it")
         }
-        asked => asked.map(drop),
+        response => response.map(drop),
     }
 }
 
-fn content_of(path: &Path) -> anyhow::Result<Vec<u8>> {
+fn read_limited(path: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = std::fs::metadata(path).map_or(0, |it| it.len());
     ensure!(
         bytes <= MAX_BUNDLE_BYTES,
         "{} has {bytes} bytes; a bundle may have {MAX_BUNDLE_BYTES} in all",
         path.display()
     );
-    read(path)
+    read_file(path)
 }
 
 /// Without a byte order mark, and in UTF-8.
-pub(super) fn text_of(path: &Path) -> anyhow::Result<String> {
-    krakend_settings::decode(&content_of(path)?)
+pub(super) fn read_limited_text(path: &Path) -> anyhow::Result<String> {
+    krakend_settings::decode(&read_limited(path)?)
         .with_context(|| format!("reading {}", path.display()))
 }
 
 /// The files below a directory, relative to `dir` and in order. Hidden ones are an editor's or Git's.
-pub(super) fn listed(dir: &Path, below: &str) -> anyhow::Result<Vec<String>> {
+pub(super) fn list_files(dir: &Path, subdir: &str) -> anyhow::Result<Vec<String>> {
     /// Links may lead in a circle.
     const MAX_DEPTH: usize = 16;
     ensure!(
-        below.matches('/').count() < MAX_DEPTH,
-        "{below} is nested too deeply"
+        subdir.matches('/').count() < MAX_DEPTH,
+        "{subdir} is nested too deeply"
     );
-    let reading = || format!("reading {}", dir.join(below).display());
+    let context = || format!("reading {}", dir.join(subdir).display());
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(dir.join(below)).with_context(reading)? {
+    for entry in std::fs::read_dir(dir.join(subdir)).with_context(context)? {
         let name = entry
-            .with_context(reading)?
+            .with_context(context)?
             .file_name()
             .to_string_lossy()
             .into_owned();
-        let path = format!("{below}/{name}");
+        let path = format!("{subdir}/{name}");
         match dir.join(&path).is_dir() {
             _ if name.starts_with('.') => {}
-            true => names.extend(listed(dir, &path)?),
+            true => names.extend(list_files(dir, &path)?),
             false => names.push(path),
         }
     }
@@ -415,23 +424,26 @@ pub(super) fn listed(dir: &Path, below: &str) -> anyhow::Result<Vec<String>> {
 }
 
 /// Those that the document names and the directory has. What is wrong with the document is for the manager's check to say.
-fn files(
+fn referenced_files(
     dir: &Path,
     document: &str,
-    source: &mut Source,
+    source: &mut ConfigSource,
     notes: &mut Vec<String>,
 ) -> anyhow::Result<BTreeMap<String, FileRef>> {
-    let mut named = BTreeMap::new();
+    let mut referenced = BTreeMap::new();
     for_each_file(
         &mut serde_json::from_str(document).unwrap_or_default(),
         &mut |path, key| {
-            named.insert(path.clone(), key.to_owned());
+            referenced.insert(path.clone(), key.to_owned());
         },
     );
     let mut files = BTreeMap::new();
-    for (path, key) in named.into_iter().filter(|(path, _)| !has_reference(path)) {
+    for (path, key) in referenced
+        .into_iter()
+        .filter(|(path, _)| !has_reference(path))
+    {
         match locate(dir, &path) {
-            Some(found) => drop(files.insert(path, source.add(content_of(&found)?))),
+            Some(found) => drop(files.insert(path, source.add(read_limited(&found)?))),
             None => notes.push(format!(
                 "{path} (`{key}`) is not in {}: each node must have it",
                 dir.display()
@@ -441,9 +453,9 @@ fn files(
     Ok(files)
 }
 
-fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, FileRef>> {
-    let names = if dir.join(SPECS).is_dir() {
-        listed(dir, SPECS)?
+fn read_specs(dir: &Path, source: &mut ConfigSource) -> anyhow::Result<BTreeMap<String, FileRef>> {
+    let names = if dir.join(SPECS_DIR).is_dir() {
+        list_files(dir, SPECS_DIR)?
     } else {
         Vec::new()
     };
@@ -451,12 +463,12 @@ fn specs(dir: &Path, source: &mut Source) -> anyhow::Result<BTreeMap<String, Fil
     let is_json = |it: &String| it.to_ascii_lowercase().ends_with(".json");
     for name in names.into_iter().filter(is_json) {
         let path = dir.join(&name);
-        let text = text_of(&path)?;
+        let text = read_limited_text(&path)?;
         if is_api_description(&text) {
             continue;
         }
         TestSpec::parse_strict(text.as_bytes())
-            .map_err(|why| anyhow!("{}: {why}", path.display()))?;
+            .map_err(|reason| anyhow!("{}: {reason}", path.display()))?;
         specs.insert(name, source.add(text.into_bytes()));
     }
     Ok(specs)

@@ -18,7 +18,7 @@ use krakend_bundle::{
     TemplatePreviewer, TemplateRecord, has_secret, preview_digest,
 };
 
-use super::source::listed;
+use super::source::list_files;
 use crate::{client::ApiClient, nodes};
 
 use detection::{has_commented_actions, is_certainly_template, reads_variables};
@@ -30,7 +30,7 @@ pub use scripts::{possible_paths, selectable_paths};
 const NODE_RENDERING_LEVEL: u32 = 12;
 
 /// A template that is to be published.
-pub struct TemplateRequest<'r> {
+pub struct TemplateRenderRequest<'r> {
     pub client: &'r ApiClient,
     pub fleet: &'r str,
     pub dir: &'r Path,
@@ -59,7 +59,7 @@ pub struct RenderedTemplate {
     pub notes: Vec<String>,
 }
 
-impl TemplateRequest<'_> {
+impl TemplateRenderRequest<'_> {
     /// `None` where the file turns out to be a plain document.
     pub async fn render(&self) -> anyhow::Result<Option<RenderedTemplate>> {
         layout::require_own_directories(
@@ -68,7 +68,7 @@ impl TemplateRequest<'_> {
         )?;
         let files = PublishedDirectory(self.dir.to_owned());
         let flexible = match layout::load(&files, self.main, self.text) {
-            Err(error) if self.is_plain_after(&error) => return Ok(None),
+            Err(error) if self.falls_back_to_plain(&error) => return Ok(None),
             loaded => loaded?,
         };
         let mut sources = self.sources(&flexible, &files)?;
@@ -83,22 +83,23 @@ impl TemplateRequest<'_> {
         let mut notes = Vec::new();
         let mut preview = match self.preview(&previewer).await {
             Err(PreviewError::Render(error)) if error.is_unsupported_function() => {
-                let (preview, by) = with_krakend::render(self, &flexible, &previewer, &sources)
-                    .await
-                    .with_context(|| error.to_string())?;
-                notes.push(format!("{} was rendered by {by}", self.main));
+                let (preview, renderer) =
+                    with_krakend::render(self, &flexible, &previewer, &sources)
+                        .await
+                        .with_context(|| error.to_string())?;
+                notes.push(format!("{} was rendered by {renderer}", self.main));
                 preview
             }
             preview => preview?,
         };
-        let list_paths = || listed(self.dir, ".").unwrap_or_default();
+        let list_paths = || list_files(self.dir, ".").unwrap_or_default();
         let unread = flexible.unread_templates(&files, list_paths);
         preview.missing_inputs.extend(unread);
-        notes.extend(gaps::judge(&preview, &previewer, self)?);
+        notes.extend(gaps::check(&preview, &previewer, self)?);
         for (path, text) in &preview.includes {
-            sources.insert(stored(path)?, text.clone());
+            sources.insert(require_stored_name(path)?, text.clone());
         }
-        notes.extend(self.describe(&preview, &previewer));
+        notes.extend(self.rendering_notes(&preview, &previewer));
         let record = TemplateRecord {
             layout: flexible.layout().clone(),
             allow_warnings: self.allows_gaps,
@@ -124,9 +125,13 @@ impl TemplateRequest<'_> {
         } else {
             self.values
         };
-        let blind = render.as_ref().and_then(|_| previewer.without_values());
+        let without_values = render.as_ref().and_then(|_| previewer.without_values());
         Ok(Some(RenderedTemplate {
-            selectable_paths: selectable_paths(self.dir, &blind.unwrap_or_default(), self.values),
+            selectable_paths: selectable_paths(
+                self.dir,
+                &without_values.unwrap_or_default(),
+                self.values,
+            ),
             variables: preview.has_references.then(|| variables.clone()),
             document: preview.document,
             sources,
@@ -136,7 +141,7 @@ impl TemplateRequest<'_> {
     }
 
     /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled or drop an action.
-    fn is_plain_after(&self, error: &FlexibleConfigError) -> bool {
+    fn falls_back_to_plain(&self, error: &FlexibleConfigError) -> bool {
         error.falls_back_to_raw_file()
             && !is_certainly_template(self.main, self.text)
             && !reads_variables(self.text)
@@ -165,7 +170,9 @@ impl TemplateRequest<'_> {
         if level.is_ok_and(|it| it.level < NODE_RENDERING_LEVEL) {
             return false;
         }
-        let nodes = nodes::all_stale(self.client).await.unwrap_or_default();
+        let nodes = nodes::fetch_all_stale(self.client)
+            .await
+            .unwrap_or_default();
         let is_running = |node: &&api::Node| {
             matches!(
                 node.state,
@@ -187,7 +194,7 @@ impl TemplateRequest<'_> {
     ) -> anyhow::Result<BTreeMap<String, String>> {
         let mut sources = BTreeMap::new();
         for (path, text) in flexible.sources() {
-            sources.insert(stored(path)?, text.clone());
+            sources.insert(require_stored_name(path)?, text.clone());
         }
         let literal = flexible.literal_includes().into_iter();
         let mut paths: Vec<String> = literal.map(|name| flexible.include_path(&name)).collect();
@@ -196,7 +203,7 @@ impl TemplateRequest<'_> {
         if let Some(partials) = partials.filter(|it| !it.ends_with('.')) {
             let dir = files.locate(partials)?;
             let names = if dir.is_dir() {
-                listed(&dir, ".")?
+                list_files(&dir, ".")?
             } else {
                 Vec::new()
             };
@@ -205,13 +212,13 @@ impl TemplateRequest<'_> {
         for path in paths {
             // Rendering reports those that it needs and cannot read.
             if let Ok(text) = files.read_text(&path) {
-                sources.insert(stored(&path)?, text);
+                sources.insert(require_stored_name(&path)?, text);
             }
         }
         Ok(sources)
     }
 
-    fn describe(
+    fn rendering_notes(
         &self,
         preview: &TemplatePreview,
         previewer: &TemplatePreviewer<'_>,
@@ -253,7 +260,7 @@ impl TemplateRequest<'_> {
     }
 }
 
-fn stored(path: &str) -> anyhow::Result<String> {
+fn require_stored_name(path: &str) -> anyhow::Result<String> {
     stored_name(path)
         .with_context(|| format!("{path} cannot be part of a bundle: use a relative path"))
 }

@@ -6,77 +6,83 @@ use krakend_api as api;
 
 use super::condition::was_rolled_back_by_hand;
 use crate::{
-    Output,
+    OutputFormat,
     client::ApiClient,
-    commands::encode,
-    output::{Ended, LATE, REFUSED, SUPERSEDED},
-    refused::Refused,
+    commands::percent_encode,
+    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError},
+    response_error::ApiResponseError,
     rollout::{
-        Patience, abort_and_wait,
-        follow::{self as staged, conclude},
+        WaitDeadline, abort_and_wait,
+        follow::{self as staged, print_verdict},
     },
     tables::plural,
 };
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// For a version that goes to all nodes at once, unless another time is named.
-const AT_ONCE_WITHIN: Duration = Duration::from_secs(300);
+const UNSTAGED_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `config wait`: for programs the rollout, however it ends.
 pub async fn run(
     client: &ApiClient,
     version: (&str, u64),
-    patience: Patience,
-    output: Output,
+    deadline: WaitDeadline,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut rollout = follow(client, version, patience, output).await?;
-    let ended = to_the_end(client, &mut rollout, patience, output).await?;
-    if output != Output::Table {
+    let mut rollout = poll(client, version, deadline, output).await?;
+    let outcome = final_verdict(client, &mut rollout, deadline, output).await?;
+    if output != OutputFormat::Table {
         output.print(&rollout, |_| String::new())?;
     }
-    conclude(ended, output)
+    print_verdict(outcome, output)
 }
 
 /// The same after a publication, whose answer is printed already: programs go by the exit code.
 pub async fn after_publishing(
     client: &ApiClient,
     version: (&str, u64),
-    patience: Patience,
-    output: Output,
+    deadline: WaitDeadline,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let mut rollout = follow(client, version, patience, output).await?;
-    conclude(
-        to_the_end(client, &mut rollout, patience, output).await?,
+    let mut rollout = poll(client, version, deadline, output).await?;
+    print_verdict(
+        final_verdict(client, &mut rollout, deadline, output).await?,
         output,
     )
 }
 
 /// The verdict; a staged rollout is followed first, and `rollout` brought up to date.
-async fn to_the_end(
+async fn final_verdict(
     client: &ApiClient,
     rollout: &mut api::Rollout,
-    patience: Patience,
-    output: Output,
+    deadline: WaitDeadline,
+    output: OutputFormat,
 ) -> anyhow::Result<anyhow::Result<String>> {
     let Some(id) = staged_id(rollout) else {
-        note(rollout, output);
+        warn_about_seats(rollout, output);
         if was_rolled_back(client, rollout).await {
             // Not the code of a refusal, after which a pipeline would roll back once more.
             let text = format!("v{} was replaced by a rollback", rollout.version);
-            return Ok(Err(Ended::with(SUPERSEDED, text)));
+            return Ok(Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text)));
         }
-        return Ok(verdict(rollout, patience.limit.unwrap_or(AT_ONCE_WITHIN)));
+        return Ok(verdict(
+            rollout,
+            deadline.timeout.unwrap_or(UNSTAGED_TIMEOUT),
+        ));
     };
-    let last = staged::follow(client, (&rollout.fleet, id), patience, output).await?;
-    if let Ok(newer) = client.get(&path(&rollout.fleet, rollout.version)).await {
+    let last = staged::follow(client, (&rollout.fleet, id), deadline, output).await?;
+    if let Ok(newer) = client
+        .get(&rollout_path(&rollout.fleet, rollout.version))
+        .await
+    {
         *rollout = newer;
     }
-    let ended = staged::verdict(&last.summary, patience);
-    if ended.is_ok() {
-        note(rollout, output);
+    let outcome = staged::verdict(&last.summary, deadline);
+    if outcome.is_ok() {
+        warn_about_seats(rollout, output);
     }
     rollout.staged = Some(last.summary);
-    Ok(ended)
+    Ok(outcome)
 }
 
 /// Nodes on a later version count as having this one, which is wrong where the later one undoes it.
@@ -84,7 +90,7 @@ async fn was_rolled_back(client: &ApiClient, rollout: &api::Rollout) -> bool {
     if rollout.superseded_by.is_none() {
         return false;
     }
-    let (fleet, cursor) = (encode(&rollout.fleet), rollout.version + 1);
+    let (fleet, cursor) = (percent_encode(&rollout.fleet), rollout.version + 1);
     let path = format!("/v1/fleets/{fleet}/versions?limit=1&cursor={cursor}");
     let list = client.get::<api::VersionList>(&path).await;
     list.is_ok_and(|it| it.versions.iter().any(was_rolled_back_by_hand))
@@ -95,9 +101,9 @@ pub async fn abort_unfinished(
     client: &ApiClient,
     fleet: &str,
     number: u64,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<Option<String>> {
-    let rollout: api::Rollout = client.get(&path(fleet, number)).await?;
+    let rollout: api::Rollout = client.get(&rollout_path(fleet, number)).await?;
     let can_abort = |it: &api::RolloutSummary| {
         !it.phase.is_over() && it.actions.contains(&api::RolloutAction::Abort)
     };
@@ -108,16 +114,21 @@ pub async fn abort_unfinished(
 }
 
 /// Names the nodes that go on serving an older version because they wait for a seat.
-pub async fn note_seat_waiters(client: &ApiClient, fleet: &str, number: u64, output: Output) {
-    if output == Output::Table
-        && let Ok(rollout) = client.get(&path(fleet, number)).await
+pub async fn report_nodes_without_seat(
+    client: &ApiClient,
+    fleet: &str,
+    number: u64,
+    output: OutputFormat,
+) {
+    if output == OutputFormat::Table
+        && let Ok(rollout) = client.get(&rollout_path(fleet, number)).await
     {
-        note(&rollout, output);
+        warn_about_seats(&rollout, output);
     }
 }
 
-fn note(rollout: &api::Rollout, output: Output) {
-    if output == Output::Table && !rollout.waiting_for_seat.is_empty() {
+fn warn_about_seats(rollout: &api::Rollout, output: OutputFormat) {
+    if output == OutputFormat::Table && !rollout.waiting_for_seat.is_empty() {
         krakend_log::print_stderr!(
             "warning: without v{} until a seat is free: {}",
             rollout.version,
@@ -132,59 +143,62 @@ fn staged_id(rollout: &api::Rollout) -> Option<u64> {
     (staged.change == api::RolloutChange::Version).then_some(staged.id)
 }
 
-fn path(fleet: &str, number: u64) -> String {
-    format!("/v1/fleets/{}/rollout?version={number}", encode(fleet))
+fn rollout_path(fleet: &str, number: u64) -> String {
+    format!(
+        "/v1/fleets/{}/rollout?version={number}",
+        percent_encode(fleet)
+    )
 }
 
 /// Looks until all nodes have the version, one refuses it, the time is over, or it turns out to be staged.
-async fn follow(
+async fn poll(
     client: &ApiClient,
     (fleet, number): (&str, u64),
-    patience: Patience,
-    output: Output,
+    deadline: WaitDeadline,
+    output: OutputFormat,
 ) -> anyhow::Result<api::Rollout> {
-    let path = path(fleet, number);
-    let limit = patience.limit.unwrap_or(AT_ONCE_WITHIN);
-    let mut told = String::new();
+    let path = rollout_path(fleet, number);
+    let timeout = deadline.timeout.unwrap_or(UNSTAGED_TIMEOUT);
+    let mut last_printed = String::new();
     loop {
-        let answer = client.get::<api::Rollout>(&path).await;
-        let late = patience.since.elapsed() > limit;
-        match answer {
-            Ok(rollout) if late || is_decided(&rollout) || staged_id(&rollout).is_some() => {
+        let response = client.get::<api::Rollout>(&path).await;
+        let timed_out = deadline.started.elapsed() > timeout;
+        match response {
+            Ok(rollout) if timed_out || is_decided(&rollout) || staged_id(&rollout).is_some() => {
                 return Ok(rollout);
             }
             Ok(rollout) => {
-                let line = line(&rollout);
-                if line != told {
+                let line = progress_line(&rollout);
+                if line != last_printed {
                     // Programs read problems there, and nothing else.
-                    if output == Output::Table {
+                    if output == OutputFormat::Table {
                         krakend_log::print_stderr!("{line}");
                     }
-                    told = line;
+                    last_printed = line;
                 }
             }
-            Err(error) if is_awaited(&error) => {
-                if late {
-                    return Err(Ended::with(LATE, format!("{error:#}")));
+            Err(error) if is_not_published_yet(&error) => {
+                if timed_out {
+                    return Err(ExitCodeError::with_code(EXIT_TIMEOUT, format!("{error:#}")));
                 }
             }
-            Err(error) if late || is_final(&error) => return Err(error),
+            Err(error) if timed_out || is_permanent(&error) => return Err(error),
             // A leader that is being elected is no reason to fail a pipeline.
             Err(_) => {}
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Somebody else may be about to publish it.
-fn is_awaited(error: &anyhow::Error) -> bool {
-    let refused = error.downcast_ref::<Refused>();
-    refused.is_some_and(|it| it.kind() == "not-found")
+fn is_not_published_yet(error: &anyhow::Error) -> bool {
+    let api_error = error.downcast_ref::<ApiResponseError>();
+    api_error.is_some_and(|it| it.kind() == "not-found")
 }
 
-fn is_final(error: &anyhow::Error) -> bool {
-    let refused = error.downcast_ref::<Refused>();
-    refused.is_some_and(|it| it.status.is_client_error())
+fn is_permanent(error: &anyhow::Error) -> bool {
+    let api_error = error.downcast_ref::<ApiResponseError>();
+    api_error.is_some_and(|it| it.status.is_client_error())
 }
 
 /// While no node is up nothing is proved, and one may come back.
@@ -194,7 +208,7 @@ fn is_decided(rollout: &api::Rollout) -> bool {
     progress.refused > 0 || (progress.pending == 0 && has_nodes)
 }
 
-fn line(rollout: &api::Rollout) -> String {
+fn progress_line(rollout: &api::Rollout) -> String {
     let progress = &rollout.progress;
     let nodes = plural(progress.total, "node");
     let line = format!("v{} on {} of {nodes}", rollout.version, progress.applied);
@@ -216,7 +230,7 @@ fn line(rollout: &api::Rollout) -> String {
 }
 
 /// The last line, or the end that a program tells by its exit code.
-fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
+fn verdict(rollout: &api::Rollout, timeout: Duration) -> anyhow::Result<String> {
     let refusing = rollout.nodes.iter().find_map(|node| {
         let refusal = node.refusal.as_ref()?;
         Some((&node.name, refusal))
@@ -227,9 +241,9 @@ fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
             "{count} refused v{}; {name} says:\n{reason}",
             rollout.version
         );
-        return Err(Ended::with(REFUSED, text));
+        return Err(ExitCodeError::with_code(EXIT_REFUSED, text));
     }
-    let line = line(rollout);
+    let line = progress_line(rollout);
     if is_decided(rollout) {
         return Ok(line);
     }
@@ -237,18 +251,18 @@ fn verdict(rollout: &api::Rollout, limit: Duration) -> anyhow::Result<String> {
         let (number, fleet) = (rollout.version, &rollout.fleet);
         let text = format!(
             "no node of fleet {fleet} came up within {} s, so v{number} is untested: see `krakend-cluster-manager nodes --fleet {fleet}`",
-            limit.as_secs()
+            timeout.as_secs()
         );
-        return Err(Ended::with(LATE, text));
+        return Err(ExitCodeError::with_code(EXIT_TIMEOUT, text));
     }
     let pending = rollout
         .nodes
         .iter()
         .filter(|it| it.state == api::NodeRolloutState::Pending);
     let names: Vec<_> = pending.map(|it| it.name.as_str()).collect();
-    let (names, limit) = (names.join(", "), limit.as_secs());
-    let text = format!("{line} after {limit} s; without it: {names}");
-    Err(Ended::with(LATE, text))
+    let (names, timeout) = (names.join(", "), timeout.as_secs());
+    let text = format!("{line} after {timeout} s; without it: {names}");
+    Err(ExitCodeError::with_code(EXIT_TIMEOUT, text))
 }
 
 #[cfg(test)]
@@ -274,24 +288,24 @@ mod tests {
             waiting_for_seat: Vec::new(),
             sent_without_seat: Vec::new(),
         };
-        let limit = Duration::from_secs(30);
-        let nobody = verdict(&rollout(0, 0), limit).expect_err("nobody has it");
+        let timeout = Duration::from_secs(30);
+        let error = verdict(&rollout(0, 0), timeout).expect_err("nobody has it");
         assert!(!is_decided(&rollout(0, 0)));
         assert!(
-            nobody.to_string().contains("no node of fleet shop"),
-            "{nobody}"
+            error.to_string().contains("no node of fleet shop"),
+            "{error}"
         );
         let seatless = api::Rollout {
             sent_without_seat: vec!["pod".into()],
             ..rollout(0, 0)
         };
         assert!(
-            verdict(&seatless, limit)
+            verdict(&seatless, timeout)
                 .expect("sent")
                 .contains("without a seat")
         );
         assert_eq!(
-            verdict(&rollout(2, 2), limit).expect("done"),
+            verdict(&rollout(2, 2), timeout).expect("done"),
             "v5 on 2 of 2 nodes"
         );
     }

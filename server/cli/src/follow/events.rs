@@ -5,83 +5,85 @@ use http_body_util::BodyExt;
 use krakend_api as api;
 
 use super::{
-    LOOK_EVERY, Trouble,
-    messages::{Message, Messages},
+    POLL_INTERVAL, PollRetrier,
+    sse::{SseMessage, SseParser},
 };
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    failure,
-    refused::Refused,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    error_report,
+    response_error::ApiResponseError,
 };
 
 /// A manager says something every ten seconds. One that does not is hung, or cut off from here.
-const SILENT_FOR: Duration = Duration::from_secs(25);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// `events --follow`: the newest `limit` of the list `history`, then what the stream tells, from whichever manager answers.
 pub async fn events(
     client: &ApiClient,
-    (history, stream): (&str, &str),
+    (history_path, stream_path): (&str, &str),
     limit: usize,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let newest: api::EventList = client.get(history).await?;
+    let newest: api::EventList = client.get(history_path).await?;
     for event in newest.events.iter().take(limit).rev() {
-        output.item(event, line)?;
+        output.print_item(event, format_event)?;
     }
-    let mut reader = Reader {
-        after: match newest.events.first() {
+    let mut reader = EventStreamReader {
+        last_event_id: match newest.events.first() {
             Some(event) => format!("{}.{}", event.index, event.position),
             None => newest.oldest_index.to_string(),
         },
-        has_begun: false,
-        trouble: Trouble::new(output),
+        has_connected: false,
+        retrier: PollRetrier::new(output),
         output,
     };
     loop {
-        match reader.read(client, stream).await {
+        match reader.read(client, stream_path).await {
             // It stops, or died: the next one goes on.
-            Ok(()) => tokio::time::sleep(LOOK_EVERY / 4).await,
-            Err(error) => match oldest(&error) {
+            Ok(()) => tokio::time::sleep(POLL_INTERVAL / 4).await,
+            Err(error) => match oldest_retained_index(&error) {
                 Some(oldest) => reader.skip_to(oldest),
-                None => reader.trouble.bear(error).await?,
+                None => reader.retrier.back_off(error).await?,
             },
         }
     }
 }
 
-struct Reader {
+struct EventStreamReader {
     /// The event that was told last, or a place behind it.
-    after: String,
-    has_begun: bool,
-    trouble: Trouble,
-    output: Output,
+    last_event_id: String,
+    has_connected: bool,
+    retrier: PollRetrier,
+    output: OutputFormat,
 }
 
-impl Reader {
+impl EventStreamReader {
     /// Until the stream ends, however it does.
     async fn read(&mut self, client: &ApiClient, path: &str) -> anyhow::Result<()> {
-        let ask = Ask {
+        let request = ApiRequest {
             path: path.into(),
-            headers: vec![("last-event-id", self.after.clone())],
-            ..Ask::default()
+            headers: vec![("last-event-id", self.last_event_id.clone())],
+            ..ApiRequest::default()
         };
-        let mut body = client.open(&ask).await?.into_body();
-        self.trouble.is_over();
-        self.has_begun = true;
-        let mut messages = Messages::default();
-        while let Ok(Some(Ok(frame))) = tokio::time::timeout(SILENT_FOR, body.frame()).await {
-            let piece = frame.into_data().unwrap_or_default();
-            for message in messages.add(&piece) {
-                self.take(message)?;
+        let mut body = client.open_stream(&request).await?.into_body();
+        self.retrier.reset();
+        self.has_connected = true;
+        let mut parser = SseParser::default();
+        while let Ok(Some(Ok(frame))) = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await {
+            let chunk = frame.into_data().unwrap_or_default();
+            for message in parser.feed(&chunk) {
+                self.handle_message(message)?;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, message: Message) -> anyhow::Result<()> {
+    fn handle_message(&mut self, message: SseMessage) -> anyhow::Result<()> {
         if message.kind == "gone" {
-            return Err(Refused::read(StatusCode::GONE, message.data.as_bytes()).into());
+            return Err(
+                ApiResponseError::from_response(StatusCode::GONE, message.data.as_bytes()).into(),
+            );
         }
         // Without one it is a live figure, of a manager that knows no way to leave them out.
         let Some(id) = message.id else {
@@ -89,30 +91,33 @@ impl Reader {
         };
         if !message.data.is_empty() {
             let event: api::Event = serde_json::from_str(&message.data)?;
-            self.output.item(&event, line)?;
+            self.output.print_item(&event, format_event)?;
         }
-        self.after = id;
+        self.last_event_id = id;
         Ok(())
     }
 
     /// Nothing is lost at the begin: the list had everything that is kept.
     fn skip_to(&mut self, oldest: u64) {
-        if self.has_begun {
-            let after = &self.after;
-            let lost = anyhow::anyhow!(
-                "skipped events after {after} up to index {oldest}: they are no longer kept"
+        if self.has_connected {
+            let last_event_id = &self.last_event_id;
+            let warning = anyhow::anyhow!(
+                "skipped events after {last_event_id} up to index {oldest}: they are no longer kept"
             );
-            failure::tell(&lost, self.output);
+            error_report::print_error(&warning, self.output);
         }
-        self.after = oldest.to_string();
+        self.last_event_id = oldest.to_string();
     }
 }
 
-fn oldest(error: &anyhow::Error) -> Option<u64> {
-    error.downcast_ref::<Refused>()?.problem.oldest_index
+fn oldest_retained_index(error: &anyhow::Error) -> Option<u64> {
+    error
+        .downcast_ref::<ApiResponseError>()?
+        .problem
+        .oldest_index
 }
 
-fn line(event: &api::Event) -> String {
-    let what = event.message.replace(['\n', '\r'], " ");
-    format!("{}  {}  {what}", event.time, event.index)
+fn format_event(event: &api::Event) -> String {
+    let message = event.message.replace(['\n', '\r'], " ");
+    format!("{}  {}  {message}", event.time, event.index)
 }

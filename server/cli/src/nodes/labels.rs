@@ -9,12 +9,12 @@ use crate::hint::hint;
 
 /// `zone=ams`, or `zone` for any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct LabelSelector {
     key: String,
     value: Option<String>,
 }
 
-impl Wanted {
+impl LabelSelector {
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (key, value) = match text.split_once('=') {
             Some((key, value)) => (key, Some(value.to_owned())),
@@ -29,20 +29,20 @@ impl Wanted {
         }
     }
 
-    pub fn fits(&self, node: &api::Node) -> bool {
+    pub fn matches(&self, node: &api::Node) -> bool {
         let found = node.labels.get(&self.key);
         found.is_some_and(|found| self.value.as_ref().is_none_or(|value| value == found))
     }
 }
 
 /// `rack=2,zone=ams`, as `--label` takes it; nothing without labels.
-pub fn text(node: &api::Node) -> Option<String> {
+pub fn format_labels(node: &api::Node) -> Option<String> {
     let pairs = node.labels.iter().map(|(key, it)| format!("{key}={it}"));
     (!node.labels.is_empty()).then(|| pairs.collect::<Vec<_>>().join(","))
 }
 
 /// Refuses a key that no node has: one group of all would look like an answer.
-pub fn must_exist(nodes: &[api::Node], key: &str) -> anyhow::Result<()> {
+pub fn ensure_key_exists(nodes: &[api::Node], key: &str) -> anyhow::Result<()> {
     let keys = nodes.iter().flat_map(|it| it.labels.keys());
     let keys: BTreeSet<_> = keys.map(String::as_str).collect();
     match (keys.contains(key), keys.is_empty()) {
@@ -53,14 +53,14 @@ pub fn must_exist(nodes: &[api::Node], key: &str) -> anyhow::Result<()> {
 }
 
 /// Each value with its nodes under a title; those without the label come last.
-pub fn groups(nodes: &[api::Node], key: &str) -> Vec<(String, Vec<api::Node>)> {
+pub fn group_by(nodes: &[api::Node], key: &str) -> Vec<(String, Vec<api::Node>)> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {
-        let place = match node.labels.get(key) {
+        let group_key = match node.labels.get(key) {
             Some(value) => (false, format!("{key}={value}")),
             None => (true, format!("without {key}")),
         };
-        groups.entry(place).or_default().push(node.clone());
+        groups.entry(group_key).or_default().push(node.clone());
     }
     let groups = groups.into_iter();
     groups.map(|((_, title), nodes)| (title, nodes)).collect()
@@ -69,12 +69,12 @@ pub fn groups(nodes: &[api::Node], key: &str) -> Vec<(String, Vec<api::Node>)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     fn nodes() -> Vec<api::Node> {
         let zones = [("a", None), ("b", Some("fra")), ("c", Some("ams"))];
         let nodes = zones.map(|(name, zone)| {
-            let mut node = made::node(name, name, "active");
+            let mut node = test_support::node(name, name, "active");
             node.labels
                 .extend(zone.map(|it| ("zone".into(), it.into())));
             node
@@ -84,26 +84,26 @@ mod tests {
 
     #[test]
     fn a_label_is_asked_for_by_its_value_or_by_its_key() {
-        let fitting = |text| {
-            let wanted = Wanted::parse(text).expect("a label");
-            let nodes = nodes().into_iter().filter(|it| wanted.fits(it));
+        let matching = |text| {
+            let selector = LabelSelector::parse(text).expect("a label");
+            let nodes = nodes().into_iter().filter(|it| selector.matches(it));
             nodes.map(|it| it.name).collect::<String>()
         };
         assert_eq!(
-            ["zone=ams", "zone", "zone=am"].map(fitting),
+            ["zone=ams", "zone", "zone=am"].map(matching),
             ["c", "bc", ""]
         );
-        assert!(Wanted::parse("=ams").is_err());
+        assert!(LabelSelector::parse("=ams").is_err());
     }
 
     #[test]
     fn groups_go_by_value_and_a_mistyped_key_is_refused() {
-        let titles = groups(&nodes(), "zone").into_iter().map(|it| it.0);
+        let titles = group_by(&nodes(), "zone").into_iter().map(|it| it.0);
         assert_eq!(
             titles.collect::<Vec<_>>(),
             ["zone=ams", "zone=fra", "without zone"]
         );
-        let error = must_exist(&nodes(), "zones").expect_err("no such key");
+        let error = ensure_key_exists(&nodes(), "zones").expect_err("no such key");
         assert!(error.to_string().ends_with("did you mean zone?"), "{error}");
     }
 }

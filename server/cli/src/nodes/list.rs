@@ -3,21 +3,21 @@
 use krakend_api as api;
 
 use super::{
-    labels::{self, Wanted},
-    pages,
+    fetch_pages,
+    labels::{self, LabelSelector},
 };
 use crate::{
-    Output,
+    OutputFormat,
     client::ApiClient,
-    commands::encode,
-    former, members,
-    table::{Cell, Paint, Table},
-    tables::{one_decimal, or_dash, plural, word},
-    watch::Watch,
+    commands::percent_encode,
+    former_nodes, members,
+    table::{HighlightColour, TableCell, TextTable},
+    tables::{one_decimal, or_dash, plural, variant_name},
+    watch::WatchArgs,
 };
 
 #[derive(clap::Args)]
-pub struct List {
+pub struct NodeListArgs {
     /// Only those of one fleet
     #[arg(long)]
     fleet: Option<String>,
@@ -28,42 +28,50 @@ pub struct List {
     #[arg(short = 'q', long, value_name = "TEXT")]
     query: Option<String>,
     /// Only those with this label, for example zone=ams, or zone for any value; repeat it for nodes that have all
-    #[arg(long, value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = Wanted::parse)]
-    label: Vec<Wanted>,
+    #[arg(long, value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = LabelSelector::parse)]
+    label: Vec<LabelSelector>,
     /// A table for each value of this label, for example zone; json and yaml stay one list
     #[arg(long, value_name = "KEY")]
     group_by: Option<String>,
     #[command(flatten)]
-    watch: Watch,
+    watch: WatchArgs,
 }
 
-impl List {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let list = || async { output.text(&self.find(client).await?, |list| self.text(list)) };
+impl NodeListArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let list = || async { output.render(&self.fetch(client).await?, |list| self.render(list)) };
         self.watch.show(output, list).await
     }
 
-    async fn find(&self, client: &ApiClient) -> anyhow::Result<api::NodeList> {
-        let wanted = self.query.as_ref().map(|it| format!("&q={}", encode(it)));
-        let wanted = wanted.unwrap_or_default();
+    async fn fetch(&self, client: &ApiClient) -> anyhow::Result<api::NodeList> {
+        let query = self
+            .query
+            .as_ref()
+            .map(|it| format!("&q={}", percent_encode(it)));
+        let query = query.unwrap_or_default();
         let in_fleet = |fleet: &String| self.fleet.as_ref().is_none_or(|it| it == fleet);
-        let mut nodes = pages(client, &wanted).await?;
+        let mut nodes = fetch_pages(client, &query).await?;
         if let Some(key) = self.group_by.as_ref().filter(|_| !nodes.is_empty()) {
-            labels::must_exist(&nodes, key)?;
+            labels::ensure_key_exists(&nodes, key)?;
         }
         nodes.sort_by(|a, b| (&a.fleet, &a.name).cmp(&(&b.fleet, &b.name)));
         nodes.retain(|node| {
-            let in_state = self.state.as_ref().is_none_or(|it| *it == word(node.state));
-            in_fleet(&node.fleet) && in_state && self.label.iter().all(|it| it.fits(node))
+            let in_state = self
+                .state
+                .as_ref()
+                .is_none_or(|it| *it == variant_name(node.state));
+            in_fleet(&node.fleet) && in_state && self.label.iter().all(|it| it.matches(node))
         });
         // Their labels are not kept.
         let mut former = match self.state.as_deref() {
-            Some("removed") if self.label.is_empty() => former::all(client, &wanted).await?,
+            Some("removed") if self.label.is_empty() => {
+                former_nodes::fetch_all(client, &query).await?
+            }
             _ => Vec::new(),
         };
         former.retain(|node| in_fleet(&node.fleet));
         if let Some(fleet) = self.fleet.as_ref().filter(|_| nodes.is_empty()) {
-            members::must_exist(client, fleet).await?;
+            members::ensure_fleet_exists(client, fleet).await?;
         }
         Ok(api::NodeList {
             nodes,
@@ -72,21 +80,21 @@ impl List {
         })
     }
 
-    fn text(&self, list: &api::NodeList) -> String {
+    fn render(&self, list: &api::NodeList) -> String {
         let filters = [&self.fleet, &self.state, &self.query];
-        let is_narrowed = filters.iter().any(|it| it.is_some()) || !self.label.is_empty();
+        let is_filtered = filters.iter().any(|it| it.is_some()) || !self.label.is_empty();
         match &self.group_by {
-            _ if is_narrowed && list.nodes.is_empty() && list.former.is_empty() => {
+            _ if is_filtered && list.nodes.is_empty() && list.former.is_empty() => {
                 "no nodes match; `nodes` lists them all".into()
             }
-            Some(key) if !list.nodes.is_empty() => grouped(&list.nodes, key),
+            Some(key) if !list.nodes.is_empty() => format_grouped(&list.nodes, key),
             _ => table(list),
         }
     }
 }
 
-fn grouped(nodes: &[api::Node], key: &str) -> String {
-    let groups = labels::groups(nodes, key)
+fn format_grouped(nodes: &[api::Node], key: &str) -> String {
+    let groups = labels::group_by(nodes, key)
         .into_iter()
         .map(|(title, nodes)| {
             let active = nodes.iter().filter(|it| it.state == api::NodeState::Active);
@@ -102,76 +110,78 @@ fn grouped(nodes: &[api::Node], key: &str) -> String {
 }
 
 /// What is to be known of a node's state, in few words.
-fn state(node: &api::Node) -> Cell {
-    let mut words = vec![word(node.state)];
-    let living = matches!(
+fn state_cell(node: &api::Node) -> TableCell {
+    let mut words = vec![variant_name(node.state)];
+    let is_live = matches!(
         node.state,
         api::NodeState::Active | api::NodeState::Unreachable
     );
     let notes = [
-        (node.draining_since.is_some() && living, "draining"),
+        (node.draining_since.is_some() && is_live, "draining"),
         (node.ready == Some(false), "not ready"),
-        (node.refusal.is_some() && living, "refuses"),
+        (node.refusal.is_some() && is_live, "refuses"),
         (node.drift.is_some(), "drift"),
         (node.gossip_blocked_since.is_some(), "gossip blocked"),
         (node.free_version_since.is_some(), "free version"),
         (node.duplicate_since.is_some(), "duplicate id"),
     ];
     words.extend(notes.iter().filter(|it| it.0).map(|it| it.1.to_owned()));
-    let paint = match node.state {
-        api::NodeState::Active if words.len() == 1 => Some(Paint::Good),
-        api::NodeState::Active | api::NodeState::Unreachable => Some(Paint::Warning),
-        api::NodeState::Down => Some(Paint::Bad),
+    let highlight = match node.state {
+        api::NodeState::Active if words.len() == 1 => Some(HighlightColour::Good),
+        api::NodeState::Active | api::NodeState::Unreachable => Some(HighlightColour::Warning),
+        api::NodeState::Down => Some(HighlightColour::Bad),
         api::NodeState::Removed => None,
     };
-    Cell::painted(words.join(", "), paint)
+    TableCell::highlighted(words.join(", "), highlight)
 }
 
 /// A real KrakenD is shown with its release, which differs from node to node during an upgrade.
-fn gateway(node: &api::Node) -> String {
+fn format_gateway(node: &api::Node) -> String {
     match node.gateway {
-        api::GatewayKind::Krakend => format!("{} {}", word(node.gateway), node.gateway_version),
-        api::GatewayKind::Embedded => word(node.gateway),
+        api::GatewayKind::Krakend => {
+            format!("{} {}", variant_name(node.gateway), node.gateway_version)
+        }
+        api::GatewayKind::Embedded => variant_name(node.gateway),
     }
 }
 
 pub fn table(list: &api::NodeList) -> String {
     /// Before the columns that a narrow terminal leaves out first.
-    const LABELS_AT: usize = 7;
+    const LABELS_COLUMN: usize = 7;
     if list.nodes.is_empty() && list.former.is_empty() {
         return "no nodes yet; create a join token with `token create-join`".into();
     }
     let has_labels = list.nodes.iter().any(|it| !it.labels.is_empty());
-    let mut head = vec![
+    let mut header = vec![
         "name", "state", "fleet", "version", "desired", "req/s", "p99 ms", "gateway", "address",
         "id",
     ];
     if has_labels {
-        head.insert(LABELS_AT, "labels");
+        header.insert(LABELS_COLUMN, "labels");
     }
-    let mut table = Table::new(&head);
+    let mut table = TextTable::new(&header);
     for node in &list.nodes {
-        let mut row: Vec<Cell> = vec![
+        let mut row: Vec<TableCell> = vec![
             node.name.as_str().into(),
-            state(node),
+            state_cell(node),
             node.fleet.as_str().into(),
             or_dash(node.applied_version).into(),
             or_dash(node.desired_version).into(),
             one_decimal(node.requests_per_s).into(),
             one_decimal(node.latency_p99_ms).into(),
-            gateway(node).into(),
+            format_gateway(node).into(),
             node.gateway_address.as_str().into(),
             format!("krakend_{}", node.id).into(),
         ];
         if has_labels {
-            row.insert(LABELS_AT, or_dash(labels::text(node)).into());
+            row.insert(LABELS_COLUMN, or_dash(labels::format_labels(node)).into());
         }
         table.add_row(row);
     }
     for node in &list.former {
         let id = format!("krakend_{}", node.id);
         let mut row = vec![node.name.as_str(), "removed", node.fleet.as_str()];
-        row.resize(head.len() - 1, "-");
+        row.resize(header.len() - 1, "-");
         row.push(&id);
         table.add_row(row);
     }
@@ -181,12 +191,15 @@ pub fn table(list: &api::NodeList) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     #[test]
     fn labels_have_a_column_only_where_some_node_has_any() {
         let mut list = api::NodeList {
-            nodes: vec![made::node("a", "a", "active"), made::node("b", "b", "down")],
+            nodes: vec![
+                test_support::node("a", "a", "active"),
+                test_support::node("b", "b", "down"),
+            ],
             next_cursor: None,
             former: Vec::new(),
         };
@@ -196,6 +209,6 @@ mod tests {
         }
         let text = table(&list);
         assert!(text.contains("LABELS") && text.contains("rack=2,zone=ams"));
-        assert!(grouped(&list.nodes, "zone").starts_with("zone=ams: 0 of 1 node active\n"));
+        assert!(format_grouped(&list.nodes, "zone").starts_with("zone=ams: 0 of 1 node active\n"));
     }
 }

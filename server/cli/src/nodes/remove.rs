@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use krakend_api as api;
 
-use super::{all, path, pick, shown::removed};
-use crate::{Output, client::ApiClient, commands::delete, tables::word};
+use super::{details::removal_message, fetch_all, node_path, resolve};
+use crate::{OutputFormat, client::ApiClient, commands::delete, tables::variant_name};
 
 #[derive(clap::Args)]
-pub struct Remove {
+pub struct RemoveNodesArgs {
     /// Names, ids, or the first digits of ids
     #[arg(
         required_unless_present = "state",
@@ -27,36 +27,40 @@ pub struct Remove {
     revoke: bool,
 }
 
-impl Remove {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let known = all(client).await?;
+impl RemoveNodesArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let known = fetch_all(client).await?;
         if self.revoke {
             return self.revoke(client, known, output).await;
         }
         let nodes = self.select(known)?;
         for node in &nodes {
-            delete(client, &path(node, "")).await?;
+            delete(client, &node_path(node, "")).await?;
         }
         let names: Vec<_> = nodes.iter().map(|it| it.name.as_str()).collect();
         let text = match &self.state {
             Some(state) if nodes.is_empty() => format!("no node is {state}: nothing was removed"),
-            _ => nodes.iter().map(removed).collect::<Vec<_>>().join("\n"),
+            _ => nodes
+                .iter()
+                .map(removal_message)
+                .collect::<Vec<_>>()
+                .join("\n"),
         };
-        output.done("remove-node", &names.join(","), &text)
+        output.print_confirmation("remove-node", &names.join(","), &text)
     }
 
     async fn revoke(
         mut self,
         client: &ApiClient,
         known: Vec<api::Node>,
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let is_whole_id = |name: &mut String| {
+        let is_full_id = |name: &mut String| {
             name.trim_start_matches("krakend_")
                 .parse::<uuid::Uuid>()
                 .is_ok()
         };
-        let ids = self.nodes.extract_if(.., is_whole_id);
+        let ids = self.nodes.extract_if(.., is_full_id);
         let mut targets: Vec<_> = ids.map(|id| (id.clone(), id)).collect();
         targets.extend(self.select(known)?.into_iter().map(|it| (it.id, it.name)));
         for (id, _) in &targets {
@@ -71,19 +75,19 @@ impl Remove {
                 names.join(", ")
             )
         };
-        output.done("remove-node", &names.join(","), &text)
+        output.print_confirmation("remove-node", &names.join(","), &text)
     }
 
     /// Every name is looked up before any node is removed.
     fn select(&self, mut known: Vec<api::Node>) -> anyhow::Result<Vec<api::Node>> {
         if let Some(state) = &self.state {
             known.retain(|it| {
-                word(it.state) == *state
+                variant_name(it.state) == *state
                     && self.fleet.as_ref().is_none_or(|fleet| *fleet == it.fleet)
             });
             return Ok(known);
         }
-        let named = self.nodes.iter().map(|name| pick(known.clone(), name));
+        let named = self.nodes.iter().map(|name| resolve(known.clone(), name));
         let mut named = named.collect::<anyhow::Result<Vec<_>>>()?;
         let mut seen = BTreeSet::new();
         named.retain(|it| seen.insert(it.id.clone()));

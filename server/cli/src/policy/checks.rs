@@ -7,18 +7,18 @@ use http::Method;
 use krakend_api as api;
 
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
-    commands::{delete, encode, read},
-    fleets::path,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    commands::{delete, percent_encode, read_file},
+    fleets::fleet_path,
 };
 
 #[derive(clap::Subcommand)]
-pub enum Checks {
+pub enum ExternalCheckCommand {
     /// Add or replace a check; needs an admin's token
     ///
     /// The leader asks it during each window. Two failures in a row fail the rollout; a check without a result pauses it.
-    Set(Box<SetCheck>),
+    Set(Box<SetExternalCheckArgs>),
     /// Remove a check; needs an admin's token
     Remove {
         /// Its name, as in `fleets policy`
@@ -30,7 +30,7 @@ pub enum Checks {
 }
 
 #[derive(clap::Args)]
-pub struct SetCheck {
+pub struct SetExternalCheckArgs {
     /// Its name in messages
     name: String,
     /// Fleet to use
@@ -74,7 +74,7 @@ pub struct SetCheck {
     check_ca_file: Option<PathBuf>,
 }
 
-impl Checks {
+impl ExternalCheckCommand {
     pub fn fleet(&self) -> &str {
         match self {
             Self::Set(set) => &set.fleet,
@@ -82,18 +82,19 @@ impl Checks {
         }
     }
 
-    pub async fn run(&self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    pub async fn run(&self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet();
-        let before = super::of(client, fleet).await?;
-        super::require_judge(&before)?;
-        let path = |name: &str| path(fleet, &format!("/policy/checks/{}", encode(name)));
+        let before = super::fetch(client, fleet).await?;
+        super::require_judge_support(&before)?;
+        let path =
+            |name: &str| fleet_path(fleet, &format!("/policy/checks/{}", percent_encode(name)));
         match self {
             Self::Set(set) => {
-                let request = Ask {
+                let request = ApiRequest {
                     method: Method::PUT,
-                    ..Ask::post(path(&set.name), &serde_json::to_value(set.request()?)?)
+                    ..ApiRequest::post(path(&set.name), &serde_json::to_value(set.request()?)?)
                 };
-                client.ask(request).await?;
+                client.request(request).await?;
             }
             Self::Remove { name, .. } => {
                 let is_known = before.checks.iter().any(|it| it.name == *name);
@@ -104,14 +105,14 @@ impl Checks {
                 delete(client, &path(name)).await?;
             }
         }
-        output.print(&super::of(client, fleet).await?, super::shown)
+        output.print(&super::fetch(client, fleet).await?, super::format_policy)
     }
 }
 
-impl SetCheck {
+impl SetExternalCheckArgs {
     fn request(&self) -> anyhow::Result<api::ExternalCheckRequest> {
         let text = |file: &PathBuf| {
-            krakend_settings::decode(&read(file)?)
+            krakend_settings::decode(&read_file(file)?)
                 .with_context(|| format!("reading {}", file.display()))
         };
         Ok(api::ExternalCheckRequest {

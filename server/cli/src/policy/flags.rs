@@ -4,8 +4,8 @@ use krakend_api as api;
 use krakend_settings::parse_duration;
 
 use crate::{
-    commands::encode,
-    tables::{span, word},
+    commands::percent_encode,
+    tables::{format_duration, variant_name},
 };
 
 pub const HEADING: &str = "Rollout";
@@ -28,7 +28,7 @@ pub struct PolicyFlags {
     verify: Option<u64>,
     /// What a failed rollout does
     #[arg(long, value_name = "ACTION", help_heading = HEADING)]
-    on_failure: Option<OnFailure>,
+    on_failure: Option<RolloutFailureAction>,
     /// Wait for `rollout approve` after the canary; --approval=false does not
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true,
           hide_possible_values = true, help_heading = HEADING)]
@@ -38,11 +38,11 @@ pub struct PolicyFlags {
     node_deadline: Option<u64>,
     /// What to do when a window cannot be judged, for lack of requests or of a baseline
     #[arg(long, value_name = "ACTION", help_heading = HEADING)]
-    when_quiet: Option<WhenQuiet>,
+    when_quiet: Option<LowTrafficAction>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum OnFailure {
+enum RolloutFailureAction {
     /// Return the switched nodes to the last completed version
     #[value(alias = "roll_back")]
     RollBack,
@@ -51,7 +51,7 @@ enum OnFailure {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum WhenQuiet {
+enum LowTrafficAction {
     /// Wait for more requests, or for `rollout approve`
     Wait,
     /// Go on without a comparison
@@ -64,91 +64,98 @@ impl PolicyFlags {
     }
 
     /// The policy with what the flags name changed, and the rest kept.
-    pub fn over(&self, kept: api::RolloutPolicy) -> api::RolloutPolicy {
+    pub fn apply_to(&self, base: api::RolloutPolicy) -> api::RolloutPolicy {
         let on_failure = self.on_failure.map(|it| match it {
-            OnFailure::RollBack => api::OnFailure::RollBack,
-            OnFailure::Halt => api::OnFailure::Halt,
+            RolloutFailureAction::RollBack => api::OnFailure::RollBack,
+            RolloutFailureAction::Halt => api::OnFailure::Halt,
         });
         let when_quiet = self.when_quiet.map(|it| match it {
-            WhenQuiet::Wait => api::WhenQuiet::Wait,
-            WhenQuiet::Proceed => api::WhenQuiet::Proceed,
+            LowTrafficAction::Wait => api::WhenQuiet::Wait,
+            LowTrafficAction::Proceed => api::WhenQuiet::Proceed,
         });
         api::RolloutPolicy {
-            recommended: kept.recommended,
-            canary: self.canary.clone().or(kept.canary),
-            batches: self.batches.clone().or(kept.batches),
-            max_unavailable: self.max_unavailable.clone().or(kept.max_unavailable),
-            verify_s: self.verify.or(kept.verify_s),
-            on_failure: on_failure.or(kept.on_failure),
-            approval: self.approval.or(kept.approval),
-            node_deadline_s: self.node_deadline.or(kept.node_deadline_s),
-            when_quiet: when_quiet.or(kept.when_quiet),
+            recommended: base.recommended,
+            canary: self.canary.clone().or(base.canary),
+            batches: self.batches.clone().or(base.batches),
+            max_unavailable: self.max_unavailable.clone().or(base.max_unavailable),
+            verify_s: self.verify.or(base.verify_s),
+            on_failure: on_failure.or(base.on_failure),
+            approval: self.approval.or(base.approval),
+            node_deadline_s: self.node_deadline.or(base.node_deadline_s),
+            when_quiet: when_quiet.or(base.when_quiet),
         }
     }
 
     /// As parameters of a query, each `key=value`.
-    pub fn parameters(&self) -> Vec<String> {
-        let named = self.over(api::RolloutPolicy::default());
+    pub fn query_parameters(&self) -> Vec<String> {
+        let policy = self.apply_to(api::RolloutPolicy::default());
         let number = |seconds: u64| seconds.to_string();
         let pairs = [
-            ("canary", named.canary),
-            ("batches", named.batches),
-            ("max_unavailable", named.max_unavailable),
-            ("verify_s", named.verify_s.map(number)),
-            ("on_failure", named.on_failure.map(word)),
-            ("approval", named.approval.map(|it| it.to_string())),
-            ("node_deadline_s", named.node_deadline_s.map(number)),
-            ("when_quiet", named.when_quiet.map(word)),
+            ("canary", policy.canary),
+            ("batches", policy.batches),
+            ("max_unavailable", policy.max_unavailable),
+            ("verify_s", policy.verify_s.map(number)),
+            ("on_failure", policy.on_failure.map(variant_name)),
+            ("approval", policy.approval.map(|it| it.to_string())),
+            ("node_deadline_s", policy.node_deadline_s.map(number)),
+            ("when_quiet", policy.when_quiet.map(variant_name)),
         ];
-        let given = pairs.into_iter();
-        let given = given.filter_map(|(key, value)| Some(format!("{key}={}", encode(&value?))));
-        given.collect()
+        let entries = pairs.into_iter();
+        let entries =
+            entries.filter_map(|(key, value)| Some(format!("{key}={}", percent_encode(&value?))));
+        entries.collect()
     }
 }
 
 /// What follows `fleets policy` to make this policy, so that it can be copied to another fleet.
-pub fn as_typed(policy: &api::RolloutPolicy) -> String {
+pub fn format_as_flags(policy: &api::RolloutPolicy) -> String {
     let policy = policy.clone();
     let flag = |name: &str, value: Option<String>| Some(format!("--{name} {}", value?));
-    let on_failure = policy.on_failure.map(|it| word(it).replace('_', "-"));
-    let words = [
+    let on_failure = policy
+        .on_failure
+        .map(|it| variant_name(it).replace('_', "-"));
+    let arguments = [
         policy.recommended.then(|| "recommended".to_owned()),
         flag("canary", policy.canary),
         flag("batches", policy.batches),
         flag("max-unavailable", policy.max_unavailable),
-        flag("verify", policy.verify_s.map(span)),
+        flag("verify", policy.verify_s.map(format_duration)),
         flag("on-failure", on_failure),
         policy.approval.map(|it| match it {
             true => "--approval".to_owned(),
             false => "--approval=false".to_owned(),
         }),
-        flag("node-deadline", policy.node_deadline_s.map(span)),
-        flag("when-quiet", policy.when_quiet.map(word)),
+        flag("node-deadline", policy.node_deadline_s.map(format_duration)),
+        flag("when-quiet", policy.when_quiet.map(variant_name)),
     ];
-    words.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    arguments
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made::typed;
+    use crate::test_support::parse_args;
 
     const ALL: &str = "--canary each:zone --batches 10%,50% --max-unavailable 5% --verify 1h30m \
         --on-failure roll-back --approval --node-deadline 45s --when-quiet proceed";
 
     fn flags(line: &str) -> PolicyFlags {
-        typed(line).expect("flags")
+        parse_args(line).expect("flags")
     }
 
     #[test]
     fn flags_change_what_they_name_and_keep_the_rest() {
-        let before = flags(ALL).over(api::RolloutPolicy {
+        let before = flags(ALL).apply_to(api::RolloutPolicy {
             recommended: true,
             ..api::RolloutPolicy::default()
         });
-        assert_eq!(flags("").over(before.clone()), before);
+        assert_eq!(flags("").apply_to(before.clone()), before);
         assert_eq!(
-            flags("--approval=false --verify 0s").over(before.clone()),
+            flags("--approval=false --verify 0s").apply_to(before.clone()),
             api::RolloutPolicy {
                 approval: Some(false),
                 verify_s: Some(0),
@@ -160,18 +167,18 @@ mod tests {
     #[test]
     fn flags_are_sent_as_the_api_spells_them() {
         assert_eq!(
-            flags(ALL).parameters().join("&"),
+            flags(ALL).query_parameters().join("&"),
             "canary=each%3Azone&batches=10%25%2C50%25&max_unavailable=5%25&verify_s=5400\
              &on_failure=roll_back&approval=true&node_deadline_s=45&when_quiet=proceed"
         );
-        assert!(flags("").parameters().is_empty());
+        assert!(flags("").query_parameters().is_empty());
     }
 
     #[test]
     fn a_policy_is_shown_as_it_is_typed() {
         for line in [ALL, "--on-failure halt --approval=false"] {
-            let policy = flags(line).over(api::RolloutPolicy::default());
-            assert_eq!(as_typed(&policy), line);
+            let policy = flags(line).apply_to(api::RolloutPolicy::default());
+            assert_eq!(format_as_flags(&policy), line);
         }
     }
 }

@@ -3,23 +3,23 @@
 use krakend_api as api;
 use krakend_settings::parse_duration;
 
-use crate::{commands::encode, tables::span};
+use crate::{commands::percent_encode, tables::format_duration};
 
 const HEADING: &str = "Judge";
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
-pub struct JudgeFlags {
+pub struct RolloutJudgeFlags {
     /// Tolerate so many percentage points more 5xx [default: 0]
-    #[arg(long, value_name = "POINTS", value_parser = points, help_heading = HEADING)]
+    #[arg(long, value_name = "POINTS", value_parser = parse_points, help_heading = HEADING)]
     error_margin: Option<f64>,
     /// Tolerate so many percentage points more 4xx [default: 2]
-    #[arg(long, value_name = "POINTS", value_parser = points, help_heading = HEADING)]
+    #[arg(long, value_name = "POINTS", value_parser = parse_points, help_heading = HEADING)]
     client_error_margin: Option<f64>,
     /// A percentile may grow by this factor, plus --latency-margin [default: 1.5]
-    #[arg(long, value_name = "FACTOR", value_parser = factor, help_heading = HEADING)]
+    #[arg(long, value_name = "FACTOR", value_parser = parse_factor, help_heading = HEADING)]
     latency_factor: Option<f64>,
     /// In milliseconds [default: 50]
-    #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = HEADING)]
+    #[arg(long, value_name = "MS", value_parser = parse_milliseconds, help_heading = HEADING)]
     latency_margin: Option<u32>,
     /// With fewer requests on the switched nodes a window is not judged [default: 20]
     #[arg(long, value_name = "COUNT", help_heading = HEADING)]
@@ -32,7 +32,7 @@ pub struct JudgeFlags {
     exclude: Vec<String>,
 }
 
-fn number(text: &str, unit: &str) -> Result<f64, String> {
+fn parse_number(text: &str, unit: &str) -> Result<f64, String> {
     let number = text
         .trim()
         .trim_end_matches(unit)
@@ -43,80 +43,80 @@ fn number(text: &str, unit: &str) -> Result<f64, String> {
     number.ok_or_else(|| "write a number such as 1.5".into())
 }
 
-fn points(text: &str) -> Result<f64, String> {
-    number(text, "%")
+fn parse_points(text: &str) -> Result<f64, String> {
+    parse_number(text, "%")
 }
 
-fn factor(text: &str) -> Result<f64, String> {
-    number(text, "x")
+fn parse_factor(text: &str) -> Result<f64, String> {
+    parse_number(text, "x")
 }
 
-fn milliseconds(text: &str) -> Result<u32, String> {
+fn parse_milliseconds(text: &str) -> Result<u32, String> {
     let number = text.trim().trim_end_matches("ms").trim().parse();
     number.map_err(|_| "write milliseconds, such as 200 or 200ms".into())
 }
 
-impl JudgeFlags {
+impl RolloutJudgeFlags {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// The settings with what the flags name changed, and the rest kept. `--exclude` replaces the whole list.
-    pub fn over(&self, kept: api::JudgeSettings) -> api::JudgeSettings {
-        let named = self
+    pub fn apply_to(&self, base: api::JudgeSettings) -> api::JudgeSettings {
+        let excluded = self
             .exclude
             .iter()
             .filter(|it| !it.eq_ignore_ascii_case("none"));
         api::JudgeSettings {
-            error_margin: self.error_margin.or(kept.error_margin),
-            client_error_margin: self.client_error_margin.or(kept.client_error_margin),
-            latency_factor: self.latency_factor.or(kept.latency_factor),
-            latency_margin_ms: self.latency_margin.or(kept.latency_margin_ms),
-            min_requests: self.min_requests.or(kept.min_requests),
-            warm_up_s: self.warm_up.or(kept.warm_up_s),
+            error_margin: self.error_margin.or(base.error_margin),
+            client_error_margin: self.client_error_margin.or(base.client_error_margin),
+            latency_factor: self.latency_factor.or(base.latency_factor),
+            latency_margin_ms: self.latency_margin.or(base.latency_margin_ms),
+            min_requests: self.min_requests.or(base.min_requests),
+            warm_up_s: self.warm_up.or(base.warm_up_s),
             exclude: if self.exclude.is_empty() {
-                kept.exclude
+                base.exclude
             } else {
-                named.cloned().collect()
+                excluded.cloned().collect()
             },
         }
     }
 
     /// As parameters of a query, each `key=value`.
-    pub fn parameters(&self) -> Vec<String> {
-        let named = self.over(api::JudgeSettings::default());
+    pub fn query_parameters(&self) -> Vec<String> {
+        let settings = self.apply_to(api::JudgeSettings::default());
         let pairs = [
-            ("error_margin", text(named.error_margin)),
-            ("client_error_margin", text(named.client_error_margin)),
-            ("latency_factor", text(named.latency_factor)),
-            ("latency_margin_ms", text(named.latency_margin_ms)),
-            ("min_requests", text(named.min_requests)),
-            ("warm_up_s", text(named.warm_up_s)),
+            ("error_margin", to_text(settings.error_margin)),
+            ("client_error_margin", to_text(settings.client_error_margin)),
+            ("latency_factor", to_text(settings.latency_factor)),
+            ("latency_margin_ms", to_text(settings.latency_margin_ms)),
+            ("min_requests", to_text(settings.min_requests)),
+            ("warm_up_s", to_text(settings.warm_up_s)),
             (
                 "exclude",
-                Some(named.exclude.join(",")).filter(|it| !it.is_empty()),
+                Some(settings.exclude.join(",")).filter(|it| !it.is_empty()),
             ),
         ];
-        let given = pairs.into_iter();
-        given
-            .filter_map(|(key, value)| Some(format!("{key}={}", encode(&value?))))
+        let entries = pairs.into_iter();
+        entries
+            .filter_map(|(key, value)| Some(format!("{key}={}", percent_encode(&value?))))
             .collect()
     }
 }
 
-fn text(value: Option<impl ToString>) -> Option<String> {
+fn to_text(value: Option<impl ToString>) -> Option<String> {
     value.map(|it| it.to_string())
 }
 
 /// The flags that make these settings; `None` for the defaults.
-pub fn as_typed(settings: &api::JudgeSettings) -> Option<String> {
+pub fn format_as_flags(settings: &api::JudgeSettings) -> Option<String> {
     let values = [
-        ("error-margin", text(settings.error_margin)),
-        ("client-error-margin", text(settings.client_error_margin)),
-        ("latency-factor", text(settings.latency_factor)),
-        ("latency-margin", text(settings.latency_margin_ms)),
-        ("min-requests", text(settings.min_requests)),
-        ("warm-up", settings.warm_up_s.map(span)),
+        ("error-margin", to_text(settings.error_margin)),
+        ("client-error-margin", to_text(settings.client_error_margin)),
+        ("latency-factor", to_text(settings.latency_factor)),
+        ("latency-margin", to_text(settings.latency_margin_ms)),
+        ("min-requests", to_text(settings.min_requests)),
+        ("warm-up", settings.warm_up_s.map(format_duration)),
     ];
     let values = values
         .into_iter()
@@ -124,22 +124,22 @@ pub fn as_typed(settings: &api::JudgeSettings) -> Option<String> {
     let excluded = settings
         .exclude
         .iter()
-        .map(|it| format!("--exclude {}", quoted(it)));
+        .map(|it| format!("--exclude {}", shell_quote(it)));
     Some(values.chain(excluded).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())
 }
 
 /// For a shell, into which people paste it.
-pub fn quoted(text: &str) -> String {
+pub fn shell_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made::typed;
+    use crate::test_support::parse_args;
 
-    fn flags(line: &str) -> JudgeFlags {
-        typed(line).expect("flags")
+    fn flags(line: &str) -> RolloutJudgeFlags {
+        parse_args(line).expect("flags")
     }
 
     #[test]
@@ -147,12 +147,12 @@ mod tests {
         let all = flags(
             "--error-margin 0.5% --latency-factor 2x --latency-margin 200ms --exclude /a,/b*",
         );
-        let settings = all.over(api::JudgeSettings::default());
+        let settings = all.apply_to(api::JudgeSettings::default());
         assert_eq!(
-            as_typed(&settings).expect("flags"),
+            format_as_flags(&settings).expect("flags"),
             "--error-margin 0.5 --latency-factor 2 --latency-margin 200 --exclude '/a' --exclude '/b*'"
         );
-        let emptied = flags("--exclude none").over(settings);
+        let emptied = flags("--exclude none").apply_to(settings);
         assert_eq!(
             (emptied.exclude.len(), emptied.error_margin),
             (0, Some(0.5))

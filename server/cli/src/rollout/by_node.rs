@@ -2,37 +2,37 @@
 
 use krakend_api as api;
 
-use super::{find, shown, words};
+use super::{describe, details, find};
 use crate::{
-    Output,
+    OutputFormat,
     client::ApiClient,
-    members::{all_fleets, is_one_of},
+    members::{all_fleets, ensure_fleet_listed},
     nodes,
-    status::{Rollout, rollout, rollout_line},
-    table::{Cell, Paint, Table},
+    status::{VersionProgress, progress_line, version_progress},
+    table::{HighlightColour, TableCell, TextTable},
     tables,
-    watch::Watch,
+    watch::WatchArgs,
 };
 
 #[derive(clap::Args)]
-pub struct RolloutOf {
+pub struct RolloutProgressArgs {
     /// Only this fleet
     #[arg(long)]
     fleet: Option<String>,
     #[command(flatten)]
-    watch: Watch,
+    watch: WatchArgs,
 }
 
 #[derive(serde::Serialize)]
-struct RolloutShown {
+struct FleetRolloutView {
     #[serde(flatten)]
-    rollout: Rollout,
-    by_node: Vec<NodeShown>,
+    rollout: VersionProgress,
+    by_node: Vec<NodeRolloutView>,
     staged: Option<api::StagedRollout>,
 }
 
 #[derive(serde::Serialize)]
-struct NodeShown {
+struct NodeRolloutView {
     node: String,
     state: String,
     applied_version: Option<u64>,
@@ -41,29 +41,29 @@ struct NodeShown {
     refusal: Option<String>,
 }
 
-impl RolloutOf {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
-        let wanted = self.fleet;
+impl RolloutProgressArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
+        let fleet_filter = self.fleet;
         self.watch
             .show(output, || async {
                 let fleets = all_fleets(client, "").await?;
-                if let Some(wanted) = &wanted {
-                    is_one_of(&fleets, wanted)?;
+                if let Some(fleet_filter) = &fleet_filter {
+                    ensure_fleet_listed(&fleets, fleet_filter)?;
                 }
-                let nodes = nodes::all(client).await?;
+                let nodes = nodes::fetch_all(client).await?;
                 let fleets = fleets.fleets.iter();
                 let chosen =
-                    fleets.filter(|it| wanted.as_ref().is_none_or(|name| *name == it.name));
+                    fleets.filter(|it| fleet_filter.as_ref().is_none_or(|name| *name == it.name));
                 let mut rollouts = Vec::new();
                 for fleet in chosen {
                     let staged = match &fleet.rollout {
                         Some(it) => Some(find(client, &fleet.name, Some(it.id)).await?),
                         None => None,
                     };
-                    rollouts.push(rollout_shown(fleet, &nodes, staged));
+                    rollouts.push(build_view(fleet, &nodes, staged));
                 }
-                output.text(&rollouts, |rollouts| {
-                    let texts = rollouts.iter().map(text);
+                output.render(&rollouts, |rollouts| {
+                    let texts = rollouts.iter().map(format_view);
                     texts.collect::<Vec<_>>().join("\n\n")
                 })
             })
@@ -71,63 +71,66 @@ impl RolloutOf {
     }
 }
 
-fn rollout_shown(
+fn build_view(
     fleet: &api::Fleet,
     nodes: &[api::Node],
     staged: Option<api::StagedRollout>,
-) -> RolloutShown {
-    let own = nodes.iter().filter(|node| {
-        let lives = matches!(
+) -> FleetRolloutView {
+    let live_nodes = nodes.iter().filter(|node| {
+        let is_live = matches!(
             node.state,
             api::NodeState::Active | api::NodeState::Unreachable
         );
-        node.fleet == fleet.name && lives
+        node.fleet == fleet.name && is_live
     });
-    let by_node = own.map(|node| NodeShown {
+    let by_node = live_nodes.map(|node| NodeRolloutView {
         node: node.name.clone(),
-        state: tables::word(node.state),
+        state: tables::variant_name(node.state),
         applied_version: node.applied_version,
         desired_version: node.desired_version,
         applied_at: node.applied_at.clone(),
         refusal: node.refusal.clone(),
     });
-    RolloutShown {
+    FleetRolloutView {
         by_node: by_node.collect(),
-        rollout: rollout(fleet, nodes),
+        rollout: version_progress(fleet, nodes),
         staged,
     }
 }
 
-fn text(fleet: &RolloutShown) -> String {
-    let line = rollout_line(&fleet.rollout);
+fn format_view(fleet: &FleetRolloutView) -> String {
+    let line = progress_line(&fleet.rollout);
     let nodes = (!fleet.by_node.is_empty()).then(|| table(&fleet.by_node));
     let Some(staged) = &fleet.staged else {
         return nodes.map_or(line.clone(), |nodes| format!("{line}\n{nodes}"));
     };
     let (name, rollout) = (&fleet.rollout.fleet, &staged.summary);
-    let head = words::with_advice(format!("{name}: {}", words::line(rollout)), rollout);
+    let heading = describe::with_advice(
+        format!("{name}: {}", describe::status_line(rollout)),
+        rollout,
+    );
     let parts = [
-        Some(head),
+        Some(heading),
         nodes,
-        shown::batches(staged),
-        shown::compared(staged),
+        details::batch_table(staged),
+        details::format_comparison(staged),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
 }
 
-fn table(nodes: &[NodeShown]) -> String {
-    let mut table = Table::new(&["node", "state", "applied", "desired", "at", "says"]);
+fn table(nodes: &[NodeRolloutView]) -> String {
+    let mut table = TextTable::new(&["node", "state", "applied", "desired", "at", "says"]);
     for node in nodes {
         let applied = node.applied_version == node.desired_version;
-        let paint = match (applied, &node.refusal) {
-            (true, _) => Paint::Good,
-            (false, Some(_)) => Paint::Bad,
-            (false, None) => Paint::Warning,
+        let highlight = match (applied, &node.refusal) {
+            (true, _) => HighlightColour::Good,
+            (false, Some(_)) => HighlightColour::Bad,
+            (false, None) => HighlightColour::Warning,
         };
-        table.add_row::<Cell>([
+        table.add_row::<TableCell>([
             node.node.as_str().into(),
             node.state.as_str().into(),
-            Cell::painted(tables::or_dash(node.applied_version), Some(paint)),
+            TableCell::highlighted(tables::or_dash(node.applied_version), Some(highlight)),
             tables::or_dash(node.desired_version).into(),
             tables::or_dash(node.applied_at.clone()).into(),
             node.refusal

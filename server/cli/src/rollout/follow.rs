@@ -7,24 +7,24 @@ use krakend_api::{self as api, RolloutPhase as Phase};
 use krakend_log::print_stderr;
 use krakend_settings::parse_duration;
 
-use super::{find, words};
+use super::{describe, find};
 use crate::{
-    Output,
+    OutputFormat,
     client::ApiClient,
-    fleets::flag,
-    follow::is_lasting,
-    output::{Ended, LATE, REFUSED, SUPERSEDED, say},
-    tables::span,
+    fleets::fleet_flag,
+    follow::is_permanent,
+    output::{EXIT_REFUSED, EXIT_SUPERSEDED, EXIT_TIMEOUT, ExitCodeError, print_line},
+    tables::format_duration,
 };
 
-const CLOCK: &str = "%H:%M:%SZ";
-const POLL: Duration = Duration::from_millis(500);
+const TIME_FORMAT: &str = "%H:%M:%SZ";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Elections and restarts are over long before; a pipeline must not hang on managers that are gone.
-const SILENT_FOR: Duration = Duration::from_secs(300);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `--wait` of whatever starts a rollout or moves it on.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct Wait {
+pub struct WaitArgs {
     /// Follow it to its end. Exits with 0 when it is complete, 3 when it is refused, rolled back, halted or aborted, 4 when the
     /// time is over, 5 when another publication takes its place
     #[arg(long)]
@@ -36,33 +36,33 @@ pub struct Wait {
 
 /// How long somebody waits.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
-    pub since: Instant,
+pub struct WaitDeadline {
+    pub started: Instant,
     /// As it was asked for.
-    pub limit: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
-impl Patience {
-    pub fn from_now(limit_s: Option<u64>) -> Self {
+impl WaitDeadline {
+    pub fn from_now(timeout_s: Option<u64>) -> Self {
         Self {
-            since: Instant::now(),
-            limit: limit_s.map(Duration::from_secs),
+            started: Instant::now(),
+            timeout: timeout_s.map(Duration::from_secs),
         }
     }
 
-    fn is_over(self) -> bool {
-        self.limit.is_some_and(|it| self.since.elapsed() > it)
+    fn has_expired(self) -> bool {
+        self.timeout.is_some_and(|it| self.started.elapsed() > it)
     }
 }
 
-impl Wait {
-    pub fn is_wanted(self) -> bool {
+impl WaitArgs {
+    pub fn is_enabled(self) -> bool {
         self.wait
     }
 
     /// Nothing without `--wait`.
-    pub fn patience(self) -> Option<Patience> {
-        self.wait.then(|| Patience::from_now(self.timeout))
+    pub fn deadline(self) -> Option<WaitDeadline> {
+        self.wait.then(|| WaitDeadline::from_now(self.timeout))
     }
 
     /// Where that is wanted. The command's answer is printed already, so programs go by the exit code.
@@ -70,13 +70,13 @@ impl Wait {
         self,
         client: &ApiClient,
         rollout: (&str, u64),
-        output: Output,
+        output: OutputFormat,
     ) -> anyhow::Result<()> {
-        let Some(patience) = self.patience() else {
+        let Some(deadline) = self.deadline() else {
             return Ok(());
         };
-        let last = follow(client, rollout, patience, output).await?;
-        conclude(verdict(&last.summary, patience), output)
+        let last = follow(client, rollout, deadline, output).await?;
+        print_verdict(verdict(&last.summary, deadline), output)
     }
 }
 
@@ -84,50 +84,55 @@ impl Wait {
 pub async fn follow(
     client: &ApiClient,
     (fleet, id): (&str, u64),
-    patience: Patience,
-    output: Output,
+    deadline: WaitDeadline,
+    output: OutputFormat,
 ) -> anyhow::Result<api::StagedRollout> {
-    let mut told = String::new();
-    let mut heard = Instant::now();
+    let mut last_printed = String::new();
+    let mut last_response = Instant::now();
     loop {
         let mut window = String::new();
-        let news = match find(client, fleet, Some(id)).await {
-            Ok(found) if has_ended(found.summary.phase) || patience.is_over() => return Ok(found),
-            Ok(found) => {
-                heard = Instant::now();
-                window = until(&found).unwrap_or_default();
-                words::with_advice(words::sentence(&found.summary), &found.summary)
+        let status = match find(client, fleet, Some(id)).await {
+            Ok(staged) if has_ended(staged.summary.phase) || deadline.has_expired() => {
+                return Ok(staged);
             }
-            Err(error) if is_lasting(&error) => return Err(error),
-            Err(error) if patience.is_over() => {
+            Ok(staged) => {
+                last_response = Instant::now();
+                window = window_end_suffix(&staged).unwrap_or_default();
+                describe::with_advice(describe::status_message(&staged.summary), &staged.summary)
+            }
+            Err(error) if is_permanent(&error) => return Err(error),
+            Err(error) if deadline.has_expired() => {
                 let text = format!("the time is over, and rollout {id} may go on: {error:#}");
-                return Err(Ended::with(LATE, text));
+                return Err(ExitCodeError::with_code(EXIT_TIMEOUT, text));
             }
-            Err(error) if heard.elapsed() > SILENT_FOR => {
-                let (silent, fleet) = (span(SILENT_FOR.as_secs()), flag(fleet));
+            Err(error) if last_response.elapsed() > UNREACHABLE_TIMEOUT => {
+                let (outage, fleet) = (
+                    format_duration(UNREACHABLE_TIMEOUT.as_secs()),
+                    fleet_flag(fleet),
+                );
                 return Err(error).context(format!(
-                    "no answer for {silent}; `rollout watch {id}{fleet}` follows the rollout again"
+                    "no answer for {outage}; `rollout watch {id}{fleet}` follows the rollout again"
                 ));
             }
             // A leader that is being elected is no reason to fail a pipeline.
             Err(_) => "no manager answers at the moment; still waiting".into(),
         };
         // Programs read problems there, and nothing else.
-        if news != told && output == Output::Table {
-            let now = jiff::Timestamp::now().strftime(CLOCK);
-            print_stderr!("{now}  {}{window}", news.replace('\n', "\n           "));
+        if status != last_printed && output == OutputFormat::Table {
+            let now = jiff::Timestamp::now().strftime(TIME_FORMAT);
+            print_stderr!("{now}  {}{window}", status.replace('\n', "\n           "));
         }
-        told = news;
-        tokio::time::sleep(POLL).await;
+        last_printed = status;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// `, until 10:05:00Z` while a window runs, so that nobody wonders at the silence.
-fn until(staged: &api::StagedRollout) -> Option<String> {
-    let is_running = !words::waits_for_traffic(&staged.summary);
+fn window_end_suffix(staged: &api::StagedRollout) -> Option<String> {
+    let is_running = !describe::waits_for_traffic(&staged.summary);
     let until: jiff::Timestamp = staged.verifying_until.as_ref()?.parse().ok()?;
     (staged.summary.phase == Phase::Verifying && is_running && until > jiff::Timestamp::now())
-        .then(|| format!(", until {}", until.strftime(CLOCK)))
+        .then(|| format!(", until {}", until.strftime(TIME_FORMAT)))
 }
 
 /// A halted one may be resumed, but no pipeline should wait for that.
@@ -136,47 +141,56 @@ fn has_ended(phase: Phase) -> bool {
 }
 
 /// The last words, or the end that a program tells by its exit code.
-pub fn verdict(rollout: &api::RolloutSummary, patience: Patience) -> anyhow::Result<String> {
-    let mut cause = words::with_notes(words::line(rollout), rollout);
-    let text = words::with_advice(cause.clone(), rollout);
-    let (code, then) = match rollout.phase {
-        Phase::Complete => return Ok(text + &watched(rollout).unwrap_or_default()),
+pub fn verdict(rollout: &api::RolloutSummary, deadline: WaitDeadline) -> anyhow::Result<String> {
+    let mut cause = describe::with_notes(describe::status_line(rollout), rollout);
+    let text = describe::with_advice(cause.clone(), rollout);
+    let (code, next_step) = match rollout.phase {
+        Phase::Complete => return Ok(text + &watch_period_hint(rollout).unwrap_or_default()),
         Phase::RolledBack | Phase::Halted => {
-            let show = words::command("show", rollout);
-            (REFUSED, format!("{show} has the details"))
+            let show = describe::suggested_command("show", rollout);
+            (EXIT_REFUSED, format!("{show} has the details"))
         }
         Phase::Superseded => {
-            let fleet = flag(&rollout.fleet);
-            let then = format!("`config wait{fleet}` follows the version that took its place");
-            (SUPERSEDED, then)
+            let fleet = fleet_flag(&rollout.fleet);
+            let next_step = format!("`config wait{fleet}` follows the version that took its place");
+            (EXIT_SUPERSEDED, next_step)
         }
         _ => {
-            let limit = span(patience.limit.unwrap_or_default().as_secs());
-            let watch = words::command("watch", rollout);
-            let then = format!("stopped waiting after {limit}; the rollout is not over: {watch}");
-            cause = format!("{cause}\nstopped waiting after {limit}");
-            (LATE, then)
+            let timeout = format_duration(deadline.timeout.unwrap_or_default().as_secs());
+            let watch = describe::suggested_command("watch", rollout);
+            let next_step =
+                format!("stopped waiting after {timeout}; the rollout is not over: {watch}");
+            cause = format!("{cause}\nstopped waiting after {timeout}");
+            (EXIT_TIMEOUT, next_step)
         }
     };
-    let (text, cause) = (format!("{text}\n{then}"), Some(cause));
-    Err(Ended { code, text, cause }.into())
+    let (text, cause) = (format!("{text}\n{next_step}"), Some(cause));
+    Err(ExitCodeError {
+        code,
+        message: text,
+        cause,
+    }
+    .into())
 }
 
 /// The way back, while a rollout without findings is watched.
-fn watched(rollout: &api::RolloutSummary) -> Option<String> {
+fn watch_period_hint(rollout: &api::RolloutSummary) -> Option<String> {
     let until: jiff::Timestamp = rollout.watched_until.as_ref()?.parse().ok()?;
-    let goes_back = rollout.actions.contains(&api::RolloutAction::Abort);
-    (goes_back && rollout.reason.is_none()).then(|| {
-        let (until, abort) = (until.strftime(CLOCK), words::command("abort", rollout));
+    let can_abort = rollout.actions.contains(&api::RolloutAction::Abort);
+    (can_abort && rollout.reason.is_none()).then(|| {
+        let (until, abort) = (
+            until.strftime(TIME_FORMAT),
+            describe::suggested_command("abort", rollout),
+        );
         format!("\nit is watched until {until}; until then {abort} goes back")
     })
 }
 
 /// Ends as the verdict says; its words are for people.
-pub fn conclude(verdict: anyhow::Result<String>, output: Output) -> anyhow::Result<()> {
+pub fn print_verdict(verdict: anyhow::Result<String>, output: OutputFormat) -> anyhow::Result<()> {
     let text = verdict?;
-    if output == Output::Table {
-        say(&text)?;
+    if output == OutputFormat::Table {
+        print_line(&text)?;
     }
     Ok(())
 }
@@ -186,20 +200,20 @@ mod tests {
     use api::RolloutAction as Action;
 
     use super::*;
-    use crate::made::{self, summary};
+    use crate::test_support::{self, summary};
 
-    fn ended(phase: Phase, actions: &[Action]) -> (u8, String) {
-        match verdict(&summary(phase, actions), Patience::from_now(Some(90))) {
+    fn exit_code_and_message(phase: Phase, actions: &[Action]) -> (u8, String) {
+        match verdict(&summary(phase, actions), WaitDeadline::from_now(Some(90))) {
             Ok(text) => (0, text),
             Err(error) => {
-                let ended: Ended = error.downcast().expect("an exit code");
-                (ended.code, ended.text)
+                let exit: ExitCodeError = error.downcast().expect("an exit code");
+                (exit.code, exit.message)
             }
         }
     }
 
     #[test]
-    fn each_end_has_its_exit_code_and_whatever_else_is_waited_for() {
+    fn each_final_phase_has_an_exit_code_and_other_phases_are_awaited() {
         for (phase, code) in [
             (Phase::Complete, 0),
             (Phase::RolledBack, 3),
@@ -210,28 +224,29 @@ mod tests {
             (Phase::AwaitingApproval, 4),
             (Phase::RollingBack, 4),
         ] {
-            assert_eq!(ended(phase, &[]).0, code, "{phase:?}");
+            assert_eq!(exit_code_and_message(phase, &[]).0, code, "{phase:?}");
             assert_eq!(has_ended(phase), code != 4, "{phase:?}");
         }
     }
 
     #[test]
     fn a_bad_end_says_why_and_what_to_do() {
-        let (_, halted) = ended(Phase::Halted, &[Action::Resume, Action::Abort]);
+        let (_, halted) = exit_code_and_message(Phase::Halted, &[Action::Resume, Action::Abort]);
         for part in ["its sentence", "`rollout abort 7 --fleet edge`", "resume 7"] {
             assert!(halted.contains(part), "{halted}");
         }
-        let (_, late) = ended(Phase::Verifying, &[]);
-        assert!(late.contains("after 1m30s") && late.contains("watch 7"));
+        let (_, timed_out) = exit_code_and_message(Phase::Verifying, &[]);
+        assert!(timed_out.contains("after 1m30s") && timed_out.contains("watch 7"));
     }
 
     #[test]
     fn the_cause_that_precedes_an_abort_names_no_command() {
         for phase in [Phase::Halted, Phase::Verifying] {
             let rollout = summary(phase, &[Action::Resume, Action::Abort]);
-            let error = verdict(&rollout, Patience::from_now(Some(90))).expect_err("unfinished");
-            let ended: Ended = error.downcast().expect("an exit code");
-            let cause = ended.cause.expect("a cause");
+            let error =
+                verdict(&rollout, WaitDeadline::from_now(Some(90))).expect_err("unfinished");
+            let exit: ExitCodeError = error.downcast().expect("an exit code");
+            let cause = exit.cause.expect("a cause");
             assert!(
                 cause.contains("its sentence") && !cause.contains('`'),
                 "{cause}"
@@ -241,14 +256,21 @@ mod tests {
 
     #[tokio::test]
     async fn an_election_is_waited_out_and_a_revoked_token_is_not() {
-        let complete = serde_json::to_string(&made::staged(Phase::Complete)).expect("JSON");
-        let (client, _asked) = made::manager(vec![
+        let complete = serde_json::to_string(&test_support::staged(Phase::Complete)).expect("JSON");
+        let (client, _requests) = test_support::mock_manager(vec![
             ("503 Service Unavailable", String::new()),
             ("200 OK", complete),
             ("401 Unauthorized", "revoked".into()),
         ])
         .await;
-        let once = || follow(&client, ("edge", 7), Patience::from_now(None), Output::Json);
+        let once = || {
+            follow(
+                &client,
+                ("edge", 7),
+                WaitDeadline::from_now(None),
+                OutputFormat::Json,
+            )
+        };
         assert_eq!(once().await.expect("an end").summary.phase, Phase::Complete);
         let error = once().await.expect_err("refused").to_string();
         assert!(error.contains("revoked"), "{error}");

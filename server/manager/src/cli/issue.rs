@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use krakend_cli::{Output, commands, output::say, tables};
+use krakend_cli::{OutputFormat, commands, output::print_line, tables};
 use krakend_domain::LicenseClaims;
 use krakend_log::print_stderr;
 
@@ -132,7 +132,7 @@ impl Issue {
             },
             groups: self.group.iter().map(ToString::to_string).collect(),
         };
-        say(&license.issue(&key)?).map(drop)
+        print_line(&license.issue(&key)?).map(drop)
     }
 }
 
@@ -148,7 +148,7 @@ impl NewKey {
             }
         };
         if is_file {
-            say(&line)?;
+            print_line(&line)?;
             print_stderr!("issue with --key-file {}; {secret}", self.out.display());
         } else {
             print_stderr!("{line}\n{secret}");
@@ -164,7 +164,7 @@ impl Verify {
     }
 
     /// Verifies without a manager.
-    pub fn run(self, output: Output) -> anyhow::Result<()> {
+    pub fn run(self, output: OutputFormat) -> anyhow::Result<()> {
         let keys = match (&self.key_file, &self.secret_file) {
             (Some(path), _) => LicenseKey::read_all(path)?,
             (None, Some(path)) => GroupSecret::read_all(path)?

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use krakend_cli::Output;
+use krakend_cli::OutputFormat;
 use krakend_connect::HttpsConnector;
 use krakend_domain::Digest;
 use serde_json::{Map, Value, json};
@@ -38,7 +38,7 @@ fn path_segment(name: &str) -> Result<String, &'static str> {
 }
 
 impl KubernetesSecret {
-    pub async fn run(self, output: Output) -> anyhow::Result<()> {
+    pub async fn run(self, output: OutputFormat) -> anyhow::Result<()> {
         let api = SecretsApi::of_this_pod()?;
         let path = format!("/{}", self.name);
         for _ in 0..MAX_ATTEMPTS {
@@ -47,7 +47,7 @@ impl KubernetesSecret {
                 .then(|| existing.into_body())
                 .transpose()?;
             let Some(body) = self.missing_keys(existing.as_ref()) else {
-                return output.done(
+                return output.print_confirmation(
                     "kubernetes-secret",
                     &self.name,
                     &format!("the Secret {} has all its keys", self.name),
@@ -61,7 +61,7 @@ impl KubernetesSecret {
             let written = api.send(method, path, Some(&body)).await?;
             if written.status != StatusCode::CONFLICT {
                 written.into_body()?;
-                return output.done(
+                return output.print_confirmation(
                     "kubernetes-secret",
                     &self.name,
                     &format!("generated the missing keys of the Secret {}", self.name),

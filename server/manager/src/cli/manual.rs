@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
-use krakend_cli::output::say;
+use krakend_cli::output::print_line;
 
 use super::Arguments;
 
@@ -15,7 +15,7 @@ const NAME: &str = "krakend-cluster-manager";
 pub fn completion(shell: Shell) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), NAME, &mut script);
-    say(String::from_utf8_lossy(&script).trim_end()).map(drop)
+    print_line(String::from_utf8_lossy(&script).trim_end()).map(drop)
 }
 
 /// `man DIR`: one page for the program and one for each command.
@@ -30,7 +30,7 @@ pub fn pages(directory: &Path) -> anyhow::Result<()> {
     let mut written = Vec::new();
     write(&definition, NAME, directory, &mut written)?;
     let done = format!("{} pages in {}", written.len(), directory.display());
-    say(&done).map(drop)
+    print_line(&done).map(drop)
 }
 
 fn write(

@@ -17,7 +17,7 @@ use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 use clap::{
     CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
 };
-use krakend_cli::{Client, client::ApiClient, finish, license, output::WRONG_USE};
+use krakend_cli::{ClientOptions, client::ApiClient, finish, license, output::EXIT_USAGE};
 use krakend_log::console;
 
 use crate::settings::Partial;
@@ -49,7 +49,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub settings_flags: Box<Partial>,
     #[command(flatten)]
-    pub client: Client,
+    pub client: ClientOptions,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
@@ -58,7 +58,7 @@ impl Arguments {
     /// Reads the command line. Ends the process with a message when it is wrong.
     pub fn from_command_line() -> Self {
         Self::read(std::env::args_os()).unwrap_or_else(|error| {
-            std::process::exit(console::print_usage(&error, WRONG_USE).into())
+            std::process::exit(console::print_usage(&error, EXIT_USAGE).into())
         })
     }
 
@@ -100,7 +100,7 @@ impl Arguments {
 #[derive(Subcommand)]
 pub enum Command {
     #[command(flatten)]
-    Online(krakend_cli::Command),
+    Online(krakend_cli::OperatorCommand),
     /// The licence: show, install, remove, verify; for issuers: issue, new-key
     #[command(subcommand)]
     License(License),
@@ -138,11 +138,11 @@ pub enum License {
     /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would accept it
     Verify(issue::Verify),
     #[command(flatten)]
-    Installed(license::License),
+    Installed(license::InstalledLicenseCommand),
 }
 
 /// Runs one command and ends as [`EXIT_CODES`] says, with the reason on standard error.
-pub fn run(command: Command, options: &Client) -> ExitCode {
+pub fn run(command: Command, options: &ClientOptions) -> ExitCode {
     let output = options.output;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -153,7 +153,7 @@ pub fn run(command: Command, options: &Client) -> ExitCode {
     }
 }
 
-async fn run_async(command: Command, options: &Client) -> anyhow::Result<()> {
+async fn run_async(command: Command, options: &ClientOptions) -> anyhow::Result<()> {
     let output = options.output;
     let client = || ApiClient::new(options);
     match command {
@@ -208,7 +208,7 @@ mod tests {
         ] {
             let arguments = read(line).expect("taken");
             assert_eq!(arguments.client.server, ["http://a:1"]);
-            assert!(arguments.client.output == krakend_cli::Output::Json);
+            assert!(arguments.client.output == krakend_cli::OutputFormat::Json);
             let flags = arguments.client.flags;
             assert!(flags.server && !flags.profile, "{line}");
         }

@@ -3,7 +3,7 @@
 use std::{io::IsTerminal, path::PathBuf};
 
 use anyhow::{Context, bail};
-use krakend_cli::{Output, output::say, tables::plural};
+use krakend_cli::{OutputFormat, output::print_line, tables::plural};
 use krakend_log::print_stderr;
 use krakend_raft::{DataDirReport, NewGroup};
 use serde_json::json;
@@ -64,7 +64,7 @@ pub struct Recover {
 }
 
 impl Recover {
-    pub async fn run(&self, output: Output) -> anyhow::Result<()> {
+    pub async fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
         let settings = self.place.settings()?;
         let survey = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
         if self.dry_run {
@@ -175,9 +175,9 @@ pub fn tell(
     done: &str,
     founded: &NewGroup,
     settings: &Settings,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
-    if output != Output::Table {
+    if output != OutputFormat::Table {
         let value = json!({
             "data_dir": settings.data_dir.display().to_string(),
             "group_id": founded.group_id,
@@ -204,5 +204,5 @@ pub fn tell(
         ));
     }
     lines.extend(LEFT_TO_DO.map(str::to_owned));
-    say(&lines.join("\n")).map(drop)
+    print_line(&lines.join("\n")).map(drop)
 }

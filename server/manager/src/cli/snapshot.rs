@@ -10,11 +10,11 @@ use anyhow::{Context, bail};
 use clap::Subcommand;
 use http_body_util::BodyExt;
 use krakend_cli::{
-    Output,
-    client::{ApiClient, Ask},
-    output::say,
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
+    output::print_line,
+    stdio::StdioTempFile,
     tables::table,
-    unnamed::Unnamed,
 };
 use krakend_domain::Digest;
 use krakend_log::print_stderr;
@@ -64,14 +64,14 @@ pub enum Snapshot {
 pub async fn save(
     client: &ApiClient,
     (file, force, stale): (&Path, bool, bool),
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
     // Before anything is asked for: a name that is taken should cost nothing.
     if krakend_settings::is_stdio(file) {
-        let mut held = Unnamed::for_output("a backup")?;
+        let mut held = StdioTempFile::for_stdout("a backup")?;
         fetch(client, stale, held.file()).await?;
         let (meta, written) = verify_backup(&held.path()).context(NOT_KEPT)?;
-        held.give()?;
+        held.copy_to_stdout()?;
         print_stderr!("{}", saved(&meta, &written, "saved", output)?);
         return Ok(());
     }
@@ -81,7 +81,7 @@ pub async fn save(
     let (meta, written) = verify_backup(target.path()).context(NOT_KEPT)?;
     target.publish(force)?;
     let name = file.display().to_string();
-    say(&saved(&meta, &written, &name, output)?).map(drop)
+    print_line(&saved(&meta, &written, &name, output)?).map(drop)
 }
 
 async fn fetch(client: &ApiClient, stale: bool, to: &mut impl Write) -> anyhow::Result<()> {
@@ -89,12 +89,12 @@ async fn fetch(client: &ApiClient, stale: bool, to: &mut impl Write) -> anyhow::
         true => "/v1/snapshot?consistency=stale",
         false => "/v1/snapshot",
     };
-    let ask = Ask {
+    let ask = ApiRequest {
         path: path.into(),
-        within: HEAD_WITHIN,
-        ..Ask::default()
+        timeout: HEAD_WITHIN,
+        ..ApiRequest::default()
     };
-    let answer = client.open(&ask).await?;
+    let answer = client.open_stream(&ask).await?;
     let mut body = answer.into_body();
     while let Some(piece) = tokio::time::timeout(PIECE_WITHIN, body.frame())
         .await
@@ -112,17 +112,17 @@ fn saved(
     meta: &BackupMeta,
     written: &WrittenBackup,
     name: &str,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<String> {
     let (bytes, index) = (written.bytes, meta.index);
-    output.text(&head(meta, name, bytes, written.sha256), |_| {
+    output.render(&head(meta, name, bytes, written.sha256), |_| {
         let (group, epoch) = (meta.group_id, meta.epoch);
         format!("{name}: {bytes} bytes, group {group}, epoch {epoch}, index {index}")
     })
 }
 
 /// Verifies a backup and prints what is in it.
-pub fn inspect(file: &Path, output: Output) -> anyhow::Result<()> {
+pub fn inspect(file: &Path, output: OutputFormat) -> anyhow::Result<()> {
     show(&read(file)?, file, output)
 }
 
@@ -130,8 +130,8 @@ fn read(file: &Path) -> anyhow::Result<BackupContents> {
     if !krakend_settings::is_stdio(file) {
         return Ok(read_backup(file)?);
     }
-    let held = Unnamed::of_input()?;
-    read_backup(&held.path()).map_err(|error| held.name_in(&error))
+    let held = StdioTempFile::from_stdin()?;
+    read_backup(&held.path()).map_err(|error| held.replace_path_in(&error))
 }
 
 fn head(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
@@ -150,7 +150,7 @@ fn head(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
     })
 }
 
-fn show(contents: &BackupContents, file: &Path, output: Output) -> anyhow::Result<()> {
+fn show(contents: &BackupContents, file: &Path, output: OutputFormat) -> anyhow::Result<()> {
     let meta = &contents.meta;
     // The licence as it stood then: when the backup is used, time will tell.
     let license = contents.state.license_status(meta.time_ms);
@@ -208,7 +208,7 @@ fn backup_kinds(
 pub async fn restore(
     (file, epoch): (&Path, Option<u64>),
     place: &offline::Place,
-    output: Output,
+    output: OutputFormat,
 ) -> anyhow::Result<()> {
     let settings = place.settings()?;
     let has_variable = std::env::var_os("KRAKEND_CM_DATA_DIR").is_some_and(|it| !it.is_empty());

@@ -8,7 +8,8 @@ use krakend_document::ConfigFormat;
 use super::layout::has_usual_directories;
 
 /// The words that begin an action which decides what the document contains.
-const STRUCTURAL_WORDS: [&str; 7] = ["if", "else", "range", "with", "end", "template", "include"];
+const STRUCTURAL_KEYWORDS: [&str; 7] =
+    ["if", "else", "range", "with", "end", "template", "include"];
 
 /// The text of each action, without its trim marker.
 fn actions(text: &str) -> impl Iterator<Item = &str> {
@@ -23,7 +24,7 @@ fn prints_variable(action: &str) -> bool {
 pub(super) fn reads_variables(text: &str) -> bool {
     let has_call = |action: &str| {
         let mut calls = action.match_indices("env ");
-        calls.any(|(at, name)| action[at + name.len()..].starts_with(['"', '`', '\\']))
+        calls.any(|(offset, name)| action[offset + name.len()..].starts_with(['"', '`', '\\']))
     };
     actions(text).any(|it| prints_variable(it) || has_call(it))
 }
@@ -35,7 +36,7 @@ pub(super) fn has_commented_actions(main: &str, text: &str) -> bool {
         .flat_map(actions)
         .filter_map(|it| it.split(' ').next());
     ConfigFormat::from_path(main) != ConfigFormat::Json
-        && words.any(|it| STRUCTURAL_WORDS.contains(&it))
+        && words.any(|it| STRUCTURAL_KEYWORDS.contains(&it))
 }
 
 /// Whether the file can only be a template.
@@ -57,12 +58,12 @@ pub fn is_single_template(main: &str, text: &str) -> bool {
 
 /// Whether the main file of a directory is rendered.
 pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
-    let has_sign = TemplateLayout::is_enabled()
+    let has_indicator = TemplateLayout::is_enabled()
         || TemplateLayout::from_environment("") != TemplateLayout::default()
         || has_usual_directories(dir)
         || reads_variables(text)
         || has_commented_actions(main, text);
-    is_certainly_template(main, text) || (text.contains("{{") && has_sign)
+    is_certainly_template(main, text) || (text.contains("{{") && has_indicator)
 }
 
 #[cfg(test)]

@@ -7,17 +7,17 @@ use anyhow::bail;
 use krakend_bundle::files::join;
 use krakend_bundle::{MissingInputKind, TemplatePreview, TemplatePreviewer, is_secret_variable};
 
-use super::TemplateRequest;
-use crate::configuration::source::listed;
+use super::TemplateRenderRequest;
+use crate::configuration::source::list_files;
 
 /// A refusal lists at most this many gaps.
 const MAX_LISTED: usize = 10;
 
 /// Returns the gaps as warnings if the publisher allows them.
-pub fn judge(
+pub fn check(
     preview: &TemplatePreview,
     previewer: &TemplatePreviewer<'_>,
-    request: &TemplateRequest<'_>,
+    request: &TemplateRenderRequest<'_>,
 ) -> anyhow::Result<Vec<String>> {
     let gaps = preview.missing_inputs.iter().take(MAX_LISTED);
     if request.allows_gaps || preview.missing_inputs.is_empty() {
@@ -57,7 +57,7 @@ pub fn judge(
 
 /// Names the directories below `dir` that have the missing files.
 fn hints<'k>(kinds: impl Iterator<Item = &'k MissingInputKind>, dir: &Path) -> BTreeSet<String> {
-    let all = listed(dir, ".").unwrap_or_default();
+    let files = list_files(dir, ".").unwrap_or_default();
     let hint = |kind: &MissingInputKind| {
         let (variable, file) = match kind {
             MissingInputKind::Include { name, .. } => ("FC_PARTIALS", join("/", name)),
@@ -67,7 +67,7 @@ fn hints<'k>(kinds: impl Iterator<Item = &'k MissingInputKind>, dir: &Path) -> B
             }
             MissingInputKind::Value => return None,
         };
-        let dirs = all.iter().filter_map(|path| path.strip_suffix(&file));
+        let dirs = files.iter().filter_map(|path| path.strip_suffix(&file));
         let choices: Vec<_> = dirs
             .map(|it| format!("{variable}={}", join("", it)))
             .collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use krakend_bundle::files::{FileSource, PublishedDirectory, join};
 
-use crate::configuration::source::listed;
+use crate::configuration::source::list_files;
 
 /// The texts of the files that fit `patterns`, by path. A `*` stands for a part of one name.
 pub fn matching_files(
@@ -29,19 +29,21 @@ fn expand(files: &PublishedDirectory, pattern: &str) -> Vec<String> {
         return Vec::new();
     }
     let dir = files.locate(&join(".", parent)).ok();
-    let names = dir.and_then(|it| listed(&it, ".").ok()).unwrap_or_default();
+    let names = dir
+        .and_then(|it| list_files(&it, ".").ok())
+        .unwrap_or_default();
     let names = names.iter().map(|it| join("", it));
-    let fitting = names.filter(|it| fits(rest, it));
-    fitting.map(|it| format!("{parent}{it}")).collect()
+    let matching = names.filter(|it| matches_pattern(rest, it));
+    matching.map(|it| format!("{parent}{it}")).collect()
 }
 
-fn fits(pattern: &str, path: &str) -> bool {
+fn matches_pattern(pattern: &str, path: &str) -> bool {
     let Some((prefix, rest)) = pattern.split_once('*') else {
         return pattern == path;
     };
     path.strip_prefix(prefix).is_some_and(|path| {
         let longest = path.find('/').unwrap_or(path.len());
-        (0..=longest).any(|end| path.get(end..).is_some_and(|it| fits(rest, it)))
+        (0..=longest).any(|end| path.get(end..).is_some_and(|it| matches_pattern(rest, it)))
     })
 }
 

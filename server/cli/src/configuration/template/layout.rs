@@ -22,7 +22,7 @@ pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<TemplateLayout>> {
     if !path.exists() {
         return Ok(None);
     }
-    let layout = serde_json::from_str(&super::super::source::text_of(&path)?);
+    let layout = serde_json::from_str(&super::super::source::read_limited_text(&path)?);
     layout.with_context(|| format!("reading {}", path.display()))
 }
 
@@ -81,14 +81,14 @@ pub fn load(
     let flexible = FlexibleConfig::load(&layout, text, files)?;
     // Without FC_PARTIALS, KrakenD includes from its working directory.
     let names = flexible.literal_includes();
-    let found = |below: &str| {
+    let count_found = |subdir: &str| {
         names
             .iter()
-            .filter(|it| files.read(&join(below, it)).is_ok())
+            .filter(|it| files.read(&join(subdir, it)).is_ok())
             .count()
     };
     match &layout.partials {
-        Some(guess) if guesses_partials && found("") > found(guess) => {
+        Some(guess) if guesses_partials && count_found("") > count_found(guess) => {
             let partials = None;
             FlexibleConfig::load(&TemplateLayout { partials, ..layout }, text, files)
         }
@@ -135,7 +135,9 @@ fn relative_to(dir: &Path, path: &str) -> String {
         let down: std::path::PathBuf = target.components().skip(common).collect();
         return join(&up, &down.to_string_lossy());
     }
-    let mut suffixes = inside.match_indices('/').map(|(at, _)| &inside[at + 1..]);
+    let mut suffixes = inside
+        .match_indices('/')
+        .map(|(offset, _)| &inside[offset + 1..]);
     let suffix =
         suffixes.find(|it| inside.starts_with('/') && !it.is_empty() && dir.join(it).is_dir());
     suffix.unwrap_or(inside.trim_start_matches('/')).to_owned()
@@ -149,10 +151,10 @@ mod tests {
     fn a_directory_is_found_however_its_variable_names_it() {
         let home = tempfile::tempdir().expect("a directory");
         let dir = home.path().join("gateway");
-        for below in ["gateway/config/settings", "shared"] {
-            std::fs::create_dir_all(home.path().join(below)).expect("made");
+        for subdir in ["gateway/config/settings", "shared"] {
+            std::fs::create_dir_all(home.path().join(subdir)).expect("made");
         }
-        let absolute = |below: &str| home.path().join(below).display().to_string();
+        let absolute = |subdir: &str| home.path().join(subdir).display().to_string();
         for (given, expected) in [
             ("./config/settings/".to_owned(), "config/settings"),
             ("/etc/krakend/config/settings".to_owned(), "config/settings"),
@@ -174,15 +176,15 @@ mod tests {
     fn a_variable_must_not_lead_out_of_an_export() {
         let home = tempfile::tempdir().expect("a directory");
         let export = home.path().join("export");
-        for (below, is_allowed) in [("checkout/settings", false), ("export/staging", true)] {
-            std::fs::create_dir_all(home.path().join(below)).expect("made");
+        for (subdir, is_allowed) in [("checkout/settings", false), ("export/staging", true)] {
+            std::fs::create_dir_all(home.path().join(subdir)).expect("made");
             std::fs::create_dir_all(&export).expect("made");
             std::fs::write(
                 export.join(TemplateRecord::FILE),
                 r#"{"settings": "settings"}"#,
             )
             .expect("written");
-            let settings = Some(home.path().join(below).display().to_string());
+            let settings = Some(home.path().join(subdir).display().to_string());
             let given = TemplateLayout {
                 settings,
                 ..TemplateLayout::default()

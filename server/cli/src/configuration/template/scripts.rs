@@ -6,12 +6,12 @@ use std::path::Path;
 use krakend_bundle::{bundle_relative_path, for_each_file, has_reference, replace_references};
 use serde_json::Value;
 
-use crate::configuration::source::{listed, locate};
+use crate::configuration::source::{list_files, locate};
 
 const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
 const KEY_SET_OPTION: &str = "jwk_local_path";
 /// Stands for one action while a template's text is split at its quotes.
-const ACTION: &str = "\0";
+const ACTION_MARKER: &str = "\0";
 
 /// The files of `dir` that the template source `text` may name, each spelt as the configuration would.
 pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
@@ -24,7 +24,7 @@ pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
     let json_files = text.split(['"', '`']).filter(|it| it.ends_with(".json"));
     paths.extend(
         json_files
-            .filter(|it| has_key_set && holds_keys(dir, it))
+            .filter(|it| has_key_set && is_key_set_file(dir, it))
             .map(str::to_owned),
     );
     let text = without_actions(text);
@@ -48,11 +48,11 @@ pub fn selectable_paths(
             if !has_reference(path) || !["sources", "query_path", KEY_SET_OPTION].contains(&key) {
                 return;
             }
-            let pattern = replace_references(path, |_| ACTION.to_owned());
+            let pattern = replace_references(path, |_| ACTION_MARKER.to_owned());
             paths.extend(matching_paths(dir, &pattern, key == KEY_SET_OPTION));
             let with_defaults = replace_references(path, |it| {
                 let value = values.get(it.name).map(String::as_str);
-                value.or(it.default).unwrap_or(ACTION).to_owned()
+                value.or(it.default).unwrap_or(ACTION_MARKER).to_owned()
             });
             paths.extend(matching_paths(dir, &with_defaults, key == KEY_SET_OPTION));
             paths.insert(with_defaults);
@@ -64,37 +64,37 @@ pub fn selectable_paths(
 
 /// The paths that fit `pattern`, in which each [`ACTION`] stands for part of a name.
 fn matching_paths(dir: &Path, pattern: &str, is_key_set: bool) -> Vec<String> {
-    let Some((prefix, _)) = pattern.split_once(ACTION) else {
+    let Some((prefix, _)) = pattern.split_once(ACTION_MARKER) else {
         return Vec::new();
     };
-    let suffix = pattern.rsplit(ACTION).next().unwrap_or_default();
+    let suffix = pattern.rsplit(ACTION_MARKER).next().unwrap_or_default();
     let parent = &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)];
-    let below = bundle_relative_path(parent).unwrap_or_else(|| ".".to_owned());
-    let names = listed(dir, &below).unwrap_or_default();
-    let spelt = names
+    let subdir = bundle_relative_path(parent).unwrap_or_else(|| ".".to_owned());
+    let names = list_files(dir, &subdir).unwrap_or_default();
+    let candidates = names
         .iter()
-        .map(|name| format!("{parent}{}", &name[below.len() + 1..]));
+        .map(|name| format!("{parent}{}", &name[subdir.len() + 1..]));
     let depth = pattern.matches('/').count();
-    let fitting = spelt.filter(|path| {
+    let matching = candidates.filter(|path| {
         let has_ends = path
             .strip_prefix(prefix)
             .is_some_and(|it| it.ends_with(suffix));
-        let mut directories = pattern.split(ACTION).filter(|it| it.contains('/'));
-        let fits = has_ends
+        let mut directories = pattern.split(ACTION_MARKER).filter(|it| it.contains('/'));
+        let is_match = has_ends
             && path.matches('/').count() == depth
             && directories.all(|it| path.contains(it));
         let is_of_kind = || {
             if is_key_set {
-                holds_keys(dir, path)
+                is_key_set_file(dir, path)
             } else {
                 is_script(path)
             }
         };
-        fits && is_of_kind()
+        is_match && is_of_kind()
     });
     // The branches of an `if` may each hold a whole path.
-    fitting
-        .chain(pattern.split(ACTION).map(str::to_owned))
+    matching
+        .chain(pattern.split(ACTION_MARKER).map(str::to_owned))
         .collect()
 }
 
@@ -102,7 +102,7 @@ fn is_script(path: &str) -> bool {
     SCRIPT_SUFFIXES.iter().any(|suffix| path.ends_with(suffix))
 }
 
-fn holds_keys(dir: &Path, path: &str) -> bool {
+fn is_key_set_file(dir: &Path, path: &str) -> bool {
     let content = locate(dir, path).and_then(|file| std::fs::read(file).ok());
     let document = content.and_then(|it| serde_json::from_slice::<Value>(&it).ok());
     document.is_some_and(|it| it["keys"].is_array())
@@ -113,7 +113,7 @@ fn quoted_paths(text: &str) -> Vec<(&str, bool)> {
     let pieces: Vec<&str> = text.split('"').collect();
     let paths = pieces.iter().enumerate().filter_map(|(index, piece)| {
         let is_key_set = index >= 2 && pieces[index - 2] == KEY_SET_OPTION;
-        (is_key_set || piece.split(ACTION).any(is_script)).then_some((*piece, is_key_set))
+        (is_key_set || piece.split(ACTION_MARKER).any(is_script)).then_some((*piece, is_key_set))
     });
     paths.collect()
 }
@@ -123,7 +123,7 @@ fn without_actions(text: &str) -> String {
     let first = pieces.next();
     let after_actions = pieces.map(|piece| piece.split_once("}}").map_or("", |it| it.1));
     let pieces: Vec<&str> = first.into_iter().chain(after_actions).collect();
-    pieces.join(ACTION)
+    pieces.join(ACTION_MARKER)
 }
 
 #[cfg(test)]

@@ -9,23 +9,23 @@ use krakend_bundle::files::stored_name;
 use krakend_bundle::krakend::{SelfContainedTemplate, find_krakend};
 use krakend_bundle::{FlexibleConfig, TemplatePreview, TemplatePreviewer};
 
-use super::TemplateRequest;
-use crate::{client::Ask, commands::encode};
+use super::TemplateRenderRequest;
+use crate::{client::ApiRequest, commands::percent_encode};
 
 /// Three nodes may be asked in turn.
-const NODES_TIMEOUT: Duration = Duration::from_secs(90);
-const RENDERS_ONCE: &str = "a real KrakenD could render it, but only once for all nodes";
+const NODE_RENDER_TIMEOUT: Duration = Duration::from_secs(90);
+const RENDERS_ONCE_MESSAGE: &str = "a real KrakenD could render it, but only once for all nodes";
 
 /// Returns the result, and which KrakenD rendered it.
 pub async fn render(
-    request: &TemplateRequest<'_>,
+    request: &TemplateRenderRequest<'_>,
     flexible: &FlexibleConfig,
     previewer: &TemplatePreviewer<'_>,
     sources: &BTreeMap<String, String>,
 ) -> anyhow::Result<(TemplatePreview, String)> {
     ensure!(
         previewer.knows_all_computed(),
-        "{RENDERS_ONCE}: give each variable that the template computes with as --var NAME=VALUE, and compute no names"
+        "{RENDERS_ONCE_MESSAGE}: give each variable that the template computes with as --var NAME=VALUE, and compute no names"
     );
     // KrakenD reports no gaps, so they are looked for from outside.
     for name in flexible
@@ -55,13 +55,13 @@ pub async fn render(
             by: program.display().to_string(),
         },
         None => {
-            let path = format!("/v1/fleets/{}/render", encode(request.fleet));
-            let ask = Ask {
-                within: NODES_TIMEOUT,
-                only_reads: true,
-                ..Ask::post(path, &serde_json::to_value(&template)?)
+            let path = format!("/v1/fleets/{}/render", percent_encode(request.fleet));
+            let api_request = ApiRequest {
+                timeout: NODE_RENDER_TIMEOUT,
+                read_only: true,
+                ..ApiRequest::post(path, &serde_json::to_value(&template)?)
             };
-            serde_json::from_slice(&request.client.ask(ask).await?)?
+            serde_json::from_slice(&request.client.request(api_request).await?)?
         }
     };
     ensure!(
@@ -69,7 +69,7 @@ pub async fn render(
         "{by} printed <no value>: a setting is misspelt, or FC_SETTINGS is wrong"
     );
     let mut preview = previewer.finish(&text)?.with_context(|| {
-        format!("{RENDERS_ONCE}, so variables may stand only in values, not in keys or unquoted in lists")
+        format!("{RENDERS_ONCE_MESSAGE}, so variables may stand only in values, not in keys or unquoted in lists")
     })?;
     preview.missing_inputs = previewer.missing_inputs();
     Ok((preview, by))

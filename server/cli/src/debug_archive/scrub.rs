@@ -3,21 +3,23 @@
 use krakend_redact::redact_text;
 use serde_json::Value;
 
-const GONE: &str = "[removed]";
+const PLACEHOLDER: &str = "[removed]";
 /// Shorter ones stand in other words.
-const LEAST_KNOWN: usize = 8;
+const MIN_SECRET_LENGTH: usize = 8;
 
 /// See the module.
-pub struct Scrubber {
-    known: Vec<String>,
+pub struct SecretScrubber {
+    known_secrets: Vec<String>,
     removed: u64,
 }
 
-impl Scrubber {
-    pub fn new<'a>(known: impl IntoIterator<Item = &'a str>) -> Self {
-        let known = known.into_iter().filter(|it| it.len() >= LEAST_KNOWN);
+impl SecretScrubber {
+    pub fn new<'a>(known_secrets: impl IntoIterator<Item = &'a str>) -> Self {
+        let known_secrets = known_secrets
+            .into_iter()
+            .filter(|it| it.len() >= MIN_SECRET_LENGTH);
         Self {
-            known: known.map(str::to_owned).collect(),
+            known_secrets: known_secrets.map(str::to_owned).collect(),
             removed: 0,
         }
     }
@@ -27,7 +29,7 @@ impl Scrubber {
     }
 
     /// An answer of a manager. A JSON document stays one: secrets can only be in its texts, because the API gives none away.
-    pub fn scrub_answer(&mut self, text: &str) -> String {
+    pub fn scrub_response(&mut self, text: &str) -> String {
         match serde_json::from_str(text) {
             Ok(mut document @ (Value::Object(_) | Value::Array(_))) => {
                 self.scrub_values(&mut document);
@@ -49,11 +51,11 @@ impl Scrubber {
     pub fn scrub(&mut self, text: &str) -> String {
         let mut text = redact_text(text, &mut |_| {
             self.removed += 1;
-            GONE.to_owned()
+            PLACEHOLDER.to_owned()
         });
-        for known in &self.known {
-            self.removed += text.matches(known.as_str()).count() as u64;
-            text = text.replace(known.as_str(), GONE);
+        for secret in &self.known_secrets {
+            self.removed += text.matches(secret.as_str()).count() as u64;
+            text = text.replace(secret.as_str(), PLACEHOLDER);
         }
         text
     }
@@ -65,26 +67,26 @@ mod tests {
 
     #[test]
     fn known_secrets_and_those_that_look_like_one_are_gone_and_counted() {
-        let mut scrubber = Scrubber::new(["known-admin-token", "short"]);
+        let mut scrubber = SecretScrubber::new(["known-admin-token", "short"]);
         let text = "the known-admin-token was here, in short\npassword: hunTer2";
-        let left = "the [removed] was here, in short\npassword: [removed]";
-        assert_eq!(scrubber.scrub(text), left);
+        let scrubbed = "the [removed] was here, in short\npassword: [removed]";
+        assert_eq!(scrubber.scrub(text), scrubbed);
         assert_eq!(scrubber.removed(), 2);
     }
 
     #[test]
     fn a_document_of_the_api_stays_json_and_keeps_what_is_no_secret() {
-        let mut scrubber = Scrubber::new(["known-admin-token"]);
+        let mut scrubber = SecretScrubber::new(["known-admin-token"]);
         let tokens = r#"{"tokens":[{"id":"38f6b103-92f0-46c8-bb48-7b146cea9cdd","name":"bob","role":"viewer"}],"api_tokens":2}"#;
-        let same: Value = serde_json::from_str(&scrubber.scrub_answer(tokens)).expect("JSON");
+        let same: Value = serde_json::from_str(&scrubber.scrub_response(tokens)).expect("JSON");
         assert_eq!(same, serde_json::from_str::<Value>(tokens).expect("JSON"));
         assert_eq!(scrubber.removed(), 0);
-        let told =
+        let response =
             r#"{"message":"admin wrote known-admin-token","why":"http://u:hunTer2@db:80 is down"}"#;
-        let left = scrubber.scrub_answer(told);
+        let scrubbed = scrubber.scrub_response(response);
         assert!(
-            !left.contains("known-admin-token") && !left.contains("hunTer2"),
-            "{left}"
+            !scrubbed.contains("known-admin-token") && !scrubbed.contains("hunTer2"),
+            "{scrubbed}"
         );
         assert_eq!(scrubber.removed(), 2);
     }

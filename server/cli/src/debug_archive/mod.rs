@@ -18,23 +18,23 @@ use krakend_log::print_stderr;
 use serde_json::{Value, json};
 
 use super::{
-    client::{ApiClient, Ask},
-    members::{STALE, all_fleets},
-    output::say,
-    unnamed::Unnamed,
+    client::{ApiClient, ApiRequest},
+    members::{STALE_READ, all_fleets},
+    output::print_line,
+    stdio::StdioTempFile,
 };
-use scrub::Scrubber;
+use scrub::SecretScrubber;
 
 /// For one answer: a manager that hangs must not keep the others' out of the bundle.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: u32 = 2_000;
 /// Nodes whose logs are fetched; the troubled ones first.
 const MAX_NODE_LOGS: usize = 50;
 /// A line of a settings file longer than this is cut.
-const MAX_SETTINGS: usize = 256 << 10;
+const MAX_SETTINGS_BYTES: usize = 256 << 10;
 
 /// What each manager is asked, and the file that the answer goes into. All of it is shown to operators anyway.
-const ANSWERS: [(&str, &str); 14] = [
+const MANAGER_ENDPOINTS: [(&str, &str); 14] = [
     ("/readyz", "readyz.txt"),
     ("/metrics", "metrics.txt"),
     ("/v1/status?consistency=stale", "status.json"),
@@ -55,7 +55,7 @@ const ANSWERS: [(&str, &str); 14] = [
 ];
 
 #[derive(clap::Subcommand)]
-pub enum Debug {
+pub enum DebugCommand {
     /// Collect state, metrics, settings and logs of all managers and nodes that answer into a .tar.gz
     ///
     /// Secrets are removed: tokens, keys, licences, passwords and credentials in addresses. Configurations are not in it,
@@ -69,7 +69,7 @@ pub enum Debug {
     },
 }
 
-impl Debug {
+impl DebugCommand {
     pub async fn run(self, client: &ApiClient) -> anyhow::Result<()> {
         let Self::Bundle {
             file,
@@ -79,16 +79,21 @@ impl Debug {
         let stem = now.strftime("krakend-cluster-%Y%m%d-%H%M%S").to_string();
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{stem}.tar.gz")));
         if krakend_settings::is_stdio(&file) {
-            let mut held = Unnamed::for_output("a bundle")?;
-            let to = held.file().try_clone()?;
-            let made = make(Bundle::new(to, stem, client), settings_file, client).await?;
-            held.give()?;
-            print_stderr!("{made}");
+            let mut spool = StdioTempFile::for_stdout("a bundle")?;
+            let writer = spool.file().try_clone()?;
+            let summary = write_archive(
+                DebugArchive::new(writer, stem, client),
+                settings_file,
+                client,
+            )
+            .await?;
+            spool.copy_to_stdout()?;
+            print_stderr!("{summary}");
             return Ok(());
         }
-        let bundle = Bundle::new(create(&file)?, stem, client);
-        match make(bundle, settings_file, client).await {
-            Ok(made) => say(&format!("{}: {made}", file.display())).map(drop),
+        let archive = DebugArchive::new(create_private_file(&file)?, stem, client);
+        match write_archive(archive, settings_file, client).await {
+            Ok(summary) => print_line(&format!("{}: {summary}", file.display())).map(drop),
             Err(error) => {
                 // Half a bundle helps nobody, and its name would be taken.
                 let _ = std::fs::remove_file(&file);
@@ -99,19 +104,19 @@ impl Debug {
 }
 
 /// A new file that only its owner reads.
-fn create(file: &Path) -> anyhow::Result<File> {
+fn create_private_file(file: &Path) -> anyhow::Result<File> {
     let mut options = std::fs::OpenOptions::new();
     let open = options.write(true).create_new(true).mode(0o600).open(file);
     open.with_context(|| format!("making {}", file.display()))
 }
 
 /// Fills it; what is in it.
-async fn make(
-    mut bundle: Bundle,
+async fn write_archive(
+    mut archive: DebugArchive,
     settings_file: Vec<PathBuf>,
     client: &ApiClient,
 ) -> anyhow::Result<String> {
-    collect(client, &mut bundle).await?;
+    collect(client, &mut archive).await?;
     let settings = match settings_file.is_empty() {
         false => settings_file,
         true => ["cluster-manager.yml", "service.yml"]
@@ -119,31 +124,31 @@ async fn make(
             .to_vec(),
     };
     for path in settings {
-        bundle.settings(&path)?;
+        archive.add_settings(&path)?;
     }
-    let (files, removed) = bundle.finish()?;
+    let (files, removed) = archive.finish()?;
     Ok(format!("{files} files; {removed} secrets were removed"))
 }
 
 /// An archive being written.
-struct Bundle {
+struct DebugArchive {
     tar: tar::Builder<GzEncoder<File>>,
     stem: String,
-    scrubber: Scrubber,
+    scrubber: SecretScrubber,
     files: u32,
     /// What could not be had, and why.
     missing: Vec<Value>,
     mtime: u64,
 }
 
-impl Bundle {
-    fn new(to: File, stem: String, client: &ApiClient) -> Self {
-        let gzip = GzEncoder::new(to, Compression::default());
+impl DebugArchive {
+    fn new(writer: File, stem: String, client: &ApiClient) -> Self {
+        let gzip = GzEncoder::new(writer, Compression::default());
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         Self {
             tar: tar::Builder::new(gzip),
             stem,
-            scrubber: Scrubber::new([client.token()]),
+            scrubber: SecretScrubber::new([client.token()]),
             files: 0,
             missing: Vec::new(),
             mtime: since.map_or(0, |since| since.as_secs()),
@@ -153,7 +158,7 @@ impl Bundle {
     fn add(&mut self, name: &str, content: &[u8]) -> anyhow::Result<()> {
         let text = self
             .scrubber
-            .scrub_answer(&String::from_utf8_lossy(content));
+            .scrub_response(&String::from_utf8_lossy(content));
         self.append(name, &text)
     }
 
@@ -170,20 +175,20 @@ impl Bundle {
         Ok(())
     }
 
-    fn miss(&mut self, what: &str, why: &str) {
-        self.missing.push(json!({ "what": what, "why": why }));
+    fn record_missing(&mut self, item: &str, reason: &str) {
+        self.missing.push(json!({ "what": item, "why": reason }));
     }
 
-    fn settings(&mut self, path: &Path) -> anyhow::Result<()> {
+    fn add_settings(&mut self, path: &Path) -> anyhow::Result<()> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         match krakend_settings::read(path) {
             Ok(mut text) => {
-                text.truncate(MAX_SETTINGS);
+                text.truncate(MAX_SETTINGS_BYTES);
                 let text = self.scrubber.scrub(&String::from_utf8_lossy(&text));
                 self.append(&format!("settings/{name}"), &text)
             }
             Err(error) => {
-                self.miss(&path.display().to_string(), &error.to_string());
+                self.record_missing(&path.display().to_string(), &error.to_string());
                 Ok(())
             }
         }
@@ -208,18 +213,20 @@ impl Bundle {
     }
 }
 
-async fn collect(client: &ApiClient, bundle: &mut Bundle) -> anyhow::Result<()> {
-    let mut reached = None;
-    for (name, server) in managers(client).await {
-        let manager = client.only(&server);
-        let mut answered = false;
-        for (path, file) in ANSWERS {
+async fn collect(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Result<()> {
+    let mut first_reachable = None;
+    for (name, server) in discover_managers(client).await {
+        let manager = client.pinned_to(&server);
+        let mut responded = false;
+        for (path, file) in MANAGER_ENDPOINTS {
             match get(&manager, path).await {
                 Ok(body) => {
-                    answered = true;
-                    bundle.add(&format!("managers/{name}/{file}"), &body)?;
+                    responded = true;
+                    archive.add(&format!("managers/{name}/{file}"), &body)?;
                 }
-                Err(error) => bundle.miss(&format!("{server}{path}"), &error.to_string()),
+                Err(error) => {
+                    archive.record_missing(&format!("{server}{path}"), &error.to_string())
+                }
             }
         }
         match manager
@@ -227,33 +234,35 @@ async fn collect(client: &ApiClient, bundle: &mut Bundle) -> anyhow::Result<()> 
             .await
         {
             Ok(log) => {
-                let text = super::nodes::log_lines(&log.lines);
-                bundle.add(&format!("managers/{name}/log.txt"), text.as_bytes())?;
+                let text = super::nodes::format_log_lines(&log.lines);
+                archive.add(&format!("managers/{name}/log.txt"), text.as_bytes())?;
             }
-            Err(error) => bundle.miss(&format!("{server}/v1/log"), &error.to_string()),
+            Err(error) => archive.record_missing(&format!("{server}/v1/log"), &error.to_string()),
         }
-        if answered && reached.is_none() {
-            reached = Some(manager);
+        if responded && first_reachable.is_none() {
+            first_reachable = Some(manager);
         }
     }
-    let Some(manager) = reached else {
+    let Some(manager) = first_reachable else {
         bail!("no manager answered, so there is nothing to collect");
     };
-    collect_once(&manager, bundle).await
+    collect_group_wide(&manager, archive).await
 }
 
 /// What every manager would answer alike.
-async fn collect_once(client: &ApiClient, bundle: &mut Bundle) -> anyhow::Result<()> {
-    let fleets = all_fleets(client, STALE).await;
+async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Result<()> {
+    let fleets = all_fleets(client, STALE_READ).await;
     for fleet in fleets.map(|list| list.fleets).unwrap_or_default() {
-        let name = super::commands::encode(&fleet.name);
+        let name = super::commands::percent_encode(&fleet.name);
         let path = format!("/v1/fleets/{name}/versions?consistency=stale");
         match get(client, &path).await {
-            Ok(body) => bundle.add(&format!("fleets/{name}-versions.json"), &body)?,
-            Err(error) => bundle.miss(&path, &error.to_string()),
+            Ok(body) => archive.add(&format!("fleets/{name}-versions.json"), &body)?,
+            Err(error) => archive.record_missing(&path, &error.to_string()),
         }
     }
-    let mut nodes = super::nodes::all_stale(client).await.unwrap_or_default();
+    let mut nodes = super::nodes::fetch_all_stale(client)
+        .await
+        .unwrap_or_default();
     nodes.retain(|node| node.state == api::NodeState::Active);
     // Those that something is wrong with.
     nodes.sort_by_key(|node| {
@@ -263,58 +272,58 @@ async fn collect_once(client: &ApiClient, bundle: &mut Bundle) -> anyhow::Result
         let path = format!("/v1/nodes/{}/log?lines={LOG_LINES}", node.id);
         match client.get::<api::NodeLog>(&path).await {
             Ok(log) => {
-                let text = super::nodes::log_lines(&log.lines);
-                let name = file_name(&node.name);
-                bundle.add(
+                let text = super::nodes::format_log_lines(&log.lines);
+                let name = sanitize_file_name(&node.name);
+                archive.add(
                     &format!("nodes/{name}-{}.log", &node.id[..8]),
                     text.as_bytes(),
                 )?;
             }
-            Err(error) => bundle.miss(&path, &error.to_string()),
+            Err(error) => archive.record_missing(&path, &error.to_string()),
         }
     }
     if nodes.len() > MAX_NODE_LOGS {
-        let left = format!("{} more", nodes.len() - MAX_NODE_LOGS);
-        bundle.miss("logs of nodes", &left);
+        let omitted = format!("{} more", nodes.len() - MAX_NODE_LOGS);
+        archive.record_missing("logs of nodes", &omitted);
     }
     Ok(())
 }
 
 /// Every manager once, as (directory, address): those that were named, and those that they tell of.
-async fn managers(client: &ApiClient) -> Vec<(String, String)> {
+async fn discover_managers(client: &ApiClient) -> Vec<(String, String)> {
     // By id: several may have the name of one host.
-    let mut found = BTreeMap::new();
+    let mut by_id = BTreeMap::new();
     let scheme = match client.servers().first() {
         Some(server) if server.starts_with("https://") => "https",
         _ => "http",
     };
     for server in client.servers() {
-        let manager = client.only(server);
+        let manager = client.pinned_to(server);
         if let Ok(status) = manager
             .get::<api::GroupStatus>("/v1/status?consistency=stale")
             .await
         {
-            let name = file_name(&status.answered_by_name);
-            found.insert(status.answered_by, (name, server.clone()));
+            let name = sanitize_file_name(&status.answered_by_name);
+            by_id.insert(status.answered_by, (name, server.clone()));
         }
     }
-    let told = client
+    let response = client
         .get::<api::ManagerList>("/v1/managers?consistency=stale")
         .await;
-    for manager in told.map(|list| list.managers).unwrap_or_default() {
+    for manager in response.map(|list| list.managers).unwrap_or_default() {
         let server = format!("{scheme}://{}", manager.http_address);
-        let name = file_name(&manager.name);
-        found.entry(manager.id).or_insert((name, server));
+        let name = sanitize_file_name(&manager.name);
+        by_id.entry(manager.id).or_insert((name, server));
     }
-    directories(found)
+    assign_directories(by_id)
 }
 
 /// Managers of one name are told apart by the beginning of their ids.
-fn directories(found: BTreeMap<String, (String, String)>) -> Vec<(String, String)> {
-    let names: Vec<_> = found.values().map(|(name, _)| name.clone()).collect();
-    let several = |name: &String| names.iter().filter(|it| *it == name).count() > 1;
-    let named = found.into_iter().map(|(id, (name, server))| {
-        let directory = match several(&name) {
+fn assign_directories(by_id: BTreeMap<String, (String, String)>) -> Vec<(String, String)> {
+    let names: Vec<_> = by_id.values().map(|(name, _)| name.clone()).collect();
+    let is_duplicate = |name: &String| names.iter().filter(|it| *it == name).count() > 1;
+    let named = by_id.into_iter().map(|(id, (name, server))| {
+        let directory = match is_duplicate(&name) {
             true => format!("{name}-{}", id.get(..8).unwrap_or(&id)),
             false => name,
         };
@@ -324,20 +333,20 @@ fn directories(found: BTreeMap<String, (String, String)>) -> Vec<(String, String
 }
 
 async fn get(client: &ApiClient, path: &str) -> anyhow::Result<Vec<u8>> {
-    let ask = Ask {
+    let request = ApiRequest {
         path: path.into(),
-        within: ANSWER_WITHIN,
-        ..Ask::default()
+        timeout: RESPONSE_TIMEOUT,
+        ..ApiRequest::default()
     };
-    client.ask(ask).await
+    client.request(request).await
 }
 
 /// A name that a path may hold.
-fn file_name(name: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+fn sanitize_file_name(name: &str) -> String {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let name: String = name
         .chars()
-        .map(|c| if plain(c) { c } else { '_' })
+        .map(|c| if is_safe(c) { c } else { '_' })
         .take(80)
         .collect();
     match name.trim_matches('.') {
@@ -358,7 +367,9 @@ mod tests {
             manager("22222222-b", "host"),
             manager("33333333-c", "other"),
         ];
-        let names = directories(found.into()).into_iter().map(|(name, _)| name);
+        let names = assign_directories(found.into())
+            .into_iter()
+            .map(|(name, _)| name);
         let expected = ["host-11111111", "host-22222222", "other"];
         assert_eq!(names.collect::<Vec<_>>(), expected);
     }

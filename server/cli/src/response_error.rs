@@ -7,18 +7,18 @@ use super::tables::findings;
 
 /// A manager answered, and said no.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", told(.problem))]
-pub struct Refused {
+#[error("{}", format_problem(.problem))]
+pub struct ApiResponseError {
     pub status: StatusCode,
     pub problem: Box<Problem>,
 }
 
-impl Refused {
+impl ApiResponseError {
     /// What the answer says; that it says nothing, where it is no problem.
-    pub fn read(status: StatusCode, body: &[u8]) -> Self {
+    pub fn from_response(status: StatusCode, body: &[u8]) -> Self {
         let problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {
-            detail: match plain(body) {
-                Some(words) => format!("{words} ({status})"),
+            detail: match plain_text(body) {
+                Some(text) => format!("{text} ({status})"),
                 None => format!(
                     "the response {status} did not come from a manager: check --server and any proxy in between"
                 ),
@@ -37,7 +37,7 @@ impl Refused {
     }
 
     /// The API names the header that a publication would need; here it is a flag.
-    pub fn with_flags(mut self) -> Self {
+    pub fn with_parent_hint(mut self) -> Self {
         if let Some(newest) = &self.problem.current {
             let (author, number, at) = (&newest.author, newest.number, &newest.published_at);
             self.problem.detail = format!(
@@ -49,16 +49,16 @@ impl Refused {
 }
 
 /// Longest answer in plain words that is repeated, in bytes.
-const MAX_PLAIN: usize = 300;
+const MAX_PLAIN_TEXT_BYTES: usize = 300;
 
 /// An answer in words, as a port with HTTPS gives to whoever speaks HTTP.
-fn plain(body: &[u8]) -> Option<&str> {
-    let words = std::str::from_utf8(body).ok()?.trim();
-    let starts = words.starts_with(char::is_alphabetic);
-    (starts && words.len() <= MAX_PLAIN).then_some(words)
+fn plain_text(body: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(body).ok()?.trim();
+    let starts_with_letter = text.starts_with(char::is_alphabetic);
+    (starts_with_letter && text.len() <= MAX_PLAIN_TEXT_BYTES).then_some(text)
 }
 
-fn told(problem: &Problem) -> String {
+fn format_problem(problem: &Problem) -> String {
     let mut text = match problem.findings.as_slice() {
         // The detail is the first of them, so a single one is told with it.
         [] | [_] => problem.detail.clone(),
@@ -80,13 +80,13 @@ mod tests {
 
     use super::*;
 
-    fn refused(more: Value) -> Refused {
+    fn error_with(fields: Value) -> ApiResponseError {
         let mut problem = json!({
             "type": "urn:x:some-kind", "title": "", "status": 422, "detail": "line 3, column 5: no host",
         });
-        let more = more.as_object().expect("fields").clone();
-        problem.as_object_mut().expect("a problem").extend(more);
-        Refused::read(
+        let fields = fields.as_object().expect("fields").clone();
+        problem.as_object_mut().expect("a problem").extend(fields);
+        ApiResponseError::from_response(
             StatusCode::UNPROCESSABLE_ENTITY,
             problem.to_string().as_bytes(),
         )
@@ -99,10 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_of_a_document_is_told_once() {
-        let one = refused(json!({ "findings": [finding(3, "no host")] }));
+    fn every_error_in_a_document_is_reported_once() {
+        let one = error_with(json!({ "findings": [finding(3, "no host")] }));
         assert_eq!(one.to_string(), "line 3, column 5: no host");
-        let two = refused(json!({ "findings": [finding(3, "no host"), finding(7, "no path")] }));
+        let two = error_with(json!({ "findings": [finding(3, "no host"), finding(7, "no path")] }));
         assert_eq!(
             two.to_string(),
             "the document is refused:\n  error line 3, column 5: no host\n  error line 7, column 5: no path"
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn one_mistake_in_many_places_is_one_line() {
         let kind = json!({ "first": finding(3, "no host"), "count": 104 });
-        let places = json!([finding(3, "no host"), finding(7, "no host")]);
-        let many = refused(json!({ "findings": places, "summary": [kind] }));
+        let locations = json!([finding(3, "no host"), finding(7, "no host")]);
+        let many = error_with(json!({ "findings": locations, "summary": [kind] }));
         assert_eq!(
             many.to_string(),
             "the document is refused:\n  error line 3, column 5: no host (and in 103 more places)"
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn an_old_parent_is_answered_with_the_flag_that_helps() {
+    fn a_stale_parent_error_suggests_the_parent_flag() {
         let newest = json!({
             "number": 5, "digest": "d", "parent": null, "author": "maria", "message": "",
             "published_at": "t", "size_bytes": 1,
         });
         let detail = "publish with `If-Match: \"d\"`";
-        let stale = refused(json!({ "detail": detail, "current": newest, "diff": "+ a" }));
-        let text = stale.with_flags().to_string();
+        let stale = error_with(json!({ "detail": detail, "current": newest, "diff": "+ a" }));
+        let text = stale.with_parent_hint().to_string();
         assert!(
             text.contains("`--parent 5`") && !text.contains("If-Match"),
             "{text}"
@@ -137,15 +137,15 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_no_problem_is_told_by_its_status() {
-        let refused = Refused::read(StatusCode::BAD_GATEWAY, b"<html>");
+    fn a_response_without_a_problem_document_is_reported_by_its_status() {
+        let error = ApiResponseError::from_response(StatusCode::BAD_GATEWAY, b"<html>");
         assert!(
-            refused
+            error
                 .to_string()
                 .starts_with("the response 502 Bad Gateway did not come")
         );
-        assert_eq!(refused.kind(), "");
-        let plain = Refused::read(StatusCode::BAD_REQUEST, b"use https://\n");
+        assert_eq!(error.kind(), "");
+        let plain = ApiResponseError::from_response(StatusCode::BAD_REQUEST, b"use https://\n");
         assert_eq!(plain.to_string(), "use https:// (400 Bad Request)");
     }
 }

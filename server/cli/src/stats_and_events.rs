@@ -3,15 +3,15 @@
 use krakend_api as api;
 
 use super::{
-    Output, client::ApiClient, commands::encode, configuration::with_fleets, existing::Served,
-    follow, former, tables, watch::Watch,
+    OutputFormat, client::ApiClient, commands::percent_encode, configuration::with_fleet_hint,
+    filter_validation::StatisticsFilter, follow, former_nodes, tables, watch::WatchArgs,
 };
 
 /// Events that the API tells at a time.
-const PAGE: u32 = 1_000;
+const PAGE_SIZE: u32 = 1_000;
 
 #[derive(clap::Args)]
-pub struct Stats {
+pub struct StatsArgs {
     /// Fleet to use [default: the node's, or else `default`]
     #[arg(long)]
     fleet: Option<String>,
@@ -47,11 +47,11 @@ pub struct Stats {
     #[arg(long, value_parser = ["requests", "errors", "p99", "bytes"])]
     order: Option<String>,
     #[command(flatten)]
-    watch: Watch,
+    watch: WatchArgs,
 }
 
 #[derive(clap::Args)]
-pub struct Events {
+pub struct EventsArgs {
     /// How many; the newest 5,000 are kept
     #[arg(long, default_value_t = 20)]
     limit: u32,
@@ -65,32 +65,32 @@ pub struct Events {
     #[arg(short, long, conflicts_with = "watch")]
     follow: bool,
     #[command(flatten)]
-    watch: Watch,
+    watch: WatchArgs,
 }
 
-impl Stats {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl StatsArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let node = match &self.node {
-            Some(wanted) => Some(former::find(client, wanted).await?),
+            Some(name_or_id) => Some(former_nodes::find_id(client, name_or_id).await?),
             None => None,
         };
         let range = self.from.is_none().then(|| self.range_s.to_string());
         // Rows are told by name unless there is a bound.
         let top = self.top.or(self.order.is_some().then_some(2_000));
-        let asked = Served {
+        let filter = StatisticsFilter {
             fleet: self.fleet,
             endpoint: self.endpoint,
             method: self.method,
             backend: self.backend,
         };
-        let path = query(
+        let path = with_query(
             "/v1/statistics",
             &[
-                ("fleet", asked.fleet.clone()),
+                ("fleet", filter.fleet.clone()),
                 ("node", node),
-                ("endpoint", asked.endpoint.clone()),
-                ("method", asked.method.clone()),
-                ("backend", asked.backend.clone()),
+                ("endpoint", filter.endpoint.clone()),
+                ("method", filter.method.clone()),
+                ("backend", filter.backend.clone()),
                 ("range_s", range),
                 ("from", self.from),
                 ("to", self.to),
@@ -101,61 +101,65 @@ impl Stats {
         );
         self.watch
             .show(output, || async {
-                let found: api::Statistics = client.get(&path).await?;
-                let is_silent = asked.backend.is_some() && found.backends.is_empty();
-                if is_silent || found.totals.requests == 0 {
-                    asked.must_exist(client).await?;
+                let response: api::Statistics = client.get(&path).await?;
+                let lacks_backend = filter.backend.is_some() && response.backends.is_empty();
+                if lacks_backend || response.totals.requests == 0 {
+                    filter.validate(client).await?;
                 }
-                output.text(&found, tables::statistics)
+                output.render(&response, tables::statistics)
             })
             .await
     }
 }
 
-impl Events {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl EventsArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let fleet = self.fleet.clone().unwrap_or_default();
-        match self.tell(client, output).await {
-            Err(error) if !fleet.is_empty() => Err(with_fleets(client, error, &fleet).await),
-            told => told,
+        match self.print(client, output).await {
+            Err(error) if !fleet.is_empty() => Err(with_fleet_hint(client, error, &fleet).await),
+            result => result,
         }
     }
 
-    async fn tell(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+    async fn print(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let kind = self
             .kind
             .map(|it| krakend_settings::parse_list(&[it]).join(","));
-        let path = query(
+        let path = with_query(
             "/v1/events",
             &[
                 ("history", Some("true".into())),
-                ("limit", Some(self.limit.min(PAGE).to_string())),
+                ("limit", Some(self.limit.min(PAGE_SIZE).to_string())),
                 ("kind", kind.clone()),
                 ("fleet", self.fleet.clone()),
             ],
         );
         if self.follow {
             let live = ("live", Some("false".into()));
-            let wanted = [live, ("kind", kind), ("fleet", self.fleet)];
-            let stream = query("/v1/events", &wanted);
+            let filters = [live, ("kind", kind), ("fleet", self.fleet)];
+            let stream = with_query("/v1/events", &filters);
             return follow::events(client, (&path, &stream), self.limit as usize, output).await;
         }
         self.watch
             .show(output, || async {
-                let found = newest(client, &path, self.limit as usize).await?;
-                output.text(&found, tables::events)
+                let response = fetch_newest(client, &path, self.limit as usize).await?;
+                output.render(&response, tables::events)
             })
             .await
     }
 }
 
 /// So many events, page by page.
-async fn newest(client: &ApiClient, path: &str, limit: usize) -> anyhow::Result<api::EventList> {
+async fn fetch_newest(
+    client: &ApiClient,
+    path: &str,
+    limit: usize,
+) -> anyhow::Result<api::EventList> {
     let mut list: api::EventList = client.get(path).await?;
     while list.events.len() < limit
         && let Some(cursor) = &list.next_cursor
     {
-        let next = format!("{path}&cursor={}", encode(cursor));
+        let next = format!("{path}&cursor={}", percent_encode(cursor));
         let mut page: api::EventList = client.get(&next).await?;
         list.events.append(&mut page.events);
         list.next_cursor = page.next_cursor;
@@ -164,10 +168,10 @@ async fn newest(client: &ApiClient, path: &str, limit: usize) -> anyhow::Result<
     Ok(list)
 }
 
-fn query(path: &str, pairs: &[(&str, Option<String>)]) -> String {
-    let given = pairs.iter().filter_map(|(key, value)| {
+fn with_query(path: &str, pairs: &[(&str, Option<String>)]) -> String {
+    let parameters = pairs.iter().filter_map(|(key, value)| {
         let value = value.as_ref()?;
-        Some(format!("{key}={}", encode(value)))
+        Some(format!("{key}={}", percent_encode(value)))
     });
-    format!("{path}?{}", given.collect::<Vec<_>>().join("&"))
+    format!("{path}?{}", parameters.collect::<Vec<_>>().join("&"))
 }

@@ -3,22 +3,22 @@
 use krakend_api::{self as api, RolloutAction as Action, RolloutPhase as Phase};
 
 use crate::{
-    fleets::flag,
-    policy::judge_flags::quoted,
-    table::Paint,
-    tables::{plural, span, word},
+    fleets::fleet_flag,
+    policy::judge_flags::shell_quote,
+    table::HighlightColour,
+    tables::{format_duration, plural, variant_name},
 };
 
 /// `rolled back`
 pub fn phase(phase: Phase) -> String {
-    word(phase).replace('_', " ")
+    variant_name(phase).replace('_', " ")
 }
 
-pub fn paint(phase: Phase) -> Option<Paint> {
+pub fn phase_highlight(phase: Phase) -> Option<HighlightColour> {
     match phase {
-        Phase::Complete => Some(Paint::Good),
-        Phase::AwaitingApproval | Phase::Paused => Some(Paint::Warning),
-        Phase::Halted | Phase::RollingBack | Phase::RolledBack => Some(Paint::Bad),
+        Phase::Complete => Some(HighlightColour::Good),
+        Phase::AwaitingApproval | Phase::Paused => Some(HighlightColour::Warning),
+        Phase::Halted | Phase::RollingBack | Phase::RolledBack => Some(HighlightColour::Bad),
         Phase::Pending | Phase::Canary | Phase::Rolling | Phase::Verifying | Phase::Superseded => {
             None
         }
@@ -29,8 +29,10 @@ pub fn paint(phase: Phase) -> Option<Paint> {
 pub fn change(rollout: &api::RolloutSummary) -> String {
     match (rollout.change, rollout.gateway) {
         (api::RolloutChange::Version, _) => format!("v{}", rollout.version),
-        (api::RolloutChange::Gateway, Some(gateway)) => format!("gateway {}", word(gateway)),
-        (other, _) => word(other),
+        (api::RolloutChange::Gateway, Some(gateway)) => {
+            format!("gateway {}", variant_name(gateway))
+        }
+        (other, _) => variant_name(other),
     }
 }
 
@@ -40,7 +42,7 @@ pub fn name(rollout: &api::RolloutSummary) -> String {
 }
 
 /// The manager's sentence, with the reason where it does not have it.
-pub fn sentence(rollout: &api::RolloutSummary) -> String {
+pub fn status_message(rollout: &api::RolloutSummary) -> String {
     let message = &rollout.message;
     match &rollout.reason {
         Some(reason) if !message.contains(&reason.message) => {
@@ -51,52 +53,61 @@ pub fn sentence(rollout: &api::RolloutSummary) -> String {
 }
 
 /// `rollout 7: SENTENCE`, which names the change.
-pub fn line(rollout: &api::RolloutSummary) -> String {
-    format!("rollout {}: {}", rollout.id, sentence(rollout))
+pub fn status_line(rollout: &api::RolloutSummary) -> String {
+    format!("rollout {}: {}", rollout.id, status_message(rollout))
 }
 
 /// `rollout approve 7 --fleet edge`, in backticks.
-pub fn command(verb: &str, rollout: &api::RolloutSummary) -> String {
-    format!("`rollout {verb} {}{}`", rollout.id, flag(&rollout.fleet))
+pub fn suggested_command(verb: &str, rollout: &api::RolloutSummary) -> String {
+    format!(
+        "`rollout {verb} {}{}`",
+        rollout.id,
+        fleet_flag(&rollout.fleet)
+    )
 }
 
 /// What somebody can do about a rollout that waits or failed; nothing while it goes on by itself or ended well.
 pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     // These are possible earlier, but something else comes first.
-    let is_due = |action| match action {
+    let is_relevant = |action| match action {
         Action::Retry => {
             rollout.phase == Phase::RolledBack || rollout.change == api::RolloutChange::Restart
         }
         Action::Approve => rollout.phase != Phase::Paused,
         _ => true,
     };
-    let can = |action| rollout.actions.contains(&action) && is_due(action);
-    let stands = [Action::Approve, Action::Resume, Action::Retry];
-    let is_doubted = rollout.phase == Phase::Complete && rollout.reason.is_some();
-    if !stands.into_iter().any(can) && !is_doubted {
+    let can = |action| rollout.actions.contains(&action) && is_relevant(action);
+    let unblocking_actions = [Action::Approve, Action::Resume, Action::Retry];
+    let has_late_finding = rollout.phase == Phase::Complete && rollout.reason.is_some();
+    if !unblocking_actions.into_iter().any(can) && !has_late_finding {
         return None;
     }
-    let back = match rollout.change {
+    let abort_effect = match rollout.change {
         api::RolloutChange::Version => format!("goes back to v{}", rollout.from_version),
         api::RolloutChange::Gateway => "goes back".into(),
         api::RolloutChange::Restart => "ends it".into(),
     };
-    let on = match rollout.phase {
+    let continue_effect = match rollout.phase {
         Phase::Halted => "accepts this and goes on",
         Phase::Verifying => "goes on without waiting",
         _ => "goes on",
     };
-    let offers = [
-        (Action::Approve, on),
-        (Action::Resume, on),
-        (Action::Abort, back.as_str()),
+    let suggestions = [
+        (Action::Approve, continue_effect),
+        (Action::Resume, continue_effect),
+        (Action::Abort, abort_effect.as_str()),
         (Action::Retry, "tries the same again"),
     ];
-    let offers = offers.into_iter().filter(|(action, _)| can(*action));
-    let offers = offers.map(|(action, does)| format!("{} {does}", command(&word(action), rollout)));
-    let mut offers: Vec<_> = offers.collect();
+    let suggestions = suggestions.into_iter().filter(|(action, _)| can(*action));
+    let suggestions = suggestions.map(|(action, effect)| {
+        format!(
+            "{} {effect}",
+            suggested_command(&variant_name(action), rollout)
+        )
+    });
+    let mut suggestions: Vec<_> = suggestions.collect();
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
-        offers.insert(0, "publish a corrected version".into());
+        suggestions.insert(0, "publish a corrected version".into());
         // A finding about a backend or about requests without a route has no declaration, but can be accepted.
         let is_finding = |kind: &str| {
             [
@@ -110,16 +121,16 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
         };
         let reason = rollout.reason.as_ref().filter(|_| can(Action::Retry));
         if let Some(reason) = reason.filter(|it| it.expect.is_some() || is_finding(&it.kind)) {
-            let retry = command("retry --accept", rollout);
-            let declaration = reason.expect.as_deref().map(quoted);
+            let retry = suggested_command("retry --accept", rollout);
+            let declaration = reason.expect.as_deref().map(shell_quote);
             let declaration = declaration.map(|it| format!(" or publish with --expect {it}"));
             let declaration = declaration.unwrap_or_default();
-            offers.push(format!(
+            suggestions.push(format!(
                 "if the finding is intended, use {retry}{declaration}"
             ));
         }
     }
-    (!offers.is_empty()).then(|| offers.join(", or "))
+    (!suggestions.is_empty()).then(|| suggestions.join(", or "))
 }
 
 /// Whether its window is over, and too few requests came in it.
@@ -179,7 +190,7 @@ pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
         0 => "no comparison between batches".into(),
         seconds => format!(
             "new against old and against before, for {} between batches; with too few requests it {quiet}",
-            span(seconds)
+            format_duration(seconds)
         ),
     };
     let approval = match rules.approval {
@@ -193,7 +204,7 @@ pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
     let nodes = format!(
         "at most {} switching or unreachable at once; each has {} to prepare, and to switch",
         rules.max_unavailable,
-        span(rules.node_deadline_s)
+        format_duration(rules.node_deadline_s)
     );
     vec![
         ("Verify", verify),
@@ -206,11 +217,11 @@ pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made::summary;
+    use crate::test_support::summary;
 
     #[test]
-    fn batches_of_one_size_are_told_once() {
-        for (sizes, has_canary, told) in [
+    fn batches_of_equal_size_are_grouped() {
+        for (sizes, has_canary, expected) in [
             (&[][..], true, "no node takes part"),
             (&[3], false, "3 nodes in one batch"),
             (&[1], true, "a canary of 1 node"),
@@ -221,30 +232,33 @@ mod tests {
                 "a canary of 2 nodes, then 2 batches of 2 nodes, then 5 nodes",
             ),
         ] {
-            assert_eq!(steps(sizes, has_canary), told);
+            assert_eq!(steps(sizes, has_canary), expected);
         }
-        let slowly = batches(&[1, 2], &crate::made::rules());
-        assert_eq!(slowly, "a canary of 1 node, then 2 nodes, 1 at a time");
+        let throttled = batches(&[1, 2], &crate::test_support::rules());
+        assert_eq!(throttled, "a canary of 1 node, then 2 nodes, 1 at a time");
     }
 
     #[test]
-    fn who_has_to_act_reads_the_commands_and_nobody_else_does() {
-        let told = |phase, actions: &[Action]| advice(&summary(phase, actions));
-        assert_eq!(told(Phase::Rolling, &[Action::Pause, Action::Abort]), None);
-        assert_eq!(told(Phase::Complete, &[Action::Abort]), None);
-        assert_eq!(told(Phase::RollingBack, &[Action::Retry]), None);
+    fn commands_are_suggested_only_when_the_operator_has_to_act() {
+        let advice_for = |phase, actions: &[Action]| advice(&summary(phase, actions));
         assert_eq!(
-            told(Phase::AwaitingApproval, &[Action::Abort, Action::Approve]).expect("advice"),
+            advice_for(Phase::Rolling, &[Action::Pause, Action::Abort]),
+            None
+        );
+        assert_eq!(advice_for(Phase::Complete, &[Action::Abort]), None);
+        assert_eq!(advice_for(Phase::RollingBack, &[Action::Retry]), None);
+        assert_eq!(
+            advice_for(Phase::AwaitingApproval, &[Action::Abort, Action::Approve]).expect("advice"),
             "`rollout approve 7 --fleet edge` goes on, or `rollout abort 7 --fleet edge` goes back to v1"
         );
         assert_eq!(
-            told(Phase::RolledBack, &[Action::Retry]).expect("advice"),
+            advice_for(Phase::RolledBack, &[Action::Retry]).expect("advice"),
             "publish a corrected version, or `rollout retry 7 --fleet edge` tries the same again"
         );
     }
 
     #[test]
-    fn a_finding_after_the_end_is_told_once_and_with_the_way_back() {
+    fn a_finding_after_completion_is_reported_once_with_the_abort_command() {
         let mut rollout = summary(Phase::Complete, &[Action::Abort]);
         rollout.reason = Some(api::RolloutReason {
             kind: "errors".into(),
@@ -253,10 +267,10 @@ mod tests {
             expect: None,
         });
         assert_eq!(
-            with_advice(line(&rollout), &rollout),
+            with_advice(status_line(&rollout), &rollout),
             "rollout 7: its sentence (4 % fail)\n`rollout abort 7 --fleet edge` goes back to v1"
         );
         rollout.message = "complete, but 4 % fail".into();
-        assert_eq!(sentence(&rollout), rollout.message);
+        assert_eq!(status_message(&rollout), rollout.message);
     }
 }

@@ -3,21 +3,21 @@
 use krakend_api as api;
 
 use super::labels;
-use crate::tables::{ms, one_decimal, or_dash, word};
+use crate::tables::{format_ms, one_decimal, or_dash, variant_name};
 
 /// Everything about one node.
-pub fn shown(node: &api::Node) -> String {
+pub fn format_node(node: &api::Node) -> String {
     let mut lines = vec![
         format!("Node        {} (krakend_{})", node.name, node.id),
         format!(
             "State       {} since {}",
-            word(node.state),
+            variant_name(node.state),
             node.state_since
         ),
         format!("Fleet       {}", node.fleet),
         format!(
             "Gateway     {} {} at {}",
-            word(node.gateway),
+            variant_name(node.gateway),
             node.gateway_version,
             node.gateway_address
         ),
@@ -27,14 +27,14 @@ pub fn shown(node: &api::Node) -> String {
         ),
         format!(
             "Serves      {}",
-            serves(node.applied_version, node.desired_version)
+            format_versions(node.applied_version, node.desired_version)
         ),
         format!(
             "Seat        {}, lease until {}",
             if node.holds_seat { "held" } else { "none" },
             or_dash(node.lease_expires_at.clone())
         ),
-        format!("Traffic     {}", traffic(node)),
+        format!("Traffic     {}", format_traffic(node)),
     ];
     let mut add = |name: &str, text: Option<String>| {
         lines.extend(text.map(|text| format!("{name:<12}{text}")));
@@ -44,7 +44,7 @@ pub fn shown(node: &api::Node) -> String {
         node.ephemeral
             .then(|| "yes: its seat is free once it stops".into()),
     );
-    add("Labels", labels::text(node));
+    add("Labels", labels::format_labels(node));
     let overrides = node.overrides.iter();
     let overrides: Vec<_> = overrides
         .map(|(name, value)| format!("{name}={value}"))
@@ -81,15 +81,15 @@ pub fn shown(node: &api::Node) -> String {
         "Free",
         free.map(|it| format!("version since {it}: its lease has expired")),
     );
-    let twin = node.duplicate_since.as_ref();
+    let duplicate_since = node.duplicate_since.as_ref();
     add(
         "Duplicate",
-        twin.map(|since| {
-            let at = node.duplicate_addresses.join(" and at ");
-            format!("two processes have used this id since {since}, at {at}: copied directory or cloned machine?")
+        duplicate_since.map(|since| {
+            let addresses = node.duplicate_addresses.join(" and at ");
+            format!("two processes have used this id since {since}, at {addresses}: copied directory or cloned machine?")
         }),
     );
-    add("Moved", node.moved.as_ref().map(moved));
+    add("Moved", node.moved.as_ref().map(format_move));
     let session = node.session_manager.as_ref();
     add(
         "Session",
@@ -103,7 +103,7 @@ pub fn shown(node: &api::Node) -> String {
     lines.join("\n")
 }
 
-fn traffic(node: &api::Node) -> String {
+fn format_traffic(node: &api::Node) -> String {
     if node.requests_per_s.is_none() {
         return "no data".into();
     }
@@ -111,12 +111,12 @@ fn traffic(node: &api::Node) -> String {
         "{} requests/s, {} errors/s, p99 {}, {} connections",
         one_decimal(node.requests_per_s),
         one_decimal(node.errors_per_s),
-        ms(node.latency_p99_ms),
+        format_ms(node.latency_p99_ms),
         or_dash(node.connections)
     )
 }
 
-fn serves(applied: Option<u64>, desired: Option<u64>) -> String {
+fn format_versions(applied: Option<u64>, desired: Option<u64>) -> String {
     match (applied, desired) {
         (None, None) => "no version: its fleet has none yet".into(),
         (None, Some(desired)) => format!("no version, v{desired} is desired"),
@@ -128,7 +128,7 @@ fn serves(applied: Option<u64>, desired: Option<u64>) -> String {
 }
 
 /// One that runs is not kept out by this, and whoever removes it should know.
-pub fn removed(node: &api::Node) -> String {
+pub fn removal_message(node: &api::Node) -> String {
     let name = &node.name;
     match node.state {
         api::NodeState::Active => format!(
@@ -138,7 +138,7 @@ pub fn removed(node: &api::Node) -> String {
     }
 }
 
-fn moved(it: &api::NodeMove) -> String {
+fn format_move(it: &api::NodeMove) -> String {
     let text = format!("here at {}, from {}", it.at, it.gateway_address);
     match it.returns {
         0 => text,

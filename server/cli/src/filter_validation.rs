@@ -5,10 +5,10 @@ use krakend_api as api;
 use krakend_redact::without_secrets;
 use serde_json::Value;
 
-use super::{client::ApiClient, commands::encode, hint::hint, members};
+use super::{client::ApiClient, commands::percent_encode, hint::hint, members};
 
 /// What the trail says that was done, as the group's state words it.
-const ACTIONS: [&str; 46] = [
+const AUDIT_ACTIONS: [&str; 46] = [
     "abort-rollout",
     "approve-rollout",
     "change-gateway",
@@ -58,7 +58,7 @@ const ACTIONS: [&str; 46] = [
 ];
 
 /// Refuses what no record of the trail has and nobody is called. To be asked where a filter found nothing.
-pub async fn in_trail(
+pub async fn validate_audit_filter(
     client: &ApiClient,
     fleet: Option<&str>,
     actor: Option<&str>,
@@ -67,18 +67,18 @@ pub async fn in_trail(
     if let Some(fleet) = fleet
         && !has_records(client, "fleet", fleet).await?
     {
-        members::must_exist(client, fleet).await?;
+        members::ensure_fleet_exists(client, fleet).await?;
     }
     if let Some(action) = action
-        && !ACTIONS.contains(&action)
+        && !AUDIT_ACTIONS.contains(&action)
         && !has_records(client, "action", action).await?
     {
-        bail!("there is no action {action}{}", hint(action, ACTIONS));
+        bail!("there is no action {action}{}", hint(action, AUDIT_ACTIONS));
     }
     if let Some(actor) = actor
         && !has_records(client, "actor", actor).await?
     {
-        let known = actors(client).await?;
+        let known = known_actors(client).await?;
         let names: Vec<_> = known.iter().map(String::as_str).collect();
         if !names.contains(&actor) {
             bail!("nobody is called {actor}{}", hint(actor, names));
@@ -88,13 +88,13 @@ pub async fn in_trail(
 }
 
 async fn has_records(client: &ApiClient, filter: &str, value: &str) -> anyhow::Result<bool> {
-    let path = format!("/v1/audit?limit=1&{filter}={}", encode(value));
+    let path = format!("/v1/audit?limit=1&{filter}={}", percent_encode(value));
     let list: api::AuditList = client.get(&path).await?;
     Ok(!list.records.is_empty())
 }
 
 /// Who wrote lately, the managers, and whose tokens there are, where one may know.
-async fn actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
+async fn known_actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
     let trail: api::AuditList = client.get("/v1/audit?limit=1000").await?;
     let managers: api::ManagerList = client.get("/v1/managers").await?;
     let tokens = client.get::<Value>("/v1/tokens").await.unwrap_or_default();
@@ -112,35 +112,35 @@ async fn actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
 
 /// What statistics were asked for.
 #[derive(Clone, Debug, Default)]
-pub struct Served {
+pub struct StatisticsFilter {
     pub fleet: Option<String>,
     pub endpoint: Option<String>,
     pub method: Option<String>,
     pub backend: Option<String>,
 }
 
-impl Served {
+impl StatisticsFilter {
     /// Refuses what neither the statistics nor the fleet's newest version know. To be asked where nothing was found.
-    pub async fn must_exist(&self, client: &ApiClient) -> anyhow::Result<()> {
+    pub async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
         if let Some(fleet) = &self.fleet {
-            members::must_exist(client, fleet).await?;
+            members::ensure_fleet_exists(client, fleet).await?;
         }
         if self.endpoint.is_none() && self.method.is_none() && self.backend.is_none() {
             return Ok(());
         }
         let fleet = self.fleet.as_deref().unwrap_or("default");
-        let known = Known::of(client, fleet).await?;
-        let wanted = [
+        let known = KnownFilterValues::fetch(client, fleet).await?;
+        let requested = [
             ("endpoint", &self.endpoint, &known.endpoints),
             ("method", &self.method, &known.methods),
             ("backend", &self.backend, &known.backends),
         ];
-        for (what, wanted, known) in wanted {
-            let Some(wanted) = wanted else { continue };
+        for (kind, requested, known) in requested {
+            let Some(requested) = requested else { continue };
             let names: Vec<_> = known.iter().map(String::as_str).collect();
-            if !names.contains(&wanted.as_str()) {
-                let hint = hint(wanted, names);
-                bail!("the fleet {fleet} has no {what} {wanted}{hint}");
+            if !names.contains(&requested.as_str()) {
+                let hint = hint(requested, names);
+                bail!("the fleet {fleet} has no {kind} {requested}{hint}");
             }
         }
         Ok(())
@@ -148,24 +148,24 @@ impl Served {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownFilterValues {
     endpoints: Vec<String>,
     methods: Vec<String>,
     backends: Vec<String>,
 }
 
-impl Known {
-    async fn of(client: &ApiClient, fleet: &str) -> anyhow::Result<Self> {
+impl KnownFilterValues {
+    async fn fetch(client: &ApiClient, fleet: &str) -> anyhow::Result<Self> {
         let mut known = Self::default();
-        let fleet = encode(fleet);
+        let fleet = percent_encode(fleet);
         // A month, which is as long as statistics are kept.
         let path = format!("/v1/statistics?fleet={fleet}&range_s=2592000");
-        let found: api::Statistics = client.get(&path).await?;
-        for row in found.endpoints {
+        let statistics: api::Statistics = client.get(&path).await?;
+        for row in statistics.endpoints {
             known.endpoints.push(row.endpoint);
             known.methods.push(row.method);
         }
-        for row in found.backends {
+        for row in statistics.backends {
             known.add_backend(&row.host, &row.url_pattern);
         }
         let path = format!("/v1/fleets/{fleet}/versions?limit=1");
@@ -173,12 +173,12 @@ impl Known {
         if let Some(newest) = list.versions.first() {
             let path = format!("/v1/fleets/{fleet}/versions/{}", newest.number);
             let version: api::Version = client.get(&path).await?;
-            known.read(&version.document);
+            known.add_document(&version.document);
         }
         Ok(known)
     }
 
-    fn read(&mut self, document: &Value) {
+    fn add_document(&mut self, document: &Value) {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         for endpoint in list(&document["endpoints"]) {
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_action_that_the_state_words_is_known() {
+    fn every_audit_action_of_the_state_machine_is_listed() {
         let file = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../domain/src/state/summary.rs"
@@ -223,14 +223,14 @@ mod tests {
         let words: Vec<_> = text.split('"').filter(is_name).collect();
         assert!(words.len() > 25, "{words:?}");
         for word in words {
-            assert!(ACTIONS.contains(&word), "{word}");
+            assert!(AUDIT_ACTIONS.contains(&word), "{word}");
         }
     }
 
     #[test]
-    fn what_a_version_serves_is_known_before_anybody_asks_for_it() {
-        let mut known = Known::default();
-        known.read(&json!({"host": ["http://a"], "endpoints": [
+    fn endpoints_and_backends_of_a_version_are_known_before_they_get_traffic() {
+        let mut known = KnownFilterValues::default();
+        known.add_document(&json!({"host": ["http://a"], "endpoints": [
             {"endpoint": "/x", "method": "post", "backend": [{"url_pattern": "/y"}]},
             {"endpoint": "/z", "backend": [{"url_pattern": "/z", "host": ["http://b"]}]},
         ]}));

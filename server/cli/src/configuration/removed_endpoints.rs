@@ -7,146 +7,154 @@ use http::Method;
 use krakend_api as api;
 use krakend_log::print_stderr;
 
-use super::newest;
+use super::newest_version;
 use crate::{
-    client::{ApiClient, Ask},
-    commands::encode,
+    client::{ApiClient, ApiRequest},
+    commands::percent_encode,
     members,
-    output::{Ended, Output},
+    output::{ExitCodeError, OutputFormat},
     tables::plural,
 };
 
 /// Endpoints that are named.
-const MAX_TOLD: usize = 20;
-const DAY_S: u32 = 86_400;
+const MAX_LISTED: usize = 20;
+const SECONDS_PER_DAY: u32 = 86_400;
 
 /// An endpoint that goes, and its requests of the last day.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Lost {
+struct RemovedEndpoint {
     name: String,
     requests: u64,
 }
 
 /// The digest of the newest version; of version 0 where there is none.
 pub async fn newest_digest(client: &ApiClient, fleet: &str) -> anyhow::Result<String> {
-    let newest = newest(client, fleet).await?;
+    let newest = newest_version(client, fleet).await?;
     Ok(newest.map_or_else(|| "0".into(), |newest| newest.digest))
 }
 
 /// Whether somebody is there who can answer; programs are never asked.
-pub fn may_ask(output: Output) -> bool {
-    output == Output::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+pub fn can_prompt(output: OutputFormat) -> bool {
+    output == OutputFormat::Table
+        && std::io::stdin().is_terminal()
+        && std::io::stdout().is_terminal()
 }
 
 /// Names the endpoints that the fleet serves and the document has not. Where it `asks`, somebody has to agree; true if one did.
-pub async fn tell(
+pub async fn warn_and_confirm(
     client: &ApiClient,
     (body, fleet): (&[u8], &str),
-    asks: bool,
+    should_prompt: bool,
 ) -> anyhow::Result<bool> {
     // What is wrong with the document says the publication itself.
-    let Ok(diff) = difference(client, body, fleet).await else {
+    let Ok(diff) = diff_against_served(client, body, fleet).await else {
         return Ok(false);
     };
     if diff.endpoints_removed == 0 {
         return Ok(false);
     }
     let path = format!(
-        "/v1/statistics?fleet={}&range_s={DAY_S}&top=2000",
-        encode(fleet)
+        "/v1/statistics?fleet={}&range_s={SECONDS_PER_DAY}&top=2000",
+        percent_encode(fleet)
     );
-    let counted = client.get::<api::Statistics>(&path).await.ok();
-    let lost = lost(&diff, counted.as_ref());
-    if lost.is_empty() {
+    let statistics = client.get::<api::Statistics>(&path).await.ok();
+    let removed = find_removed(&diff, statistics.as_ref());
+    if removed.is_empty() {
         return Ok(false);
     }
-    print_stderr!("{}", text(fleet, &lost, counted.is_some()));
-    match !asks || agrees()? {
-        true => Ok(asks),
-        false => Err(Ended::with(1, "nothing was published")),
+    print_stderr!("{}", format_warning(fleet, &removed, statistics.is_some()));
+    match !should_prompt || prompt_to_confirm()? {
+        true => Ok(should_prompt),
+        false => Err(ExitCodeError::with_code(1, "nothing was published")),
     }
 }
 
-pub(super) async fn difference(
+pub(super) async fn diff_against_served(
     client: &ApiClient,
     body: &[u8],
     fleet: &str,
 ) -> anyhow::Result<api::ConfigurationDiff> {
     // The newest version may have been rolled back, or be on a canary alone.
-    let served = members::fleet(client, fleet).await.ok();
+    let served = members::find_fleet(client, fleet).await.ok();
     let served = served.and_then(|it| it.completed_version);
     let from = served.map_or(String::new(), |it| format!("?from={it}"));
-    let ask = Ask {
+    let request = ApiRequest {
         method: Method::POST,
-        path: format!("/v1/fleets/{}/diff{from}", encode(fleet)),
+        path: format!("/v1/fleets/{}/diff{from}", percent_encode(fleet)),
         headers: vec![("content-type", "application/json".into())],
         body: body.to_vec(),
-        ..Ask::default()
+        ..ApiRequest::default()
     };
-    Ok(serde_json::from_slice(&client.ask(ask).await?)?)
+    Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
 /// The most used first.
-fn lost(diff: &api::ConfigurationDiff, counted: Option<&api::Statistics>) -> Vec<Lost> {
-    let rows = counted.map_or(&[][..], |it| &it.endpoints);
+fn find_removed(
+    diff: &api::ConfigurationDiff,
+    statistics: Option<&api::Statistics>,
+) -> Vec<RemovedEndpoint> {
+    let rows = statistics.map_or(&[][..], |it| &it.endpoints);
     let added = diff.changes.iter();
     let added = added.filter(|it| it.kind == api::ChangeKind::Added);
-    let added: BTreeSet<_> = added.map(route).collect();
+    let added: BTreeSet<_> = added.map(route_key).collect();
     // Renaming a parameter removes nothing that a client can call.
-    let changes = diff.changes.iter().filter(|it| !added.contains(&route(it)));
-    let gone = changes.filter_map(|change| {
+    let changes = diff
+        .changes
+        .iter()
+        .filter(|it| !added.contains(&route_key(it)));
+    let removed = changes.filter_map(|change| {
         let (path, method) = (change.endpoint.as_ref()?, change.method.as_ref()?);
         let row = rows
             .iter()
             .find(|row| (&row.endpoint, &row.method) == (path, method));
-        (change.kind == api::ChangeKind::Removed).then(|| Lost {
+        (change.kind == api::ChangeKind::Removed).then(|| RemovedEndpoint {
             name: format!("{method} {path}"),
             requests: row.map_or(0, |row| row.totals.requests),
         })
     });
-    let mut gone: Vec<_> = gone.collect();
-    gone.sort_by(|a, b| (b.requests, &a.name).cmp(&(a.requests, &b.name)));
-    gone
+    let mut removed: Vec<_> = removed.collect();
+    removed.sort_by(|a, b| (b.requests, &a.name).cmp(&(a.requests, &b.name)));
+    removed
 }
 
 /// The method and the path's segments, without the names of parameters.
-fn route(change: &api::ConfigurationChange) -> (Option<&str>, Vec<&str>) {
+fn route_key(change: &api::ConfigurationChange) -> (Option<&str>, Vec<&str>) {
     let segments = change.endpoint.iter().flat_map(|it| it.split('/'));
-    let unnamed = segments.map(|it| if it.starts_with('{') { "{}" } else { it });
-    (change.method.as_deref(), unnamed.collect())
+    let normalized = segments.map(|it| if it.starts_with('{') { "{}" } else { it });
+    (change.method.as_deref(), normalized.collect())
 }
 
-fn text(fleet: &str, lost: &[Lost], is_counted: bool) -> String {
-    let count = u32::try_from(lost.len()).unwrap_or(u32::MAX);
+fn format_warning(fleet: &str, removed: &[RemovedEndpoint], has_counts: bool) -> String {
+    let count = u32::try_from(removed.len()).unwrap_or(u32::MAX);
     let mut lines = vec![format!(
         "{} of fleet {fleet} will be removed{}",
         plural(count, "endpoint"),
-        match is_counted {
+        match has_counts {
             true => ", with these requests in the last day:",
             false => " (request counts unavailable):",
         }
     )];
-    let told = lost.iter().take(MAX_TOLD);
-    lines.extend(told.map(|it| match (is_counted, it.requests) {
+    let listed = removed.iter().take(MAX_LISTED);
+    lines.extend(listed.map(|it| match (has_counts, it.requests) {
         (false, _) => format!("- {}", it.name),
         (true, 0) => format!("- {}: none", it.name),
         (true, requests) => format!("- {}: {requests}", it.name),
     }));
-    let more = lost.len().saturating_sub(MAX_TOLD);
+    let more = removed.len().saturating_sub(MAX_LISTED);
     if more > 0 {
         lines.push(format!("and {more} more: `config diff --file` lists them"));
     }
     lines.join("\n")
 }
 
-fn agrees() -> anyhow::Result<bool> {
+fn prompt_to_confirm() -> anyhow::Result<bool> {
     let mut terminal = std::io::stderr();
     write!(terminal, "Publish anyway? [y/N] ")?;
     terminal.flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    let answer = answer.trim().to_lowercase();
-    Ok(answer == "y" || answer == "yes")
+    let mut input = String::new();
+    std::io::stdin().read_line(&mut input)?;
+    let input = input.trim().to_lowercase();
+    Ok(input == "y" || input == "yes")
 }
 
 #[cfg(test)]
@@ -154,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_is_named_with_its_requests_the_most_used_first() {
+    fn removed_endpoints_are_listed_with_their_request_counts_busiest_first() {
         let change = |kind, path: &str| api::ConfigurationChange {
             kind,
             subject: format!("endpoint GET {path}"),
@@ -189,16 +197,16 @@ mod tests {
             },
             latency: api::Latency::default(),
         });
-        let counted = api::Statistics {
+        let statistics = api::Statistics {
             endpoints: rows.into(),
             ..api::Statistics::default()
         };
-        let found = lost(&diff, Some(&counted));
+        let found = find_removed(&diff, Some(&statistics));
         assert_eq!(
-            text("default", &found, true),
+            format_warning("default", &found, true),
             "2 endpoints of fleet default will be removed, with these requests in the last day:\n- GET /orders: 1234\n- GET /old: none"
         );
-        let unknown = text("default", &lost(&diff, None), false);
+        let unknown = format_warning("default", &find_removed(&diff, None), false);
         assert!(unknown.ends_with("unavailable):\n- GET /old\n- GET /orders"));
     }
 }

@@ -9,10 +9,10 @@ use tokio::{
     net::TcpListener,
 };
 
-use crate::{Client, client::ApiClient};
+use crate::{ClientOptions, client::ApiClient};
 
 /// Arguments as somebody types them.
-pub fn typed<T: clap::Args>(line: &str) -> Result<T, clap::Error> {
+pub fn parse_args<T: clap::Args>(line: &str) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("m").no_binary_name(true));
     T::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)
 }
@@ -97,30 +97,30 @@ pub fn staged(phase: api::RolloutPhase) -> api::StagedRollout {
 }
 
 /// A client whose manager gives these answers in turn, and the first line of each request.
-pub async fn manager(answers: Vec<(&'static str, String)>) -> (ApiClient, Receiver<String>) {
+pub async fn mock_manager(responses: Vec<(&'static str, String)>) -> (ApiClient, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
-    let (heard, asked) = channel();
+    let (sender, requests) = channel();
     tokio::spawn(async move {
-        for (status, body) in answers {
+        for (status, body) in responses {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             let mut request = [0; 4096];
             let length = stream.read(&mut request).await.expect("a request");
             let request = String::from_utf8_lossy(&request[..length]);
-            let _ = heard.send(request.lines().next().unwrap_or_default().to_owned());
+            let _ = sender.send(request.lines().next().unwrap_or_default().to_owned());
             let length = body.len();
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
             );
-            stream.write_all(answer.as_bytes()).await.expect("sent");
+            stream.write_all(response.as_bytes()).await.expect("sent");
         }
     });
     let profiles = tempfile::NamedTempFile::new().expect("no profiles");
-    let client = ApiClient::new(&Client {
+    let client = ApiClient::new(&ClientOptions {
         server: vec![format!("http://{address}")],
         token: Some("t".into()),
         config: Some(profiles.path().into()),
-        ..Client::default()
+        ..ClientOptions::default()
     });
-    (client.expect("a client"), asked)
+    (client.expect("a client"), requests)
 }

@@ -6,23 +6,24 @@ use krakend_api as api;
 use krakend_log::print_stderr;
 
 use super::{
-    expectations, lost,
-    publish::{self, After, Told},
-    source::{FileCheck, Reading},
+    expectations,
+    publish::{self, PostPublishArgs, PublishReport},
+    removed_endpoints,
+    source::{BundleFileValidator, ConfigSourceArgs},
 };
 use crate::{
-    Output,
-    client::{ApiClient, Ask},
+    OutputFormat,
+    client::{ApiClient, ApiRequest},
     nodes,
-    output::{Ended, SUPERSEDED},
-    rollout::Start,
+    output::{EXIT_SUPERSEDED, ExitCodeError},
+    rollout::StartRolloutArgs,
 };
 
-const CONFIRMED: &str = "confirm_removals=true";
+const CONFIRM_REMOVALS: &str = "confirm_removals=true";
 const ALLOW_WARNINGS: &str = "allow_warnings=true";
 
 #[derive(clap::Args)]
-pub struct Publish {
+pub struct PublishArgs {
     /// The configuration, or a directory with it and the files that it names; `-` reads standard input
     file: PathBuf,
     /// Fleet to use
@@ -40,17 +41,17 @@ pub struct Publish {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    condition: super::condition::Condition,
+    condition: super::condition::PublishCondition,
     #[command(flatten)]
-    after: After,
+    after: PostPublishArgs,
     #[command(flatten)]
-    start: Box<Start>,
+    start: Box<StartRolloutArgs>,
     #[command(flatten)]
-    reading: Box<Reading>,
+    reading: Box<ConfigSourceArgs>,
 }
 
 #[derive(clap::Args)]
-pub struct Adopt {
+pub struct AdoptArgs {
     /// Name, id, or the first digits of the id
     node: String,
     /// Description for the list of versions [default: names the node]
@@ -66,21 +67,21 @@ pub struct Adopt {
     #[arg(long)]
     allow_warnings: bool,
     #[command(flatten)]
-    after: After,
+    after: PostPublishArgs,
     #[command(flatten)]
-    start: Box<Start>,
+    start: Box<StartRolloutArgs>,
 }
 
-impl Publish {
+impl PublishArgs {
     pub async fn run(
         mut self,
         client: &ApiClient,
-        output: Output,
-        check_files: FileCheck,
+        output: OutputFormat,
+        check_files: BundleFileValidator,
     ) -> anyhow::Result<()> {
         self.start
             .expect
-            .extend(expectations::of_directory(&self.file)?);
+            .extend(expectations::read_from_directory(&self.file)?);
         let fleet = self.fleet.as_str();
         self.condition.await_fleet(client, fleet, output).await?;
         let source = self
@@ -89,7 +90,7 @@ impl Publish {
             .await?;
         let (condition, after) = (self.condition, self.after);
         let report_existing = async |version: api::VersionSummary| {
-            condition.report(&version, output)?;
+            condition.report_unchanged(&version, output)?;
             // An operator's rollback stands, and nodes on a later version must not count as having this one.
             if super::condition::was_rolled_back_by_hand(&version) {
                 return Ok(());
@@ -105,25 +106,29 @@ impl Publish {
                 );
                 // Not the code of its own failure, after which a pipeline would roll the later version back.
                 if has_failed && after.waits() {
-                    return Err(Ended::with(
-                        SUPERSEDED,
+                    return Err(ExitCodeError::with_code(
+                        EXIT_SUPERSEDED,
                         format!("{text}, a version that did not take effect"),
                     ));
                 }
-                if output == Output::Table {
+                if output == OutputFormat::Table {
                     print_stderr!("{text}");
                 }
                 return Ok(());
             }
-            after.wait_for(client, fleet, version.number, output).await
+            after
+                .wait_for_existing(client, fleet, version.number, output)
+                .await
         };
         // Read first, so that of several racing jobs only one publishes.
         let first_parent = if condition.if_empty {
-            Some(lost::newest_digest(client, fleet).await?)
+            Some(removed_endpoints::newest_digest(client, fleet).await?)
         } else {
             None
         };
-        if let Some(version) = condition.existing(client, fleet, &source.document).await?
+        if let Some(version) = condition
+            .existing_version(client, fleet, &source.document)
+            .await?
             && !declares_more(client, fleet, &version, &self.start.expect).await
         {
             return report_existing(version).await;
@@ -139,92 +144,110 @@ impl Publish {
         );
         parameters.extend(condition.query_parameter());
         let (mut parent, mut confirmed) = (first_parent.or(self.parent), self.yes);
-        if output == Output::Table {
+        if output == OutputFormat::Table {
             // Whoever thinks about the question must not undo what comes meanwhile.
             if parent.is_none() {
-                parent = Some(lost::newest_digest(client, fleet).await?);
+                parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
             }
-            let asks = !self.yes && lost::may_ask(output);
-            confirmed |= lost::tell(client, (&source.document, fleet), asks).await?;
+            let should_prompt = !self.yes && removed_endpoints::can_prompt(output);
+            confirmed |= removed_endpoints::warn_and_confirm(
+                client,
+                (&source.document, fleet),
+                should_prompt,
+            )
+            .await?;
         }
-        parameters.extend(confirmed.then(|| CONFIRMED.to_owned()));
+        parameters.extend(confirmed.then(|| CONFIRM_REMOVALS.to_owned()));
         source.store(client, fleet).await?;
         let request = (source.document.clone(), fleet, self.message.as_str());
         let published =
             match publish::publish(client, request, parent.as_deref(), &parameters).await {
                 Ok(published) => published,
                 // Another run of the same job may have been faster.
-                Err(error) => match condition.existing(client, fleet, &source.document).await {
+                Err(error) => match condition
+                    .existing_version(client, fleet, &source.document)
+                    .await
+                {
                     Ok(Some(version)) => return report_existing(version).await,
                     _ => return Err(error),
                 },
             };
-        let told = publish::tell(client, (fleet, &published), "", self.after, output).await?;
-        warn(&published, &told, (&self.start, confirmed), output);
+        let report =
+            publish::print_report(client, (fleet, &published), "", self.after, output).await?;
+        print_warning(&published, &report, (&self.start, confirmed), output);
         self.after.wait(client, (fleet, &published), output).await
     }
 }
 
-impl Adopt {
-    pub async fn run(self, client: &ApiClient, output: Output) -> anyhow::Result<()> {
+impl AdoptArgs {
+    pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         let node = nodes::find(client, &self.node).await?;
         let fleet = node.fleet.as_str();
         let mut parameters = self.start.prepare(client, fleet).await?;
-        parameters.extend(self.yes.then(|| CONFIRMED.to_owned()));
+        parameters.extend(self.yes.then(|| CONFIRM_REMOVALS.to_owned()));
         // A node without a version already serves its own file.
         let is_served = node.applied_version.is_none() && node.drift.is_none();
         parameters.extend((self.allow_warnings || is_served).then(|| ALLOW_WARNINGS.to_owned()));
-        let ask = Ask {
-            path: nodes::path(&node, "/document"),
-            ..Ask::default()
+        let request = ApiRequest {
+            path: nodes::node_path(&node, "/document"),
+            ..ApiRequest::default()
         };
-        let body = client.ask(ask).await?;
-        let adopted = || format!("adopted from {}", node.name);
-        let message = self.message.unwrap_or_else(adopted);
+        let body = client.request(request).await?;
+        let default_message = || format!("adopted from {}", node.name);
+        let message = self.message.unwrap_or_else(default_message);
         // Its file was made from that one, and knows nothing of what came later.
         let parent = self.parent.as_deref().or(node.applied_digest.as_deref());
         let published =
             publish::publish(client, (body, fleet, &message), parent, &parameters).await?;
         let note = format!(": what {} had", node.name);
-        let told = publish::tell(client, (fleet, &published), &note, self.after, output).await?;
-        warn(&published, &told, (&self.start, self.yes), output);
+        let report =
+            publish::print_report(client, (fleet, &published), &note, self.after, output).await?;
+        print_warning(&published, &report, (&self.start, self.yes), output);
         self.after.wait(client, (fleet, &published), output).await
     }
 }
 
-fn warn(published: &api::Published, told: &Told, asked: (&Start, bool), output: Output) {
+fn print_warning(
+    published: &api::Published,
+    report: &PublishReport,
+    options: (&StartRolloutArgs, bool),
+    output: OutputFormat,
+) {
     // Programs read problems there, and nothing else.
-    if let Some(warning) = warning(published, told, asked).filter(|_| output == Output::Table) {
+    if let Some(warning) =
+        publish_warning(published, report, options).filter(|_| output == OutputFormat::Table)
+    {
         print_stderr!("warning: {warning}");
     }
 }
 
 /// Where a publication goes otherwise than its publisher may think.
-fn warning(
+fn publish_warning(
     published: &api::Published,
-    told: &Told,
-    (start, confirmed): (&Start, bool),
+    report: &PublishReport,
+    (start, confirmed): (&StartRolloutArgs, bool),
 ) -> Option<String> {
     if published.unchanged {
         let text = "nothing was published, so the rollout flags change nothing";
-        return start.names_a_rule().then(|| text.into());
+        return start.overrides_policy().then(|| text.into());
     }
     if published.rollout.is_none() {
-        let why = match published.number {
+        let reason = match published.number {
             1 => ", as a fleet's first version always does",
             _ => "",
         };
-        let is_ignored = start.names_a_rule();
-        return is_ignored.then(|| format!("v{} goes to all nodes at once{why}", published.number));
+        let is_ignored = start.overrides_policy();
+        return is_ignored
+            .then(|| format!("v{} goes to all nodes at once{reason}", published.number));
     }
-    let (diff, staged) = (told.diff.as_ref()?, told.staged.as_ref()?);
+    let (diff, staged) = (report.diff.as_ref()?, report.staged.as_ref()?);
     let mut declared = start.expect.clone();
     let stale = expectations::unmatched(diff, &declared).join(", ");
     let stale = (!stale.is_empty()).then(|| {
         format!("this version has no change that matches {stale}: correct or remove that, or it will excuse a later mistake")
     });
     declared.extend(confirmed.then(|| "removed".to_owned()));
-    let undeclared = expectations::undeclared(diff, &declared);
+    let undeclared = expectations::format_undeclared(diff, &declared);
     let warnings: Vec<_> = stale.into_iter().chain(undeclared).collect();
     (staged.rules.verify_s > 0 && !warnings.is_empty()).then(|| warnings.join("\nwarning: "))
 }
@@ -263,7 +286,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::made::{self, typed};
+    use crate::test_support::{self, parse_args};
 
     fn published(number: u64, rollout: Option<u64>) -> api::Published {
         let published = json!({ "number": number, "digest": "d", "index": 9, "rollout": rollout });
@@ -273,18 +296,20 @@ mod tests {
     /// How it ended, and what it asked for.
     async fn publish(
         flags: &str,
-        answers: &[(&'static str, serde_json::Value)],
+        responses: &[(&'static str, serde_json::Value)],
     ) -> (anyhow::Result<()>, Vec<String>) {
         let mut file = tempfile::NamedTempFile::new().expect("a file");
         file.write_all(b"{}").expect("written");
         let line = format!("{} --parent 0 {flags}", file.path().display());
-        let answers = answers
+        let responses = responses
             .iter()
             .map(|(status, body)| (*status, body.to_string()));
-        let (client, asked) = made::manager(answers.collect()).await;
-        let command: Publish = typed(&line).expect("a command");
-        let done = command.run(&client, Output::Json, |_, _| Vec::new()).await;
-        (done, asked.try_iter().collect())
+        let (client, requests) = test_support::mock_manager(responses.collect()).await;
+        let command: PublishArgs = parse_args(&line).expect("a command");
+        let result = command
+            .run(&client, OutputFormat::Json, |_, _| Vec::new())
+            .await;
+        (result, requests.try_iter().collect())
     }
 
     #[tokio::test]
@@ -293,24 +318,28 @@ mod tests {
             "type": "urn:krakend-cluster-manager:problem:not-found", "title": "", "status": 404,
             "detail": "there is no such path: /v1/openapi.json lists them",
         });
-        let (done, asked) = publish("--canary 1", &[("404 Not Found", no_route)]).await;
-        let error = done.expect_err("refused").to_string();
+        let (result, requests) = publish("--canary 1", &[("404 Not Found", no_route)]).await;
+        let error = result.expect_err("refused").to_string();
         assert!(error.contains("too old for staged rollouts"), "{error}");
-        assert_eq!(asked, ["GET /v1/fleets/default/policy HTTP/1.1"]);
+        assert_eq!(requests, ["GET /v1/fleets/default/policy HTTP/1.1"]);
     }
 
     #[tokio::test]
     async fn removals_are_confirmed_by_yes_and_not_by_the_lack_of_a_prompt() {
         for (flags, confirms) in [("--canary 1 --yes", true), ("--canary 1", false)] {
-            let answers = [
+            let responses = [
                 ("200 OK", json!({ "fleet": "default" })),
                 ("403 Forbidden", json!({})),
                 ("201 Created", json!(published(2, Some(7)))),
             ];
-            let (done, asked) = publish(flags, &answers).await;
-            done.expect("published");
-            assert!(asked[2].contains("&canary=1"), "{asked:?}");
-            assert_eq!(asked[2].contains(CONFIRMED), confirms, "{asked:?}");
+            let (result, requests) = publish(flags, &responses).await;
+            result.expect("published");
+            assert!(requests[2].contains("&canary=1"), "{requests:?}");
+            assert_eq!(
+                requests[2].contains(CONFIRM_REMOVALS),
+                confirms,
+                "{requests:?}"
+            );
         }
     }
 
@@ -321,15 +350,15 @@ mod tests {
             "endpoints_removed": 1, "changes": [], "unified": "",
             "declarable": [{"expect": "removed:GET /old", "description": "GET /old is removed"}],
         });
-        let told = Told {
-            staged: Some(made::staged(api::RolloutPhase::Pending)),
+        let report = PublishReport {
+            staged: Some(test_support::staged(api::RolloutPhase::Pending)),
             diff: serde_json::from_value(diff).expect("a difference"),
         };
         let warned = |published, flags, confirmed| {
-            warning(
+            publish_warning(
                 &published,
-                &told,
-                (&typed(flags).expect("flags"), confirmed),
+                &report,
+                (&parse_args(flags).expect("flags"), confirmed),
             )
         };
         let removal = warned(published(2, Some(7)), "", false).expect("a warning");

@@ -10,9 +10,9 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 
 /// A file without a name, which ends with this process however that ends.
-pub struct Unnamed(File);
+pub struct StdioTempFile(File);
 
-impl Unnamed {
+impl StdioTempFile {
     fn new() -> anyhow::Result<Self> {
         let dir = std::env::temp_dir();
         // A container with a read-only root has no temporary directory.
@@ -31,16 +31,16 @@ impl Unnamed {
     }
 
     /// Everything that comes on standard input.
-    pub fn of_input() -> anyhow::Result<Self> {
-        let mut held = Self::new()?;
-        io::copy(&mut io::stdin().lock(), &mut held.0).context("reading standard input")?;
-        Ok(held)
+    pub fn from_stdin() -> anyhow::Result<Self> {
+        let mut temp_file = Self::new()?;
+        io::copy(&mut io::stdin().lock(), &mut temp_file.0).context("reading standard input")?;
+        Ok(temp_file)
     }
 
     /// For what is given to standard output once it is whole.
-    pub fn for_output(what: &str) -> anyhow::Result<Self> {
+    pub fn for_stdout(description: &str) -> anyhow::Result<Self> {
         if io::stdout().is_terminal() {
-            bail!("{what} is binary: redirect it with `> FILE`, or name a file");
+            bail!("{description} is binary: redirect it with `> FILE`, or name a file");
         }
         Self::new()
     }
@@ -55,20 +55,20 @@ impl Unnamed {
     }
 
     /// An error that speaks of it, in words for people.
-    pub fn name_in(&self, error: &impl ToString) -> anyhow::Error {
+    pub fn replace_path_in(&self, error: &impl ToString) -> anyhow::Error {
         let path = self.path().display().to_string();
         anyhow!(error.to_string().replace(&path, "standard input"))
     }
 
     /// Writes all of it to standard output. A reader that goes before the end has nothing, so that is an error, too.
-    pub fn give(mut self) -> anyhow::Result<()> {
+    pub fn copy_to_stdout(mut self) -> anyhow::Result<()> {
         krakend_settings::restrict_stdout_permissions();
         let mut out = io::stdout().lock();
-        let given = self
+        let copied = self
             .0
             .rewind()
             .and_then(|()| io::copy(&mut self.0, &mut out));
-        given
+        copied
             .and_then(|_| out.flush())
             .context("writing to standard output: the output is incomplete")
     }

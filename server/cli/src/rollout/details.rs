@@ -2,66 +2,77 @@
 
 use krakend_api::{self as api, RolloutPhase as Phase, RolloutStep as Step};
 
-use super::words;
+use super::describe;
 use crate::{
-    fleets::flag,
-    table::{Cell, Paint, Table},
-    tables::{labelled, or_dash, word},
+    fleets::fleet_flag,
+    table::{HighlightColour, TableCell, TextTable},
+    tables::{format_labelled, or_dash, variant_name},
 };
 
 /// Nodes that are named in the row of their batch.
-const MAX_NAMED: usize = 6;
+const MAX_NAMES_PER_BATCH: usize = 6;
 /// Endpoints that are compared; the manager puts first what matters.
-const MAX_COMPARED: usize = 10;
+const MAX_COMPARED_ENDPOINTS: usize = 10;
 
 /// `rollout show`
-pub fn whole(staged: &api::StagedRollout) -> String {
+pub fn format_rollout(staged: &api::StagedRollout) -> String {
     let rollout = &staged.summary;
-    let (id, change, fleet) = (rollout.id, words::change(rollout), &rollout.fleet);
+    let (id, change, fleet) = (rollout.id, describe::change(rollout), &rollout.fleet);
     let before = match rollout.change {
         api::RolloutChange::Version => format!(" after v{}", rollout.from_version),
         _ => String::new(),
     };
-    let (at, author) = (&rollout.started_at, &rollout.author);
+    let (started_at, author) = (&rollout.started_at, &rollout.author);
     let watched = rollout.watched_until.as_ref();
     let rows = [
         (
             "Rollout",
             Some(format!("{id} of fleet {fleet}: {change}{before}")),
         ),
-        ("Phase", Some(words::phase(rollout.phase))),
-        ("Says", Some(words::sentence(rollout))),
-        ("Next", words::advice(rollout)),
-        ("Started", Some(format!("{at} by {author}"))),
+        ("Phase", Some(describe::phase(rollout.phase))),
+        ("Says", Some(describe::status_message(rollout))),
+        ("Next", describe::advice(rollout)),
+        ("Started", Some(format!("{started_at} by {author}"))),
         ("Urgent", staged.urgent.clone()),
         (
             "Expects",
             Some(staged.expected.join(", ")).filter(|it| !it.is_empty()),
         ),
-        ("Judge", crate::policy::judge_flags::as_typed(&staged.judge)),
+        (
+            "Judge",
+            crate::policy::judge_flags::format_as_flags(&staged.judge),
+        ),
         ("Ended", rollout.ended_at.clone()),
         ("Watched", watched.map(|it| format!("until {it}"))),
     ];
     let rows = rows
         .into_iter()
         .filter_map(|(name, text)| Some((name, text?)));
-    let head = labelled(rows.chain(words::rules(&staged.rules)));
-    let parts = [Some(head), batches(staged), nodes(staged), compared(staged)];
+    let head = format_labelled(rows.chain(describe::rules(&staged.rules)));
+    let parts = [
+        Some(head),
+        batch_table(staged),
+        node_table(staged),
+        format_comparison(staged),
+    ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
 }
 
 /// `rollout list`
 pub fn list(fleet: &str, list: &api::RolloutList) -> String {
     if list.rollouts.is_empty() {
-        return none_yet(fleet);
+        return no_rollouts_message(fleet);
     }
-    let mut table = Table::new(&["id", "change", "phase", "nodes", "started", "by", "reason"]);
+    let mut table = TextTable::new(&["id", "change", "phase", "nodes", "started", "by", "reason"]);
     for rollout in &list.rollouts {
         let reason = rollout.reason.as_ref().map(|it| it.message.as_str());
-        table.add_row::<Cell>([
+        table.add_row::<TableCell>([
             rollout.id.to_string().into(),
-            words::change(rollout).into(),
-            Cell::painted(words::phase(rollout.phase), words::paint(rollout.phase)),
+            describe::change(rollout).into(),
+            TableCell::highlighted(
+                describe::phase(rollout.phase),
+                describe::phase_highlight(rollout.phase),
+            ),
             format!("{} of {}", rollout.nodes_switched, rollout.nodes).into(),
             rollout.started_at.as_str().into(),
             rollout.author.as_str().into(),
@@ -71,70 +82,75 @@ pub fn list(fleet: &str, list: &api::RolloutList) -> String {
     table.to_string()
 }
 
-pub fn none_yet(fleet: &str) -> String {
-    let flag = flag(fleet);
+pub fn no_rollouts_message(fleet: &str) -> String {
+    let flag = fleet_flag(fleet);
     format!(
         "fleet {fleet} has had no staged rollout; `fleets policy{flag}` shows how its versions go out, and `config wait{flag}` follows the newest"
     )
 }
 
-fn batch_name(staged: &api::StagedRollout, at: usize) -> String {
-    match (at, staged.rules.has_canary) {
+fn batch_name(staged: &api::StagedRollout, index: usize) -> String {
+    match (index, staged.rules.has_canary) {
         (0, true) => "1 (canary)".into(),
-        _ => (at + 1).to_string(),
+        _ => (index + 1).to_string(),
     }
 }
 
-fn batch_state(staged: &api::StagedRollout, at: usize) -> Cell {
+fn batch_state(staged: &api::StagedRollout, index: usize) -> TableCell {
     let phase = staged.summary.phase;
-    let is_at_work = at == staged.batch as usize;
-    let nodes = &staged.batches[at].nodes;
-    let went_back = nodes.iter().any(|it| it.step == Step::RolledBack);
+    let is_current = index == staged.batch as usize;
+    let nodes = &staged.batches[index].nodes;
+    let was_rolled_back = nodes.iter().any(|it| it.step == Step::RolledBack);
     match (phase, &staged.verifying_until) {
-        _ if is_at_work && words::waits_for_traffic(&staged.summary) => {
-            Cell::painted("waiting for traffic", Some(Paint::Warning))
+        _ if is_current && describe::waits_for_traffic(&staged.summary) => {
+            TableCell::highlighted("waiting for traffic", Some(HighlightColour::Warning))
         }
-        (Phase::RolledBack, _) if is_at_work && !went_back => {
-            Cell::painted("stopped", Some(Paint::Bad))
+        (Phase::RolledBack, _) if is_current && !was_rolled_back => {
+            TableCell::highlighted("stopped", Some(HighlightColour::Bad))
         }
-        _ if !is_at_work && went_back => "passed, then rolled back".into(),
-        (Phase::Verifying, Some(until)) if is_at_work => format!("verifying until {until}").into(),
-        (Phase::Complete, _) if is_at_work && at > 0 => "complete".into(),
-        (Phase::Complete, _) => passed(staged, at),
-        _ if is_at_work => Cell::painted(words::phase(phase), words::paint(phase)),
-        _ if staged.batches[at].passed => passed(staged, at),
+        _ if !is_current && was_rolled_back => "passed, then rolled back".into(),
+        (Phase::Verifying, Some(until)) if is_current => format!("verifying until {until}").into(),
+        (Phase::Complete, _) if is_current && index > 0 => "complete".into(),
+        (Phase::Complete, _) => passed_cell(staged, index),
+        _ if is_current => {
+            TableCell::highlighted(describe::phase(phase), describe::phase_highlight(phase))
+        }
+        _ if staged.batches[index].passed => passed_cell(staged, index),
         _ if phase.is_over() || phase == Phase::RollingBack => "not begun".into(),
         _ => "waiting".into(),
     }
 }
 
-fn passed(staged: &api::StagedRollout, at: usize) -> Cell {
-    let is_quiet = staged.batches[at]
+fn passed_cell(staged: &api::StagedRollout, index: usize) -> TableCell {
+    let is_quiet = staged.batches[index]
         .comparison
         .as_ref()
         .is_some_and(|it| it.quiet);
-    let is_watched = staged.summary.phase == Phase::Complete && at == staged.batch as usize;
+    let is_watched = staged.summary.phase == Phase::Complete && index == staged.batch as usize;
     if staged.summary.not_judged || (is_quiet && !is_watched) {
-        Cell::painted("not judged", Some(Paint::Warning))
+        TableCell::highlighted("not judged", Some(HighlightColour::Warning))
     } else {
-        Cell::painted("passed", Some(Paint::Good))
+        TableCell::highlighted("passed", Some(HighlightColour::Good))
     }
 }
 
 /// A row for each batch.
-pub fn batches(staged: &api::StagedRollout) -> Option<String> {
-    let mut table = Table::new(&["batch", "state", "switched", "nodes"]);
-    for (at, batch) in staged.batches.iter().enumerate() {
+pub fn batch_table(staged: &api::StagedRollout) -> Option<String> {
+    let mut table = TextTable::new(&["batch", "state", "switched", "nodes"]);
+    for (index, batch) in staged.batches.iter().enumerate() {
         let nodes = &batch.nodes;
-        let names = nodes.iter().take(MAX_NAMED).map(|it| it.name.as_str());
+        let names = nodes
+            .iter()
+            .take(MAX_NAMES_PER_BATCH)
+            .map(|it| it.name.as_str());
         let mut names = names.collect::<Vec<_>>().join(", ");
-        if nodes.len() > MAX_NAMED {
-            names.push_str(&format!(" and {} more", nodes.len() - MAX_NAMED));
+        if nodes.len() > MAX_NAMES_PER_BATCH {
+            names.push_str(&format!(" and {} more", nodes.len() - MAX_NAMES_PER_BATCH));
         }
         let switched = nodes.iter().filter(|it| it.step == Step::Applied).count();
-        table.add_row::<Cell>([
-            batch_name(staged, at).into(),
-            batch_state(staged, at),
+        table.add_row::<TableCell>([
+            batch_name(staged, index).into(),
+            batch_state(staged, index),
             format!("{switched} of {}", nodes.len()).into(),
             names.into(),
         ]);
@@ -143,23 +159,23 @@ pub fn batches(staged: &api::StagedRollout) -> Option<String> {
 }
 
 /// A row for each node.
-fn nodes(staged: &api::StagedRollout) -> Option<String> {
-    let mut table = Table::new(&[
+fn node_table(staged: &api::StagedRollout) -> Option<String> {
+    let mut table = TextTable::new(&[
         "node", "batch", "state", "step", "ordered", "took ms", "says",
     ]);
-    for (at, batch) in staged.batches.iter().enumerate() {
+    for (index, batch) in staged.batches.iter().enumerate() {
         for node in &batch.nodes {
-            let paint = match node.step {
-                Step::Applied => Some(Paint::Good),
-                Step::Refused => Some(Paint::Bad),
+            let highlight = match node.step {
+                Step::Applied => Some(HighlightColour::Good),
+                Step::Refused => Some(HighlightColour::Bad),
                 Step::Pending | Step::Applying => None,
-                _ => Some(Paint::Warning),
+                _ => Some(HighlightColour::Warning),
             };
-            table.add_row::<Cell>([
+            table.add_row::<TableCell>([
                 node.name.as_str().into(),
-                (at + 1).to_string().into(),
-                word(node.node_state).into(),
-                Cell::painted(word(node.step).replace('_', " "), paint),
+                (index + 1).to_string().into(),
+                variant_name(node.node_state).into(),
+                TableCell::highlighted(variant_name(node.step).replace('_', " "), highlight),
                 or_dash(node.ordered_at.as_ref()).into(),
                 or_dash(node.took_ms).into(),
                 node.refusal.clone().unwrap_or_default().into(),
@@ -170,14 +186,14 @@ fn nodes(staged: &api::StagedRollout) -> Option<String> {
 }
 
 /// The newest comparison.
-pub fn compared(staged: &api::StagedRollout) -> Option<String> {
+pub fn format_comparison(staged: &api::StagedRollout) -> Option<String> {
     let mut newest_first = staged.batches.iter().rev();
-    let found = newest_first.find_map(|it| it.comparison.as_ref())?;
-    let (against, old) = match found.against_before {
+    let comparison = newest_first.find_map(|it| it.comparison.as_ref())?;
+    let (against, old) = match comparison.against_before {
         true => ("the same nodes before their switch", "before"),
         false => ("old", "old"),
     };
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         "endpoint",
         "side",
         "requests",
@@ -186,7 +202,7 @@ pub fn compared(staged: &api::StagedRollout) -> Option<String> {
         "401/403/429",
         "p99 ms",
     ]);
-    let endpoints = found.endpoints.iter().take(MAX_COMPARED);
+    let endpoints = comparison.endpoints.iter().take(MAX_COMPARED_ENDPOINTS);
     let endpoints = endpoints.map(|it| {
         (
             format!("{} {}", it.method, it.endpoint),
@@ -195,21 +211,26 @@ pub fn compared(staged: &api::StagedRollout) -> Option<String> {
             &it.before,
         )
     });
-    let all = ("(all)".to_owned(), &found.new, &found.old, &found.before);
+    let all = (
+        "(all)".to_owned(),
+        &comparison.new,
+        &comparison.old,
+        &comparison.before,
+    );
     for (name, new_side, old_side, before) in std::iter::once(all).chain(endpoints) {
         table.add_row(side(name, "new", new_side));
         table.add_row(side(String::new(), old, old_side));
-        if let Some(before) = before.as_ref().filter(|_| !found.against_before) {
+        if let Some(before) = before.as_ref().filter(|_| !comparison.against_before) {
             table.add_row(side(String::new(), "before", before));
         }
     }
-    let quiet = match found.quiet {
+    let quiet = match comparison.quiet {
         true => " (not judged: too few requests)",
         false => "",
     };
-    let (since, until) = (&found.since, &found.until);
+    let (since, until) = (&comparison.since, &comparison.until);
     let text = format!("New against {against}, from {since} to {until}{quiet}:\n{table}");
-    Some(words::with_notes(text, &staged.summary))
+    Some(describe::with_notes(text, &staged.summary))
 }
 
 fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
@@ -235,17 +256,17 @@ fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::made;
+    use crate::test_support;
 
     #[test]
     fn each_batch_is_a_row_with_where_it_stands_and_its_nodes() {
-        let mut staged = made::staged(Phase::Verifying);
+        let mut staged = test_support::staged(Phase::Verifying);
         staged.batches[0].passed = true;
         (staged.batch, staged.verifying_until) = (1, Some("t".into()));
         let last = &mut staged.batches[2].nodes;
         *last = vec![last[0].clone(); 8];
         assert_eq!(
-            batches(&staged).expect("a table"),
+            batch_table(&staged).expect("a table"),
             "BATCH       STATE              SWITCHED  NODES\n\
              1 (canary)  passed             1 of 1    a\n\
              2           verifying until t  0 of 1    b\n\
@@ -276,11 +297,11 @@ mod tests {
                 before: None,
             }],
         };
-        let mut staged = made::staged(Phase::RolledBack);
-        assert_eq!(compared(&staged), None);
+        let mut staged = test_support::staged(Phase::RolledBack);
+        assert_eq!(format_comparison(&staged), None);
         staged.batches[0].comparison = Some(comparison("first"));
         staged.batches[1].comparison = Some(comparison("second"));
-        let text = whole(&staged);
+        let text = format_rollout(&staged);
         for part in [
             "New against old, from second to u:",
             "(all)        new   200       9 (4.5 %)",

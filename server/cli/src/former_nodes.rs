@@ -5,28 +5,31 @@ use krakend_api as api;
 use super::{client::ApiClient, nodes};
 
 /// Those that were removed more than a day ago and have statistics yet. `asked` is more of the query, each part with its `&`.
-pub async fn all(client: &ApiClient, asked: &str) -> anyhow::Result<Vec<api::FormerNode>> {
-    let path = format!("/v1/nodes?state=removed&limit=1{asked}");
+pub async fn fetch_all(
+    client: &ApiClient,
+    extra_query: &str,
+) -> anyhow::Result<Vec<api::FormerNode>> {
+    let path = format!("/v1/nodes?state=removed&limit=1{extra_query}");
     let list: api::NodeList = client.get(&path).await?;
     Ok(list.former)
 }
 
 /// The id of a node that has statistics, named as in [`nodes::find`]: it may have been removed.
-pub async fn find(client: &ApiClient, wanted: &str) -> anyhow::Result<String> {
-    let unknown = match nodes::find(client, wanted).await {
+pub async fn find_id(client: &ApiClient, name_or_id: &str) -> anyhow::Result<String> {
+    let lookup_error = match nodes::find(client, name_or_id).await {
         Ok(node) => return Ok(node.id),
         Err(error) => error,
     };
-    last_removed(all(client, "").await?, wanted).ok_or(unknown)
+    last_removed(fetch_all(client, "").await?, name_or_id).ok_or(lookup_error)
 }
 
 /// Of several with one name the one that went last.
-fn last_removed(former: Vec<api::FormerNode>, wanted: &str) -> Option<String> {
-    let bare = wanted.strip_prefix("krakend_").unwrap_or(wanted);
-    let named = former
+fn last_removed(former: Vec<api::FormerNode>, name_or_id: &str) -> Option<String> {
+    let bare_id = name_or_id.strip_prefix("krakend_").unwrap_or(name_or_id);
+    let matching = former
         .into_iter()
-        .filter(|node| node.id == bare || node.name == wanted);
-    let last = named.max_by(|a, b| a.removed_at.cmp(&b.removed_at));
+        .filter(|node| node.id == bare_id || node.name == name_or_id);
+    let last = matching.max_by(|a, b| a.removed_at.cmp(&b.removed_at));
     last.map(|node| node.id)
 }
 
@@ -43,18 +46,18 @@ mod tests {
             removed_at: removed_at.into(),
             reason: None,
         };
-        let all = vec![
+        let records = vec![
             former("a", "2026-02-14T18:18:23.000Z"),
             former("b", "2026-02-13T18:18:23.000Z"),
         ];
-        let found = |wanted| last_removed(all.clone(), wanted);
+        let found = |name_or_id| last_removed(records.clone(), name_or_id);
         assert_eq!(found("edge-1").as_deref(), Some("a"));
         assert_eq!(found("krakend_b").as_deref(), Some("b"));
         assert_eq!(found("edge-2"), None);
         let list = api::NodeList {
             nodes: Vec::new(),
             next_cursor: None,
-            former: all,
+            former: records,
         };
         assert!(nodes::list::table(&list).contains("krakend_b"));
     }

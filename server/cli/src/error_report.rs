@@ -1,0 +1,109 @@
+//! Why a command failed, on standard error: a sentence for people, a problem (RFC 9457) where answers are for programs.
+
+use std::process::ExitCode;
+
+use krakend_log::print_stderr;
+use serde_json::{Value, json};
+
+use super::{
+    OutputFormat, client::UnreachableError, output::ExitCodeError, response_error::ApiResponseError,
+};
+
+/// Of a problem that the API does not have.
+const UNREACHABLE_PROBLEM_TYPE: &str = "urn:krakend-cluster-manager:problem:unreachable";
+
+/// The error and its causes in one line. Many name their cause themselves, and then it is not said again.
+pub fn format_error_chain(error: &anyhow::Error) -> String {
+    error.chain().fold(String::new(), |message, cause| {
+        let cause = cause.to_string();
+        match message.contains(&cause) {
+            true => message,
+            false if message.is_empty() => cause,
+            false => format!("{message}: {cause}"),
+        }
+    })
+}
+
+/// The exit code of a command, with the reason for a failure on standard error.
+pub fn finish(result: anyhow::Result<()>, output: OutputFormat) -> ExitCode {
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            print_error(&error, output);
+            match error.downcast_ref::<ExitCodeError>() {
+                Some(ended) => ExitCode::from(ended.code),
+                None => ExitCode::FAILURE,
+            }
+        }
+    }
+}
+
+/// Says it; nothing where there are no words.
+pub fn print_error(error: &anyhow::Error, output: OutputFormat) {
+    let text = format_error_chain(error);
+    if text.is_empty() {
+        return;
+    }
+    let document = match output {
+        OutputFormat::Table => None,
+        OutputFormat::Json | OutputFormat::Yaml => output
+            .render(&to_problem(error, &text), |_| String::new())
+            .ok(),
+    };
+    match document {
+        Some(document) => print_stderr!("{document}"),
+        None => print_stderr!("krakend-cluster-manager: {text}"),
+    }
+}
+
+/// A manager's own problem as it came; else one without a status, because no answer had it.
+fn to_problem(error: &anyhow::Error, text: &str) -> Value {
+    let api_error = error.downcast_ref::<ApiResponseError>();
+    if let Some(api_error) = api_error.filter(|it| !it.problem.kind.is_empty()) {
+        // These types always serialise.
+        return serde_json::to_value(&*api_error.problem).unwrap_or_default();
+    }
+    let (kind, title) = match error.is::<UnreachableError>() {
+        true => (UNREACHABLE_PROBLEM_TYPE, "No manager answered"),
+        false => ("about:blank", "The command failed"),
+    };
+    json!({ "type": kind, "title": title, "detail": text })
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    fn problem_for(error: anyhow::Error) -> Value {
+        let text = format_error_chain(&error);
+        to_problem(&error, &text)
+    }
+
+    #[test]
+    fn programs_read_the_manager_s_own_problem() {
+        let body = br#"{"type": "urn:x:stale-parent", "title": "Conflict", "status": 409, "detail": "d", "diff": "+a"}"#;
+        let api_error = ApiResponseError::from_response(StatusCode::CONFLICT, body);
+        let document = problem_for(api_error.into());
+        assert_eq!(document["type"], "urn:x:stale-parent");
+        assert_eq!(
+            (&document["status"], &document["diff"]),
+            (&json!(409), &json!("+a"))
+        );
+    }
+
+    #[test]
+    fn a_local_error_is_a_problem_without_a_status() {
+        let unreachable = problem_for(UnreachableError("nobody".into()).into());
+        assert_eq!(unreachable["type"], UNREACHABLE_PROBLEM_TYPE);
+        let other = problem_for(anyhow::anyhow!("no file").context("reading a.json"));
+        assert_eq!(other["detail"], "reading a.json: no file");
+        assert_eq!(other["type"], "about:blank");
+        let twice = problem_for(anyhow::anyhow!("no file").context("reading a.json: no file"));
+        assert_eq!(twice["detail"], "reading a.json: no file");
+        let gateway = ApiResponseError::from_response(StatusCode::BAD_GATEWAY, b"<html>");
+        assert_eq!(problem_for(gateway.into())["type"], "about:blank");
+        assert!(unreachable.get("status").is_none() && other.get("status").is_none());
+    }
+}
