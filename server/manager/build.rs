@@ -4,19 +4,19 @@ use std::{env, path::PathBuf};
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    let dist = directory("OUT_DIR").join("dist");
+    let dist = env_path("OUT_DIR").join("dist");
     #[cfg(feature = "dashboard")]
     let dist = find_or_build(dist);
     println!("cargo::rustc-env=DASHBOARD_DIR={}", dist.display());
 }
 
-fn directory(variable: &str) -> PathBuf {
+fn env_path(variable: &str) -> PathBuf {
     env::var_os(variable).expect("cargo sets it").into()
 }
 
 #[cfg(feature = "dashboard")]
 fn find_or_build(dist: PathBuf) -> PathBuf {
-    let root = directory("CARGO_MANIFEST_DIR").join("../..");
+    let root = env_path("CARGO_MANIFEST_DIR").join("../..");
     let built = root.join("web/dist");
     if built.join("index.html").is_file() {
         println!("cargo::rerun-if-changed=../../web/dist");

@@ -18,19 +18,19 @@ use uuid::Uuid;
 
 use crate::{
     clock,
-    headroom::{Careful, Headroom},
+    headroom::{DiskHeadroom, SpaceCheckedWriter},
     propose::propose,
-    settings::{BackupSettings, Settings},
+    settings::{BackupSettings, ManagerConfig},
 };
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const READ_WITHIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a failure it is tried again this soon, or sooner where backups are more frequent.
-const RETRY_MS: Millis = 60_000;
+const RETRY_DELAY_MS: Millis = 60_000;
 const PREFIX: &str = "krakend-";
 const SUFFIX: &str = ".backup";
 /// What a crash left half written is removed when it is this old; a younger one may be somebody's at work.
-const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+const MAX_PARTIAL_FILE_AGE: Duration = Duration::from_secs(3600);
 
 /// `krakend-<time of the newest entry>-<index>.backup`: in the order of their names they are in the order of time.
 pub fn file_name(meta: &BackupMeta) -> String {
@@ -43,7 +43,7 @@ pub fn file_name(meta: &BackupMeta) -> String {
 
 /// Writes backups whenever this manager leads and one is due.
 pub async fn run(
-    manager: Arc<Settings>,
+    manager: Arc<ManagerConfig>,
     group: GroupHandle,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
@@ -53,7 +53,7 @@ pub async fn run(
     };
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stop.cancelled() => return Ok(()),
         }
         if !group.leadership().borrow().is_me {
@@ -68,15 +68,17 @@ pub async fn run(
 }
 
 fn is_due(status: &BackupStatus, settings: &BackupSettings, now_ms: Millis) -> bool {
-    let after = |at_ms: Millis, pause_ms: Millis| now_ms >= at_ms.saturating_add(pause_ms);
+    let has_elapsed = |at_ms: Millis, delay_ms: Millis| now_ms >= at_ms.saturating_add(delay_ms);
     match (&status.failing, &status.last) {
-        (Some(failing), _) => after(failing.last_ms, settings.every_ms.min(RETRY_MS)),
-        (None, Some(last)) => after(last.at_ms, settings.every_ms),
+        (Some(failing), _) => {
+            has_elapsed(failing.last_ms, settings.interval_ms.min(RETRY_DELAY_MS))
+        }
+        (None, Some(last)) => has_elapsed(last.at_ms, settings.interval_ms),
         (None, None) => true,
     }
 }
 
-async fn back_up(group: &GroupHandle, manager: &Settings, settings: &BackupSettings) {
+async fn back_up(group: &GroupHandle, manager: &ManagerConfig, settings: &BackupSettings) {
     let manager_id = group.identity().manager_id;
     let report = match write(group, manager, settings).await {
         Ok((meta, bytes)) => {
@@ -108,32 +110,32 @@ async fn back_up(group: &GroupHandle, manager: &Settings, settings: &BackupSetti
 
 async fn write(
     group: &GroupHandle,
-    manager: &Settings,
+    manager: &ManagerConfig,
     settings: &BackupSettings,
 ) -> anyhow::Result<(BackupMeta, u64)> {
     // A leader that was deposed unnoticed must not write what is old.
     group
-        .linearizable(Instant::now() + READ_WITHIN)
+        .linearizable(Instant::now() + READ_TIMEOUT)
         .await
         .context("reading the state")?;
-    let frozen = group.backup_source();
+    let snapshot = group.backup_source();
     let (dir, keep) = (settings.dir.clone(), settings.keep);
     let data_dir = manager.data_dir.clone();
     let reserve_bytes = manager.disk_reserve_bytes;
-    let writing = move || {
+    let write_task = move || {
         // A directory that is not there is told in better words below.
-        let room = match dir.is_dir() {
-            true => Headroom::beside(&data_dir, &dir, reserve_bytes)?,
+        let headroom = match dir.is_dir() {
+            true => DiskHeadroom::if_same_disk(&data_dir, &dir, reserve_bytes)?,
             false => None,
         };
-        write_file((&dir, room), &frozen, keep)
+        write_file((&dir, headroom), &snapshot, keep)
     };
-    tokio::task::spawn_blocking(writing).await?
+    tokio::task::spawn_blocking(write_task).await?
 }
 
 fn write_file(
-    (dir, room): (&Path, Option<Headroom>),
-    frozen: &BackupSource,
+    (dir, headroom): (&Path, Option<DiskHeadroom>),
+    snapshot: &BackupSource,
     keep: usize,
 ) -> anyhow::Result<(BackupMeta, u64)> {
     ensure!(
@@ -141,19 +143,22 @@ fn write_file(
         "{} is not a directory: create or mount it",
         dir.display()
     );
-    let meta = frozen.meta().context("the group is not initialised")?;
+    let meta = snapshot.meta().context("the group is not initialised")?;
     remove_abandoned(dir)?;
     // The same index has the same content, so replacing it changes nothing.
     let file = BackupFile::create(&dir.join(file_name(&meta)), true)?;
-    let (out, written) = frozen
-        .write(std::io::BufWriter::new(Careful::new(file, room)), &meta)
+    let (out, written) = snapshot
+        .write(
+            std::io::BufWriter::new(SpaceCheckedWriter::new(file, headroom)),
+            &meta,
+        )
         .context("writing the backup")?;
     let file = out
         .into_inner()
         .map_err(std::io::IntoInnerError::into_error)
         .context("writing the backup")?;
     file.into_file().publish(true)?;
-    let lineage = frozen.lineage();
+    let lineage = snapshot.lineage();
     let foreign = remove_oldest(dir, keep, &lineage)?;
     if let Some(newest) = foreign.last().filter(|_| lineage.len() == 1) {
         tracing::warn!(
@@ -165,21 +170,21 @@ fn write_file(
 }
 
 /// Names of the backups in `dir`, oldest first. Other files are not ours.
-fn names(dir: &Path) -> std::io::Result<Vec<String>> {
-    let mut names = Vec::new();
+fn list_backups(dir: &Path) -> std::io::Result<Vec<String>> {
+    let mut list_backups = Vec::new();
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if name.starts_with(PREFIX) && name.ends_with(SUFFIX) {
-            names.push(name);
+            list_backups.push(name);
         }
     }
-    names.sort();
-    Ok(names)
+    list_backups.sort();
+    Ok(list_backups)
 }
 
 /// Returns the backups of groups outside `lineage`. They stay: after a loss of the managers' data, they are all that is left.
 fn remove_oldest(dir: &Path, keep: usize, lineage: &[Uuid]) -> anyhow::Result<Vec<String>> {
-    let names = names(dir).with_context(|| format!("listing {}", dir.display()))?;
+    let names = list_backups(dir).with_context(|| format!("listing {}", dir.display()))?;
     let (foreign, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| {
         peek_backup(&dir.join(name)).is_ok_and(|it| !lineage.contains(&it.group_id))
     });
@@ -195,12 +200,12 @@ fn remove_abandoned(dir: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let part = name.starts_with(PREFIX) && name.ends_with(".part");
-        let changed = entry.metadata().and_then(|it| it.modified());
-        let age = changed
+        let is_partial = name.starts_with(PREFIX) && name.ends_with(".part");
+        let modified = entry.metadata().and_then(|it| it.modified());
+        let age = modified
             .ok()
             .and_then(|at| SystemTime::now().duration_since(at).ok());
-        if part && age.is_some_and(|age| age > ABANDONED_AFTER) {
+        if is_partial && age.is_some_and(|age| age > MAX_PARTIAL_FILE_AGE) {
             fs::remove_file(entry.path()).with_context(|| format!("removing {name}"))?;
         }
     }
@@ -208,20 +213,20 @@ fn remove_abandoned(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// The newest scheduled backup, for the status.
-pub fn last(state: &ClusterState) -> Option<api::LastBackup> {
-    let last = state.backup().last.as_ref()?;
-    let manager = state.manager(last.manager_id);
+pub fn last_backup(state: &ClusterState) -> Option<api::LastBackup> {
+    let last_backup = state.backup().last.as_ref()?;
+    let manager = state.manager(last_backup.manager_id);
     Some(api::LastBackup {
-        at: clock::rfc3339(last.at_ms),
-        manager: manager.map_or_else(|| last.manager_id.to_string(), |it| it.name.clone()),
-        file: last.file.clone(),
-        index: last.index,
-        bytes: last.bytes,
+        at: clock::rfc3339(last_backup.at_ms),
+        manager: manager.map_or_else(|| last_backup.manager_id.to_string(), |it| it.name.clone()),
+        file: last_backup.file.clone(),
+        index: last_backup.index,
+        bytes: last_backup.bytes,
     })
 }
 
 /// Backups that fail or do not come, as this manager's settings expect them.
-pub fn alarm(manager: &Settings, state: &ClusterState) -> Option<api::Alarm> {
+pub fn alarm(manager: &ManagerConfig, state: &ClusterState) -> Option<api::Alarm> {
     alarm_at(
         state.backup(),
         manager.backups.as_ref(),
@@ -243,8 +248,8 @@ fn alarm_at(
         });
     }
     let last = status.last.as_ref()?;
-    let due_ms = last.at_ms + settings?.every_ms.saturating_mul(2);
-    (now_ms > due_ms.saturating_add(RETRY_MS)).then(|| api::Alarm {
+    let due_ms = last.at_ms + settings?.interval_ms.saturating_mul(2);
+    (now_ms > due_ms.saturating_add(RETRY_DELAY_MS)).then(|| api::Alarm {
         kind: "backup-overdue".into(),
         message: format!(
             "the last backup is from {}: set `backup_dir` on every manager, because only the leader writes backups",
@@ -266,7 +271,7 @@ mod tests {
     fn settings() -> BackupSettings {
         BackupSettings {
             dir: "/b".into(),
-            every_ms: HOUR,
+            interval_ms: HOUR,
             keep: 2,
         }
     }
@@ -297,8 +302,12 @@ mod tests {
             (None, None, true),
             (saved(now - HOUR + 1), None, false),
             (saved(now - HOUR), None, true),
-            (saved(now - 9 * HOUR), failing(now - RETRY_MS + 1), false),
-            (saved(now - HOUR / 2), failing(now - RETRY_MS), true),
+            (
+                saved(now - 9 * HOUR),
+                failing(now - RETRY_DELAY_MS + 1),
+                false,
+            ),
+            (saved(now - HOUR / 2), failing(now - RETRY_DELAY_MS), true),
         ] {
             let status = BackupStatus { last, failing };
             assert_eq!(is_due(&status, &settings(), now), due, "{status:?}");
@@ -352,7 +361,7 @@ mod tests {
         })];
         let spared = remove_oldest(dir.path(), 2, &[Uuid::nil()]).expect("removed");
         assert_eq!(spared, foreign);
-        let left = super::names(dir.path()).expect("listed");
+        let left = super::list_backups(dir.path()).expect("listed");
         assert_eq!(left, [&foreign[..], &names[1..]].concat());
         assert!(dir.path().join("other.backup").exists());
     }
@@ -363,8 +372,8 @@ mod tests {
             .expect("a directory")
             .path()
             .join("gone");
-        let frozen = krakend_raft::BackupSource::default();
-        let error = write_file((&dir, None), &frozen, 1).expect_err("refused");
+        let snapshot = krakend_raft::BackupSource::default();
+        let error = write_file((&dir, None), &snapshot, 1).expect_err("refused");
         assert!(error.to_string().contains("gone"), "{error}");
         assert!(!dir.exists());
     }

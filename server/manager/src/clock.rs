@@ -6,7 +6,7 @@ pub fn now_ms() -> u64 {
 }
 
 /// The time to decide by: the state's, as this manager's clock moves it. A clock that has jumped moves it nowhere.
-pub fn decide_ms(state: &krakend_domain::ClusterState) -> u64 {
+pub fn group_time_ms(state: &krakend_domain::ClusterState) -> u64 {
     state.time_at(now_ms())
 }
 

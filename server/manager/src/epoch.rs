@@ -26,23 +26,23 @@ fn advice(state: &ClusterState, newer: u64) -> String {
 
 /// The newest order, as epoch and generation, that a node said it has carried out.
 #[derive(Debug, Default)]
-pub struct NewestObeyed(Mutex<(u64, u64)>);
+pub struct NewestAppliedOrder(Mutex<(u64, u64)>);
 
-impl NewestObeyed {
+impl NewestAppliedOrder {
     fn get(&self) -> (u64, u64) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, order: (u64, u64)) {
+    fn record(&self, order: (u64, u64)) {
         let mut newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *newest = order.max(*newest);
     }
 }
 
 /// Says so when a node has carried out an order that is newer than every order of this group.
-pub fn compare(
+pub fn warn_if_node_is_ahead(
     group: &GroupHandle,
-    newest_obeyed: &NewestObeyed,
+    newest_applied: &NewestAppliedOrder,
     node_id: NodeId,
     applied: Option<&Acknowledgement>,
 ) {
@@ -52,7 +52,7 @@ pub fn compare(
         (state.meta().epoch, state.meta().generation),
         (applied.epoch, applied.generation),
     );
-    newest_obeyed.note(theirs);
+    newest_applied.record(theirs);
     if theirs > ours {
         tracing::warn!(
             "{} has obeyed epoch {}, generation {}, but this group is at epoch {}, generation {}, so it ignores this group's orders: {}",
@@ -70,24 +70,24 @@ pub fn compare(
 pub fn alarm(
     group: &GroupHandle,
     gossip: &GossipHandle,
-    newest_obeyed: &NewestObeyed,
+    newest_applied: &NewestAppliedOrder,
     state: &ClusterState,
 ) -> Option<api::Alarm> {
-    let heard = gossip.hint().borrow().generation;
-    let heard = heard.max(newest_obeyed.get());
+    let reported = gossip.hint().borrow().generation;
+    let reported = reported.max(newest_applied.get());
     let ours = (state.meta().epoch, state.meta().generation);
     // A follower may be some entries behind what its leader has told.
-    let leads = group.leadership().borrow().is_me;
-    let behind = heard.0 > ours.0 || (leads && heard > ours);
-    (behind && state.meta().group_id.is_some()).then(|| api::Alarm {
+    let is_leader = group.leadership().borrow().is_me;
+    let is_behind = reported.0 > ours.0 || (is_leader && reported > ours);
+    (is_behind && state.meta().group_id.is_some()).then(|| api::Alarm {
         kind: "epoch-behind".into(),
         message: format!(
             "nodes know epoch {}, generation {}, this group is at epoch {}, generation {}, so they ignore its orders: {}",
-            heard.0,
-            heard.1,
+            reported.0,
+            reported.1,
             ours.0,
             ours.1,
-            advice(state, heard.0)
+            advice(state, reported.0)
         ),
         since: clock::rfc3339(state.meta().time_ms),
         fleet: None,
@@ -103,7 +103,7 @@ pub fn foreign_epoch(state: &ClusterState, hello: &Hello) -> Option<u64> {
 }
 
 /// The text of an alarm about the connected nodes that reject this group's leases. `foreign_epoch_of` reads a node's session.
-pub fn foreign_nodes(
+pub fn foreign_nodes_message(
     state: &ClusterState,
     foreign_epoch_of: impl Fn(NodeId) -> Option<u64>,
 ) -> Option<String> {

@@ -15,33 +15,33 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     advertise::{resolve, resolve_all},
-    settings::Settings,
-    trust::{self, Trust},
+    settings::ManagerConfig,
+    trust::{self, TrustStore},
 };
 
 /// How often the address is looked at again.
-const RENEW_EVERY: Duration = Duration::from_secs(5);
+const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Joins gossip on a socket that is bound.
 pub(crate) async fn start(
-    settings: &Settings,
-    trust: &Trust,
+    settings: &ManagerConfig,
+    trust: &TrustStore,
     group: &GroupHandle,
     socket: UdpSocket,
 ) -> anyhow::Result<(GossipHandle, AdvertiseResolver)> {
     let listen = socket.local_addr()?;
     let name = settings.advertised(&settings.listen_nodes);
     let locator = AdvertiseResolver::new(listen, Some(name));
-    let others = || others(settings, group);
-    let address = match locator.find(None, others()).await {
+    let peers = || peer_addresses(settings, group);
+    let address = match locator.find(None, peers()).await {
         Err(AdvertiseAddressError::Unresolved { error, .. }) => {
-            let own = locator.without_name().find(None, others()).await;
-            let own = own.unwrap_or_else(|_| loopback(listen));
+            let local = locator.without_name().find(None, peers()).await;
+            let local = local.unwrap_or_else(|_| loopback(listen));
             tracing::warn!(
-                "cannot resolve `advertise: {}` ({error}): gossip uses this machine's address {own} for now",
+                "cannot resolve `advertise: {}` ({error}): gossip uses this machine's address {local} for now",
                 settings.advertise
             );
-            own
+            local
         }
         Err(AdvertiseAddressError::NoRoute(_)) => {
             tracing::warn!(
@@ -75,8 +75,8 @@ fn loopback(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Tells the others when this machine's address has changed, until the manager stops.
-pub(crate) async fn keep_address(
-    settings: Arc<Settings>,
+pub(crate) async fn refresh_address(
+    settings: Arc<ManagerConfig>,
     group: GroupHandle,
     gossip: GossipHandle,
     locator: AdvertiseResolver,
@@ -84,11 +84,11 @@ pub(crate) async fn keep_address(
 ) -> anyhow::Result<()> {
     let renew = async {
         loop {
-            tokio::time::sleep(RENEW_EVERY).await;
-            let others = others(&settings, &group);
-            match is_lost(&settings, &gossip).await {
-                true => locator.without_name().refresh(&gossip, others).await,
-                false => locator.refresh(&gossip, others).await,
+            tokio::time::sleep(ADDRESS_REFRESH_INTERVAL).await;
+            let peers = peer_addresses(&settings, &group);
+            match is_stuck_on_loopback(&settings, &gossip).await {
+                true => locator.without_name().refresh(&gossip, peers).await,
+                false => locator.refresh(&gossip, peers).await,
             }
         }
     };
@@ -100,13 +100,13 @@ pub(crate) async fn keep_address(
 }
 
 /// Others are told loopback, and the name that would lead them here is not resolved.
-async fn is_lost(settings: &Settings, gossip: &GossipHandle) -> bool {
+async fn is_stuck_on_loopback(settings: &ManagerConfig, gossip: &GossipHandle) -> bool {
     let name = settings.advertised(&settings.listen_nodes);
     gossip.identity().addr.ip().is_loopback() && resolve(&name).await.is_err()
 }
 
 /// Where other managers may be.
-async fn others(settings: &Settings, group: &GroupHandle) -> Vec<SocketAddr> {
+async fn peer_addresses(settings: &ManagerConfig, group: &GroupHandle) -> Vec<SocketAddr> {
     let members = group.status().members;
     let members = members.into_iter().map(|it| it.node.raft_address);
     let port = settings.listen_managers.rsplit_once(':');

@@ -10,23 +10,23 @@ use krakend_storage::DiskSpace;
 
 const MIB: u64 = 1024 * 1024;
 /// How much is written between two looks at the disk's room.
-const LOOK_EVERY_BYTES: u64 = 4 * MIB;
+const CHECK_INTERVAL_BYTES: u64 = 4 * MIB;
 
 /// What a backup may take where the log is written, too: a manager whose log finds no room ends.
-pub struct Headroom {
+pub struct DiskHeadroom {
     dir: PathBuf,
     /// What stays free.
-    kept_bytes: u64,
+    reserved_bytes: u64,
 }
 
-impl Headroom {
+impl DiskHeadroom {
     /// The reserve stays free, below which a leader takes no writes. Of a disk that has less a small backup can be had, too.
-    pub fn look(dir: PathBuf, reserve_bytes: Option<u64>) -> io::Result<Self> {
+    pub fn measure(dir: PathBuf, reserve_bytes: Option<u64>) -> io::Result<Self> {
         let space = DiskSpace::of(&dir)?;
         let reserve = reserve_bytes.unwrap_or_else(|| space.default_reserve());
         Ok(Self {
             dir,
-            kept_bytes: reserve.min(space.available / 10 * 9),
+            reserved_bytes: reserve.min(space.available / 10 * 9),
         })
     }
 
@@ -35,21 +35,21 @@ impl Headroom {
     }
 
     /// The same for a directory that may lie on another disk: `None` where it does.
-    pub fn beside(
+    pub fn if_same_disk(
         data_dir: &Path,
         dir: &Path,
         reserve_bytes: Option<u64>,
     ) -> io::Result<Option<Self>> {
         let device = |path: &Path| std::fs::metadata(path).map(|it| it.dev());
         match device(data_dir)? == device(dir)? {
-            true => Self::look(dir.into(), reserve_bytes).map(Some),
+            true => Self::measure(dir.into(), reserve_bytes).map(Some),
             false => Ok(None),
         }
     }
 
     pub fn check(&self, bytes: u64) -> io::Result<()> {
         let available = DiskSpace::of(&self.dir)?.available;
-        if available >= self.kept_bytes.saturating_add(bytes) {
+        if available >= self.reserved_bytes.saturating_add(bytes) {
             return Ok(());
         }
         let text = format!(
@@ -57,26 +57,26 @@ impl Headroom {
             bytes.div_ceil(MIB),
             available / MIB,
             self.dir.display(),
-            self.kept_bytes / MIB
+            self.reserved_bytes / MIB
         );
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 }
 
 /// Looks at the room again and again: the size is a guess beforehand, and others write, too.
-pub struct Careful<W> {
+pub struct SpaceCheckedWriter<W> {
     file: W,
-    room: Option<Headroom>,
-    unlooked: u64,
+    headroom: Option<DiskHeadroom>,
+    unchecked_bytes: u64,
 }
 
-impl<W> Careful<W> {
+impl<W> SpaceCheckedWriter<W> {
     /// Without a room it only writes: what another disk has is not the log's.
-    pub fn new(file: W, room: Option<Headroom>) -> Self {
+    pub fn new(file: W, headroom: Option<DiskHeadroom>) -> Self {
         Self {
             file,
-            room,
-            unlooked: 0,
+            headroom,
+            unchecked_bytes: 0,
         }
     }
 
@@ -85,16 +85,16 @@ impl<W> Careful<W> {
     }
 }
 
-impl<W: Write> Write for Careful<W> {
+impl<W: Write> Write for SpaceCheckedWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(room) = &self.room
-            && self.unlooked >= LOOK_EVERY_BYTES
+        if let Some(headroom) = &self.headroom
+            && self.unchecked_bytes >= CHECK_INTERVAL_BYTES
         {
-            room.check(LOOK_EVERY_BYTES)?;
-            self.unlooked = 0;
+            headroom.check(CHECK_INTERVAL_BYTES)?;
+            self.unchecked_bytes = 0;
         }
         let written = self.file.write(bytes)?;
-        self.unlooked += written as u64;
+        self.unchecked_bytes += written as u64;
         Ok(written)
     }
 
@@ -110,25 +110,31 @@ mod tests {
     #[test]
     fn a_backup_ends_before_the_disk_is_full() {
         let dir = tempfile::tempdir().expect("a directory");
-        let look = |reserve| Headroom::look(dir.path().into(), Some(reserve)).expect("a disk");
+        let measure =
+            |reserve| DiskHeadroom::measure(dir.path().into(), Some(reserve)).expect("a disk");
         let available = DiskSpace::of(dir.path()).expect("a disk").available;
-        look(0).check(1).expect("there is room");
-        look(u64::MAX).check(1).expect("a small one is had anyway");
-        let refused = look(u64::MAX).check(available / 2).expect_err("no room");
-        assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
-        let told = refused.to_string();
-        assert!(told.contains(&dir.path().display().to_string()), "{told}");
+        measure(0).check(1).expect("there is room");
+        measure(u64::MAX)
+            .check(1)
+            .expect("a small one is had anyway");
+        let error = measure(u64::MAX).check(available / 2).expect_err("no room");
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        let message = error.to_string();
+        assert!(
+            message.contains(&dir.path().display().to_string()),
+            "{message}"
+        );
 
         // The guess was too low: it ends at the next look.
-        let room = Headroom {
+        let headroom = DiskHeadroom {
             dir: dir.path().into(),
-            kept_bytes: u64::MAX,
+            reserved_bytes: u64::MAX,
         };
         let file = tempfile::tempfile_in(dir.path()).expect("a file");
-        let mut careful = Careful::new(file, Some(room));
-        let pieces = LOOK_EVERY_BYTES as usize / 4096;
-        let piece = vec![0; 4096];
-        let taken = (0..2 * pieces).take_while(|_| careful.write(&piece).is_ok());
-        assert_eq!(taken.count(), pieces);
+        let mut writer = SpaceCheckedWriter::new(file, Some(headroom));
+        let chunks = CHECK_INTERVAL_BYTES as usize / 4096;
+        let chunk = vec![0; 4096];
+        let written = (0..2 * chunks).take_while(|_| writer.write(&chunk).is_ok());
+        assert_eq!(written.count(), chunks);
     }
 }

@@ -15,18 +15,18 @@ use krakend_storage::write_atomic;
 use tonic::Code;
 use zeroize::Zeroizing;
 
-use crate::{exit::WrongSettings, settings::Settings, trust::GroupSecret};
+use crate::{exit::StartupSettingsError, settings::ManagerConfig, trust::GroupSecret};
 
 /// Where the others' addresses are kept until this manager is a member.
 const PEERS_FILE: &str = "join-peers";
 /// What this manager is known by when it asks again, because an answer was lost after it had used up the token.
 const NONCE_FILE: &str = "join-nonce";
 const NONCE_BYTES: usize = 32;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const RETRY_EVERY: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// With `join` set: obtains secret and peers once, and fills in `peers`. Without: nothing.
-pub async fn prepare(mut settings: Settings) -> anyhow::Result<Settings> {
+pub async fn prepare(mut settings: ManagerConfig) -> anyhow::Result<ManagerConfig> {
     if settings.join.is_empty() {
         return Ok(settings);
     }
@@ -34,17 +34,17 @@ pub async fn prepare(mut settings: Settings) -> anyhow::Result<Settings> {
     if !krakend_settings::exists(&settings.secret_file) {
         fs::create_dir_all(&settings.data_dir)
             .with_context(|| format!("making {}", settings.data_dir.display()))?;
-        let token = token(&settings.join_token_file)?;
+        let token = join_token(&settings.join_token_file)?;
         let nonce = nonce(&settings.data_dir)?;
-        let answer = enroll(&settings, &token, &nonce).await?;
-        keep(&settings, answer, &peers_file)?;
+        let response = enroll(&settings, &token, &nonce).await?;
+        save_enrollment(&settings, response, &peers_file)?;
         // With the token it would buy the group secret once more.
         if let Err(error) = fs::remove_file(settings.data_dir.join(NONCE_FILE)) {
             tracing::debug!("{NONCE_FILE} stays: {error}");
         }
     }
     let peers = fs::read_to_string(&peers_file).map_err(|error| {
-        WrongSettings(format!(
+        StartupSettingsError(format!(
             "{} cannot be read ({error}): remove {} to enrol again, or name the managers in `peers` instead of `join`",
             peers_file.display(),
             settings.secret_file.display()
@@ -55,26 +55,28 @@ pub async fn prepare(mut settings: Settings) -> anyhow::Result<Settings> {
 }
 
 /// From the environment, else from the token's file.
-pub(crate) fn token(path: &Path) -> anyhow::Result<JoinToken> {
+pub(crate) fn join_token(path: &Path) -> anyhow::Result<JoinToken> {
     const ADVICE: &str =
         "create one with `krakend-cluster-manager managers add` on a manager of the group";
-    let wrong = |reason: String| WrongSettings(format!("the join token {reason}; {ADVICE}"));
+    let invalid =
+        |reason: String| StartupSettingsError(format!("the join token {reason}; {ADVICE}"));
     let text = std::env::var("KRAKEND_CM_JOIN_TOKEN").map(Zeroizing::new);
-    let (text, place) = match text.ok().filter(|it| !it.trim().is_empty()) {
+    let (text, origin) = match text.ok().filter(|it| !it.trim().is_empty()) {
         Some(text) => (text, "KRAKEND_CM_JOIN_TOKEN".into()),
         None => {
             let secret = read_token(path).map_err(|error| match error.is_missing() {
-                true => wrong(error.to_string()),
-                false => WrongSettings(format!("the join token {error}")),
+                true => invalid(error.to_string()),
+                false => StartupSettingsError(format!("the join token {error}")),
             })?;
             (secret.text, path.display().to_string())
         }
     };
-    let token = JoinToken::parse(&strip_whitespace(&text));
-    let token = token.map_err(|error| wrong(format!("in {place} is none: {error}")))?;
-    match token.role {
-        JoinRole::Manager => Ok(token),
-        JoinRole::Node => Err(wrong("is for a node, not for a manager".into()).into()),
+    let join_token = JoinToken::parse(&strip_whitespace(&text));
+    let join_token =
+        join_token.map_err(|error| invalid(format!("in {origin} is none: {error}")))?;
+    match join_token.role {
+        JoinRole::Manager => Ok(join_token),
+        JoinRole::Node => Err(invalid("is for a node, not for a manager".into()).into()),
     }
 }
 
@@ -93,84 +95,85 @@ fn nonce(data_dir: &Path) -> anyhow::Result<Vec<u8>> {
 /// Asks one manager after the other until one answers. One that lags may not know a new token yet: a refusal counts when
 /// nobody took the token in two rounds.
 async fn enroll(
-    settings: &Settings,
+    settings: &ManagerConfig,
     token: &JoinToken,
     nonce: &[u8],
 ) -> anyhow::Result<EnrollManagerResponse> {
     let mut rounds = 0;
     loop {
-        let mut refused = None;
+        let mut rejection = None;
         for address in settings.join.iter().chain(&token.managers) {
             match enroll_at(address, token, nonce).await {
-                Ok(answer) => return Ok(answer),
-                Err(Refusal::Token(reason)) => refused = Some(reason),
-                Err(Refusal::Later(reason)) if rounds == 0 => {
+                Ok(response) => return Ok(response),
+                Err(EnrollmentError::TokenRejected(reason)) => rejection = Some(reason),
+                Err(EnrollmentError::Transient(reason)) if rounds == 0 => {
                     tracing::warn!("joining through {address}: {reason}; trying again");
                 }
-                Err(Refusal::Later(reason)) => {
+                Err(EnrollmentError::Transient(reason)) => {
                     tracing::debug!("joining through {address}: {reason}");
                 }
             }
         }
-        if let Some(reason) = refused.filter(|_| rounds > 0) {
-            return Err(WrongSettings(reason).into());
+        if let Some(reason) = rejection.filter(|_| rounds > 0) {
+            return Err(StartupSettingsError(reason).into());
         }
         rounds += 1;
-        tokio::time::sleep(RETRY_EVERY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-enum Refusal {
-    Token(String),
-    Later(String),
+enum EnrollmentError {
+    TokenRejected(String),
+    Transient(String),
 }
 
 async fn enroll_at(
     address: &str,
     token: &JoinToken,
     nonce: &[u8],
-) -> Result<EnrollManagerResponse, Refusal> {
-    let later = |reason: String| Refusal::Later(reason);
-    let tls = enrolment_tls(token.ca_sha256).map_err(|error| later(error.to_string()))?;
+) -> Result<EnrollManagerResponse, EnrollmentError> {
+    let transient = |reason: String| EnrollmentError::Transient(reason);
+    let tls = enrolment_tls(token.ca_sha256).map_err(|error| transient(error.to_string()))?;
     let mut connection = connect(address, tls)
         .await
-        .map_err(|error| later(error.to_string()))?;
+        .map_err(|error| transient(error.to_string()))?;
     let request = EnrollManagerRequest {
         token_id: token.id.as_bytes().to_vec().into(),
         token_secret: token.secret.to_vec().into(),
         nonce: nonce.to_vec().into(),
     };
-    let answer = tokio::time::timeout(ANSWER_WITHIN, connection.client.enroll_manager(request))
-        .await
-        .map_err(|_| later(format!("no answer in {ANSWER_WITHIN:?}")))?;
-    match answer {
-        Ok(answer) => Ok(answer.into_inner()),
+    let response =
+        tokio::time::timeout(RESPONSE_TIMEOUT, connection.client.enroll_manager(request))
+            .await
+            .map_err(|_| transient(format!("no answer in {RESPONSE_TIMEOUT:?}")))?;
+    match response {
+        Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == Code::PermissionDenied => {
-            Err(Refusal::Token(status.message().into()))
+            Err(EnrollmentError::TokenRejected(status.message().into()))
         }
-        Err(status) => Err(later(status.message().into())),
+        Err(status) => Err(transient(status.message().into())),
     }
 }
 
 /// The secret last: with it the enrolment counts as done.
-fn keep(
-    settings: &Settings,
-    mut answer: EnrollManagerResponse,
+fn save_enrollment(
+    settings: &ManagerConfig,
+    mut response: EnrollManagerResponse,
     peers_file: &Path,
 ) -> anyhow::Result<()> {
-    let mut all = std::mem::take(&mut answer.group_secrets);
+    let mut all = std::mem::take(&mut response.group_secrets);
     if all.is_empty() {
-        all.push(std::mem::take(&mut answer.group_secret));
+        all.push(std::mem::take(&mut response.group_secret));
     }
     let secrets: Option<Vec<_>> = all.iter().map(|it| GroupSecret::from_bytes(it)).collect();
     let secrets = secrets
         .context("the manager sent no group secret: its version is incompatible with this one")?;
-    write_atomic(peers_file, answer.peers.join("\n").as_bytes())?;
-    GroupSecret::keep(&secrets, &settings.secret_file)?;
+    write_atomic(peers_file, response.peers.join("\n").as_bytes())?;
+    GroupSecret::write_all(&secrets, &settings.secret_file)?;
     tracing::info!(
         "the group secret is in {}; joining through {}",
         settings.secret_file.display(),
-        answer.peers.join(", ")
+        response.peers.join(", ")
     );
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Every manager verifies the installed licence with its own key: at its start, daily, and when licence or keys change. One
 //! whose key does not verify it says so and hands the leadership to one whose key does.
 
-mod judge;
+mod voting;
 
 use std::{
     path::PathBuf,
@@ -21,35 +21,35 @@ use zeroize::Zeroizing;
 
 use crate::{
     clock::{self, rfc3339},
-    license::{self, Groups, KeyError, LicenseError, LicenseKey},
+    license::{self, GroupLineage, LicenseError, LicenseKey, LicenseKeyError},
     propose::propose,
-    trust::Trust,
-    watch::Watch,
+    trust::TrustStore,
+    watch::TopicWatch,
 };
 
-pub use judge::{Refusal, answer, judge};
+pub use voting::{LicenseVoteError, collect_votes, handle_vote_request};
 
-const STEP: Duration = Duration::from_secs(1);
-const DAILY: Duration = Duration::from_secs(86_400);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(86_400);
 /// A key that does not fit is tried again, and the key file is read again: it may be another one.
-const AGAIN: Duration = Duration::from_secs(10);
-const DAILY_MS: u64 = 86_400_000;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const DAY_MS: u64 = 86_400_000;
 
 /// What checks licences on this manager.
-pub struct Licensing {
+pub struct LicenseService {
     /// This manager's.
     pub name: String,
     pub group: GroupHandle,
-    pub trust: Arc<Trust>,
-    pub verifier: Verifier,
+    pub trust: Arc<TrustStore>,
+    pub verifier: LicenseVerifier,
 }
 
 /// This manager's keys for licences and what it found with them.
 #[derive(Default)]
-pub struct Verifier {
+pub struct LicenseVerifier {
     /// `None`: the keys derive from the group secrets.
     file: Option<KeyFile>,
-    found: Mutex<Option<Found>>,
+    result: Mutex<Option<VerificationResult>>,
 }
 
 struct KeyFile {
@@ -59,7 +59,7 @@ struct KeyFile {
 
 /// What this manager found when it verified the installed licence.
 #[derive(Clone, PartialEq, Eq)]
-struct Found {
+struct VerificationResult {
     license: Digest,
     at_ms: u64,
     problem: Option<String>,
@@ -67,21 +67,21 @@ struct Found {
     signed_with: Option<String>,
 }
 
-impl Verifier {
+impl LicenseVerifier {
     /// Reads the key file, which must be right at the start.
-    pub fn open(path: Option<PathBuf>) -> Result<Self, KeyError> {
-        let read = |path: PathBuf| -> Result<KeyFile, KeyError> {
+    pub fn open(path: Option<PathBuf>) -> Result<Self, LicenseKeyError> {
+        let read = |path: PathBuf| -> Result<KeyFile, LicenseKeyError> {
             let keys = Mutex::new(LicenseKey::read_all(&path)?);
             Ok(KeyFile { path, keys })
         };
         Ok(Self {
             file: path.map(read).transpose()?,
-            found: Mutex::default(),
+            result: Mutex::default(),
         })
     }
 
-    fn found(&self) -> Option<Found> {
-        lock(&self.found).clone()
+    fn result(&self) -> Option<VerificationResult> {
+        lock(&self.result).clone()
     }
 
     /// Digest of the key file as it stands; `None` without one that can be read.
@@ -98,11 +98,13 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 /// What this manager verifies licences with: the configured keys, read anew, or one for each group secret that it holds,
 /// so that a licence which was issued before a rotation can be installed after it.
-pub fn keys(licensing: &Licensing) -> Vec<LicenseKey> {
+pub fn keys(licensing: &LicenseService) -> Vec<LicenseKey> {
     let Some(file) = &licensing.verifier.file else {
         let ring = licensing.trust.ring();
-        let of_group = ring.all().map(|held| LicenseKey::of_group(&held.secret));
-        return of_group.collect();
+        let derived = ring
+            .all()
+            .map(|it| LicenseKey::from_group_secret(&it.secret));
+        return derived.collect();
     };
     match LicenseKey::read_all(&file.path) {
         Ok(keys) => lock(&file.keys).clone_from(&keys),
@@ -118,20 +120,20 @@ pub fn digest(token: &str) -> Digest {
 
 /// Looks after the licence until the manager stops.
 pub async fn run(
-    licensing: Arc<Licensing>,
-    watch: Arc<Watch>,
+    licensing: Arc<LicenseService>,
+    watch: Arc<TopicWatch>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let mut changed = watch.receiver(WatchTopic::License);
-    let mut watched = Watched::default();
+    let mut monitor = LicenseMonitor::default();
     while !stop.is_cancelled() {
         let view = licensing.group.stale();
         if view.state.meta().group_id.is_some() {
-            watched.look(&licensing, &view).await;
+            monitor.poll(&licensing, &view).await;
         }
         tokio::select! {
             _ = changed.changed() => {}
-            () = tokio::time::sleep(STEP) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = stop.cancelled() => {}
         }
     }
@@ -140,7 +142,7 @@ pub async fn run(
 
 /// What the answer to a check depends on.
 #[derive(PartialEq, Eq)]
-struct Subject {
+struct VerificationInputs {
     license: Digest,
     secrets: Vec<SecretId>,
     file: Option<Digest>,
@@ -148,11 +150,13 @@ struct Subject {
 
 /// The key file's digest when it was read last.
 #[derive(Default)]
-struct FileWatch(Option<(Option<Digest>, Instant)>);
+struct KeyFileWatch(Option<(Option<Digest>, Instant)>);
 
-impl FileWatch {
-    fn digest(&mut self, verifier: &Verifier, now: Instant) -> Option<Digest> {
-        let recent = self.0.filter(|(_, at)| now.duration_since(*at) < AGAIN);
+impl KeyFileWatch {
+    fn digest(&mut self, verifier: &LicenseVerifier, now: Instant) -> Option<Digest> {
+        let recent = self
+            .0
+            .filter(|(_, at)| now.duration_since(*at) < RETRY_INTERVAL);
         let read = recent.unwrap_or_else(|| (verifier.file_digest(), now));
         self.0 = Some(read);
         read.0
@@ -161,52 +165,54 @@ impl FileWatch {
 
 /// What the task remembers from look to look.
 #[derive(Default)]
-struct Watched {
-    checked: Option<(Subject, Instant)>,
-    file: FileWatch,
-    told: Option<(LicenseState, Option<u32>)>,
-    tried: Option<Instant>,
+struct LicenseMonitor {
+    checked: Option<(VerificationInputs, Instant)>,
+    file: KeyFileWatch,
+    logged: Option<(LicenseState, Option<u32>)>,
+    last_try: Option<Instant>,
 }
 
-impl Watched {
-    async fn look(&mut self, licensing: &Licensing, view: &StateView) {
+impl LicenseMonitor {
+    async fn poll(&mut self, licensing: &LicenseService, view: &StateView) {
         let state = &view.state;
-        self.tell(state);
+        self.log_status(state);
         let Some(record) = state.license() else {
             self.checked = None;
-            *lock(&licensing.verifier.found) = None;
+            *lock(&licensing.verifier.result) = None;
             return;
         };
         self.check(licensing, state, record);
-        let recently = self.tried.is_some_and(|at| at.elapsed() < AGAIN);
-        let Some(found) = licensing.verifier.found().filter(|_| !recently) else {
+        let recently = self
+            .last_try
+            .is_some_and(|at| at.elapsed() < RETRY_INTERVAL);
+        let Some(result) = licensing.verifier.result().filter(|_| !recently) else {
             return;
         };
-        if is_news(licensing, state, &found) {
-            self.tried = Some(Instant::now());
-            report(licensing, &found).await;
-        } else if found.problem.is_some() && view.leader == Some(me(licensing)) {
-            self.tried = Some(Instant::now());
-            hand_over(licensing, state, &found).await;
+        if needs_report(licensing, state, &result) {
+            self.last_try = Some(Instant::now());
+            report(licensing, &result).await;
+        } else if result.problem.is_some() && view.leader == Some(own_id(licensing)) {
+            self.last_try = Some(Instant::now());
+            transfer_leadership(licensing, state, &result).await;
         }
     }
 
     /// Says in the log where the licence stands: at the start, and at each step that the group has told.
-    fn tell(&mut self, state: &ClusterState) {
-        let told = state.meta().license_state.unwrap_or(LicenseState::Free);
-        let now = (told, state.license_tracking().notified_days);
-        if self.told == Some(now) {
+    fn log_status(&mut self, state: &ClusterState) {
+        let recorded = state.meta().license_state.unwrap_or(LicenseState::Free);
+        let now = (recorded, state.license_tracking().notified_days);
+        if self.logged == Some(now) {
             return;
         }
         let record = state.license();
-        if self.told.is_none() && record.is_none() {
+        if self.logged.is_none() && record.is_none() {
             tracing::info!(
                 "no licence is installed: {} nodes may run",
                 krakend_domain::FREE_MAX_NODES
             );
         }
         if let Some(record) = record {
-            let now_ms = clock::decide_ms(state);
+            let now_ms = clock::group_time_ms(state);
             let status = LicenseStatus::at(Some(&record.claims), state.decision_time(now_ms));
             let text = status.describe(Some(&record.claims));
             match status.state {
@@ -214,31 +220,35 @@ impl Watched {
                 _ => tracing::warn!("{text}"),
             }
         }
-        self.told = Some(now);
+        self.logged = Some(now);
     }
 
-    fn check(&mut self, licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) {
+    fn check(&mut self, licensing: &LicenseService, state: &ClusterState, record: &LicenseRecord) {
         let license = digest(&record.token);
-        let subject = Subject {
+        let inputs = VerificationInputs {
             license,
             secrets: licensing.trust.ring().ids(),
             file: self.file.digest(&licensing.verifier, Instant::now()),
         };
         let failed = licensing
             .verifier
-            .found()
+            .result()
             .is_some_and(|it| it.problem.is_some());
-        let every = if failed { AGAIN } else { DAILY };
+        let interval = if failed {
+            RETRY_INTERVAL
+        } else {
+            RECHECK_INTERVAL
+        };
         let fresh = self
             .checked
             .as_ref()
-            .is_some_and(|(of, at)| *of == subject && at.elapsed() < every);
+            .is_some_and(|(last, at)| *last == inputs && at.elapsed() < interval);
         if fresh {
             return;
         }
-        self.checked = Some((subject, Instant::now()));
+        self.checked = Some((inputs, Instant::now()));
         let problem = problem(licensing, state, record);
-        let before = licensing.verifier.found();
+        let before = licensing.verifier.result();
         let known = before.is_some_and(|it| it.license == license && it.problem == problem);
         match &problem {
             Some(problem) if !known => tracing::error!(
@@ -248,23 +258,27 @@ impl Watched {
             None if !known => tracing::info!("the installed licence verifies"),
             _ => {}
         }
-        *lock(&licensing.verifier.found) = Some(Found {
+        *lock(&licensing.verifier.result) = Some(VerificationResult {
             license,
-            at_ms: clock::decide_ms(state),
+            at_ms: clock::group_time_ms(state),
             problem,
             signed_with: license::signer(&keys(licensing), &record.token),
         });
     }
 }
 
-fn me(licensing: &Licensing) -> ManagerId {
+fn own_id(licensing: &LicenseService) -> ManagerId {
     licensing.group.identity().manager_id
 }
 
 /// Why the installed licence does not verify here. Its dates are the state's matter.
-fn problem(licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) -> Option<String> {
+fn problem(
+    licensing: &LicenseService,
+    state: &ClusterState,
+    record: &LicenseRecord,
+) -> Option<String> {
     let verified = license::read(&keys(licensing), &record.token).and_then(|license| {
-        license.check_group(&Groups::of(state))?;
+        license.check_group(&GroupLineage::of(state))?;
         match license.claims == record.claims {
             true => Ok(()),
             false => Err(LicenseError::Claims(
@@ -276,22 +290,26 @@ fn problem(licensing: &Licensing, state: &ClusterState, record: &LicenseRecord) 
 }
 
 /// Whether the group does not know it yet, or has not heard it for a day.
-fn is_news(licensing: &Licensing, state: &ClusterState, found: &Found) -> bool {
-    let known = state.license_tracking().checks.get(&me(licensing));
+fn needs_report(
+    licensing: &LicenseService,
+    state: &ClusterState,
+    result: &VerificationResult,
+) -> bool {
+    let known = state.license_tracking().checks.get(&own_id(licensing));
     let is_known = known.is_some_and(|it| {
-        it.license == found.license
-            && it.problem == found.problem
-            && found.at_ms < it.at_ms.saturating_add(DAILY_MS)
+        it.license == result.license
+            && it.problem == result.problem
+            && result.at_ms < it.at_ms.saturating_add(DAY_MS)
     });
     // Who is not registered yet has no name in the trail.
-    !is_known && state.manager(me(licensing)).is_some()
+    !is_known && state.manager(own_id(licensing)).is_some()
 }
 
-async fn report(licensing: &Licensing, found: &Found) {
+async fn report(licensing: &LicenseService, result: &VerificationResult) {
     let command = Command::ReportLicense {
-        manager_id: me(licensing),
-        license: found.license,
-        problem: found.problem.clone(),
+        manager_id: own_id(licensing),
+        license: result.license,
+        problem: result.problem.clone(),
     };
     if let Err(error) = propose(&licensing.group, command).await {
         tracing::debug!("the licence's check is not written, trying again: {error}");
@@ -300,17 +318,21 @@ async fn report(licensing: &Licensing, found: &Found) {
 
 /// Who cannot verify the licence should not decide about it. While nobody can, what was verified when it was installed
 /// goes on: a lost key stops nobody's traffic.
-async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
+async fn transfer_leadership(
+    licensing: &LicenseService,
+    state: &ClusterState,
+    result: &VerificationResult,
+) {
     let checks = &state.license_tracking().checks;
-    let fits = |id: &ManagerId| {
+    let can_verify = |id: &ManagerId| {
         checks
             .get(id)
-            .is_some_and(|it| it.license == found.license && it.problem.is_none())
+            .is_some_and(|it| it.license == result.license && it.problem.is_none())
     };
     let members = licensing.group.status().members;
     let to = members
         .into_iter()
-        .find(|it| it.voter && it.reachable == Some(true) && fits(&it.id));
+        .find(|it| it.voter && it.reachable == Some(true) && can_verify(&it.id));
     let Some(to) = to else {
         return;
     };
@@ -326,13 +348,13 @@ async fn hand_over(licensing: &Licensing, state: &ClusterState, found: &Found) {
 }
 
 /// Name of the key with which this manager verified the installed licence.
-pub fn signed_with(licensing: &Licensing, state: &ClusterState) -> Option<String> {
+pub fn signed_with(licensing: &LicenseService, state: &ClusterState) -> Option<String> {
     let installed = digest(&state.license()?.token);
-    let found = licensing
+    let result = licensing
         .verifier
-        .found()
+        .result()
         .filter(|it| it.license == installed);
-    found?.signed_with
+    result?.signed_with
 }
 
 /// What each manager found, for the API.
@@ -341,8 +363,8 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
         return Vec::new();
     };
     let checks = state.license_tracking().checks.iter();
-    let of_installed = checks.filter(|(_, check)| check.license == installed);
-    let mut checks: Vec<_> = of_installed
+    let relevant = checks.filter(|(_, check)| check.license == installed);
+    let mut checks: Vec<_> = relevant
         .filter_map(|(id, check)| {
             Some(api::LicenseCheck {
                 manager_id: id.to_string(),
@@ -357,7 +379,7 @@ pub fn checks(state: &ClusterState) -> Vec<api::LicenseCheck> {
 }
 
 /// What of the licence wants an operator.
-pub fn alarms(licensing: &Licensing, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(licensing: &LicenseService, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, message: String, since: String| api::Alarm {
         kind: kind.into(),
         message,
@@ -365,7 +387,10 @@ pub fn alarms(licensing: &Licensing, view: &StateView) -> Vec<api::Alarm> {
         fleet: None,
     };
     let mut alarms = Vec::new();
-    let own = licensing.verifier.found().filter(|it| it.problem.is_some());
+    let own = licensing
+        .verifier
+        .result()
+        .filter(|it| it.problem.is_some());
     let name = &licensing.name;
     let mut unverified: Vec<_> = checks(&view.state)
         .into_iter()
@@ -384,10 +409,10 @@ pub fn alarms(licensing: &Licensing, view: &StateView) -> Vec<api::Alarm> {
 }
 
 /// For the metrics: whether this manager's key verifies what is installed; 1 without a licence.
-pub fn verifies(licensing: &Licensing) -> bool {
+pub fn verifies(licensing: &LicenseService) -> bool {
     licensing
         .verifier
-        .found()
+        .result()
         .is_none_or(|it| it.problem.is_none())
 }
 
@@ -397,12 +422,12 @@ mod tests {
 
     use super::*;
     use crate::{
-        http::tests::{Manager, until},
-        license::{IssuerKey, License},
+        http::tests::{TestManager, wait_until},
+        license::{IssuerKey, SignedLicense},
     };
 
     /// One that this group issued itself.
-    fn issued(licensing: &Licensing) -> LicenseRecord {
+    fn self_issued_license(licensing: &LicenseService) -> LicenseRecord {
         let claims = LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
@@ -412,13 +437,13 @@ mod tests {
             expires_ms: 4_000_000_000_000,
             grace_days: None,
         };
-        let license = License {
+        let license = SignedLicense {
             claims,
             groups: Vec::new(),
         };
         let ring = licensing.trust.ring();
-        let held = ring.all().next().expect("a secret");
-        let token = license.issue(&IssuerKey::of_group(&held.secret));
+        let it = ring.all().next().expect("a secret");
+        let token = license.issue(&IssuerKey::from_group_secret(&it.secret));
         LicenseRecord {
             token: token.expect("issued"),
             claims: license.claims,
@@ -428,59 +453,66 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_licence_that_verifies_is_verified_and_told_of_again_after_a_day() {
-        let manager = Manager::start().await;
+    async fn a_valid_license_is_verified_and_reported_again_after_a_day() {
+        let manager = TestManager::start().await;
         let licensing = &manager.api.licensing;
-        until("this manager's name in the state", || {
+        wait_until("this manager's name in the state", || {
             licensing
                 .group
                 .stale()
                 .state
-                .manager(me(licensing))
+                .manager(own_id(licensing))
                 .is_some()
         })
         .await;
-        let install = Command::InstallLicense(issued(licensing));
+        let install = Command::InstallLicense(self_issued_license(licensing));
         propose(&licensing.group, install).await.expect("installed");
-        let mut watched = Watched::default();
-        watched.look(licensing, &licensing.group.stale()).await;
+        let mut monitor = LicenseMonitor::default();
+        monitor.poll(licensing, &licensing.group.stale()).await;
 
         let state = licensing.group.stale().state;
-        let mut found = licensing.verifier.found().expect("it was verified");
-        assert_eq!(found.problem, None);
+        let mut result = licensing.verifier.result().expect("it was verified");
+        assert_eq!(result.problem, None);
         assert_eq!(signed_with(licensing, &state).as_deref(), Some("HS256"));
-        let told_ms = state.license_tracking().checks[&me(licensing)].at_ms;
-        for (passed_ms, again) in [(DAILY_MS - 1, false), (DAILY_MS, true)] {
-            found.at_ms = told_ms + passed_ms;
-            assert_eq!(is_news(licensing, &state, &found), again, "{passed_ms} ms");
+        let reported_ms = state.license_tracking().checks[&own_id(licensing)].at_ms;
+        for (passed_ms, is_due) in [(DAY_MS - 1, false), (DAY_MS, true)] {
+            result.at_ms = reported_ms + passed_ms;
+            assert_eq!(
+                needs_report(licensing, &state, &result),
+                is_due,
+                "{passed_ms} ms"
+            );
         }
 
         let record = state.license().expect("installed");
-        for (passed, again) in [(DAILY - AGAIN, false), (DAILY, true)] {
-            found.at_ms = 0;
-            *lock(&licensing.verifier.found) = Some(found.clone());
-            let (_, at) = watched.checked.as_mut().expect("checked");
+        for (passed, is_due) in [
+            (RECHECK_INTERVAL - RETRY_INTERVAL, false),
+            (RECHECK_INTERVAL, true),
+        ] {
+            result.at_ms = 0;
+            *lock(&licensing.verifier.result) = Some(result.clone());
+            let (_, at) = monitor.checked.as_mut().expect("checked");
             *at = Instant::now().checked_sub(passed).expect("a time");
-            watched.check(licensing, &state, record);
-            let at_ms = licensing.verifier.found().map(|it| it.at_ms);
-            assert_eq!(at_ms > Some(0), again, "{passed:?}");
+            monitor.check(licensing, &state, record);
+            let at_ms = licensing.verifier.result().map(|it| it.at_ms);
+            assert_eq!(at_ms > Some(0), is_due, "{passed:?}");
         }
         manager.stop().await;
     }
 
     #[test]
-    fn another_key_in_the_file_is_noticed_without_reading_it_at_each_look() {
+    fn a_changed_key_file_is_noticed_without_reading_it_at_each_poll() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("verify.key");
         let write = |key: &str| std::fs::write(&path, format!("hs256:{}", key.repeat(32)));
         write("01").expect("written");
-        let verifier = Verifier::open(Some(path.clone())).expect("a key");
-        let (mut file, start) = (FileWatch::default(), Instant::now());
+        let verifier = LicenseVerifier::open(Some(path.clone())).expect("a key");
+        let (mut file, start) = (KeyFileWatch::default(), Instant::now());
         let first = file.digest(&verifier, start);
         assert!(first.is_some());
         write("02").expect("written");
-        assert_eq!(file.digest(&verifier, start + STEP), first);
-        let second = file.digest(&verifier, start + AGAIN);
+        assert_eq!(file.digest(&verifier, start + POLL_INTERVAL), first);
+        let second = file.digest(&verifier, start + RETRY_INTERVAL);
         assert!(second.is_some() && second != first);
     }
 }

@@ -17,24 +17,24 @@ const EXIT_DAMAGED: u8 = 74;
 /// Has the kernel clear memory by the page. The allocator asks for pages of 2 MiB where the kernel offers them, and what is
 /// allocated and given back all the time then costs a third of Raft's thread, and a good part of what this program
 /// occupies is not in use.
-fn without_huge_pages() {
+fn disable_huge_pages() {
     // A kernel that has no such pages does not know the question either.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// In this process's place, with the same arguments and settings: whoever supervises it notices nothing, and none is
 /// needed. Returns where the program is not there any more.
-fn start_again() -> ExitCode {
+fn restart_process() -> ExitCode {
     use std::os::unix::process::CommandExt as _;
     let mut arguments = std::env::args_os();
     let name = arguments.next();
     let error = match std::env::current_exe() {
-        Ok(program) => {
-            let mut again = std::process::Command::new(program);
+        Ok(binary) => {
+            let mut command = std::process::Command::new(binary);
             if let Some(name) = name {
-                again.arg0(name);
+                command.arg0(name);
             }
-            again.args(arguments).exec()
+            command.args(arguments).exec()
         }
         Err(error) => error,
     };
@@ -43,44 +43,44 @@ fn start_again() -> ExitCode {
 }
 
 /// Each reason on a line of its own.
-fn refuse(reasons: &str) -> ExitCode {
+fn reject_settings(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
         print_stderr!("krakend-cluster-manager: {reason}");
     }
     ExitCode::from(EXIT_SETTINGS)
 }
 
-fn check(settings: &settings::Settings) -> ExitCode {
+fn check_settings(settings: &settings::ManagerConfig) -> ExitCode {
     for warning in &settings.warnings {
         print_stderr!("krakend-cluster-manager: warning: {warning}");
     }
     match app::check_files(settings).join("\n") {
-        wrong if wrong.is_empty() => match console::print_line("the settings are valid") {
+        errors if errors.is_empty() => match console::print_line("the settings are valid") {
             Ok(_) => ExitCode::SUCCESS,
             Err(error) => {
                 print_stderr!("krakend-cluster-manager: {error}");
                 ExitCode::FAILURE
             }
         },
-        wrong => refuse(&wrong),
+        errors => reject_settings(&errors),
     }
 }
 
 fn main() -> ExitCode {
-    without_huge_pages();
-    let arguments = cli::Arguments::from_command_line();
+    disable_huge_pages();
+    let arguments = cli::CliArguments::from_command_line();
     if let Some(command) = arguments.command {
         return cli::run(command, &arguments.client);
     }
     let flags = *arguments.settings_flags;
     let variables = krakend_settings::variables();
-    let settings = settings::Settings::load(flags, variables, arguments.settings.as_deref());
+    let settings = settings::ManagerConfig::load(flags, variables, arguments.settings.as_deref());
     let settings = match settings {
         Ok(settings) => settings,
-        Err(error) => return refuse(&error.to_string()),
+        Err(error) => return reject_settings(&error.to_string()),
     };
     if arguments.check_settings {
-        return check(&settings);
+        return check_settings(&settings);
     }
     log::init(settings.log_format, &settings.log_level);
     for warning in &settings.warnings {
@@ -93,17 +93,17 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let ended = runtime.block_on(app::run(settings));
+    let result = runtime.block_on(app::run(settings));
     // What still waits for a disk is left behind.
     runtime.shutdown_background();
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<exit::StartAgain>() => start_again(),
+        Err(error) if error.is::<exit::RestartRequiredError>() => restart_process(),
         Err(error) => {
             tracing::error!("{}", krakend_cli::format_error_chain(&error));
-            if error.is::<exit::WrongSettings>() {
+            if error.is::<exit::StartupSettingsError>() {
                 ExitCode::from(EXIT_SETTINGS)
-            } else if error.is::<exit::DamagedFiles>() {
+            } else if error.is::<exit::DamagedFilesError>() {
                 ExitCode::from(EXIT_DAMAGED)
             } else {
                 ExitCode::FAILURE

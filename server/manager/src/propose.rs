@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use krakend_domain::Command;
 use krakend_raft::{AppliedProposal, GroupHandle, ProposeError};
 
-pub const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
+pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Proposes with the usual deadline.
 pub async fn propose(
@@ -13,6 +13,6 @@ pub async fn propose(
     command: Command,
 ) -> Result<AppliedProposal, ProposeError> {
     group
-        .propose(command, Instant::now() + PROPOSE_WITHIN)
+        .propose(command, Instant::now() + PROPOSE_TIMEOUT)
         .await
 }

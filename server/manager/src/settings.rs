@@ -6,7 +6,9 @@ use std::{
 };
 
 use krakend_raft::ManagerNode;
-use krakend_settings::{SettingsDiagnostics, SettingsSources, host_and_port, list, listen_address};
+use krakend_settings::{
+    SettingsDiagnostics, SettingsSources, host_and_port, listen_address, parse_list,
+};
 use serde::Deserialize;
 
 use crate::log::LogFormat;
@@ -23,11 +25,11 @@ mod proxies;
 mod snapshots;
 
 pub use backups::BackupSettings;
-pub use fleet_files::FleetFile;
-pub use https::{Https, HttpsMode};
+pub use fleet_files::FleetSecretFile;
+pub use https::{HttpsMode, HttpsSettings};
 pub use influx::InfluxSettings;
-pub use partial::Partial;
-pub use proxies::Network;
+pub use partial::PartialSettings;
+pub use proxies::IpNetwork;
 
 const SOURCES: SettingsSources = SettingsSources {
     program: "krakend-cluster-manager",
@@ -76,7 +78,7 @@ pub enum TimersProfile {
 
 /// Settings that hold.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct ManagerConfig {
     pub name: String,
     pub data_dir: PathBuf,
     pub listen_http: String,
@@ -95,10 +97,10 @@ pub struct Settings {
     pub license_key_file: Option<PathBuf>,
     pub admin_token_file: Option<PathBuf>,
     pub license_file: Option<PathBuf>,
-    pub join_secret_files: Vec<FleetFile>,
-    pub fleet_token_files: Vec<FleetFile>,
-    pub https: Https,
-    pub trusted_proxies: Vec<Network>,
+    pub join_secret_files: Vec<FleetSecretFile>,
+    pub fleet_token_files: Vec<FleetSecretFile>,
+    pub https: HttpsSettings,
+    pub trusted_proxies: Vec<IpNetwork>,
     pub timers: TimersProfile,
     pub grace_ms: u64,
     pub reap_ms: u64,
@@ -119,7 +121,7 @@ pub struct Settings {
     pub warnings: Vec<String>,
 }
 
-impl Settings {
+impl ManagerConfig {
     /// This manager's name, and the addresses at which others reach it.
     pub fn manager_node(&self) -> ManagerNode {
         ManagerNode {
@@ -135,17 +137,17 @@ impl Settings {
     /// # Errors
     /// All that is wrong.
     pub fn load(
-        flags: Partial,
+        flags: PartialSettings,
         environment: impl IntoIterator<Item = (String, String)>,
         file: Option<&Path>,
     ) -> Result<Self, InvalidSettingsError> {
-        let mut found = SettingsDiagnostics::default();
-        let from_file = SOURCES.read_file(file, &mut found);
-        let from_environment = SOURCES.read_environment(environment, &mut found);
-        let given = flags.or(from_environment).or(from_file);
-        let mut settings = given.resolve(&mut found);
-        settings.warnings = std::mem::take(&mut found.warnings);
-        found.finish(settings)
+        let mut diagnostics = SettingsDiagnostics::default();
+        let from_file = SOURCES.read_file(file, &mut diagnostics);
+        let from_environment = SOURCES.read_environment(environment, &mut diagnostics);
+        let merged = flags.or(from_environment).or(from_file);
+        let mut settings = merged.resolve(&mut diagnostics);
+        settings.warnings = std::mem::take(&mut diagnostics.warnings);
+        diagnostics.finish(settings)
     }
 
     /// `advertise` with the port of a listen address.
@@ -155,19 +157,21 @@ impl Settings {
     }
 }
 
-impl Partial {
+impl PartialSettings {
     /// What cannot hold is found, and something stands in for it.
-    fn resolve(self, found: &mut SettingsDiagnostics) -> Settings {
+    fn resolve(self, diagnostics: &mut SettingsDiagnostics) -> ManagerConfig {
         let host_name = gethostname::gethostname().to_string_lossy().into_owned();
         let listen = self.listen.clone().filter(|it| !it.trim().is_empty());
-        let listen = listen.map(|it| found.value_or_default(host("listen", &it)));
-        let listen = listen.unwrap_or_else(every_address);
-        let mut port = |key, given: Option<String>, usual: u16| match given {
-            Some(given) => {
-                let address = listen_address(&given, &listen, usual);
-                found.value_or_default(address.map_err(|reason| wrong(key, &given, reason)))
+        let listen = listen.map(|it| diagnostics.value_or_default(parse_host("listen", &it)));
+        let listen = listen.unwrap_or_else(wildcard_host);
+        let mut port = |key, configured: Option<String>, default_port: u16| match configured {
+            Some(configured) => {
+                let address = listen_address(&configured, &listen, default_port);
+                diagnostics.value_or_default(
+                    address.map_err(|reason| invalid_value(key, &configured, reason)),
+                )
             }
-            None => format!("{listen}:{usual}"),
+            None => format!("{listen}:{default_port}"),
         };
         let listen_http = port("listen_http", self.listen_http.clone(), HTTP_PORT);
         let listen_nodes = port("listen_nodes", self.listen_nodes.clone(), NODE_PORT);
@@ -177,26 +181,26 @@ impl Partial {
             MANAGER_PORT,
         );
         let listen_dns = self.listen_dns.clone();
-        let listen_dns = listen_dns.map(|given| port("listen_dns", Some(given), 53));
-        let every = ["0.0.0.0", "[::]"].contains(&listen.as_str());
+        let listen_dns = listen_dns.map(|configured| port("listen_dns", Some(configured), 53));
+        let listens_on_all = ["0.0.0.0", "[::]"].contains(&listen.as_str());
         let advertise = self.advertise.clone().filter(|it| !it.trim().is_empty());
-        let advertises_host_name = advertise.is_none() && every;
+        let advertises_host_name = advertise.is_none() && listens_on_all;
         let advertise = match advertise {
-            Some(given) => found.value_or_default(host("advertise", &given)),
-            None if every => host_name.clone(),
+            Some(configured) => diagnostics.value_or_default(parse_host("advertise", &configured)),
+            None if listens_on_all => host_name.clone(),
             None => listen,
         };
         let data_dir = self.data_dir.clone();
         let data_dir = data_dir.filter(|it| !it.as_os_str().is_empty());
         let data_dir = data_dir.unwrap_or_else(|| "/var/lib/krakend-cluster-manager".into());
-        let peers = addresses("peers", self.peers.as_deref(), MANAGER_PORT, found);
-        let join = addresses("join", self.join.as_deref(), NODE_PORT, found);
+        let peers = addresses("peers", self.peers.as_deref(), MANAGER_PORT, diagnostics);
+        let join = addresses("join", self.join.as_deref(), NODE_PORT, diagnostics);
         let bootstrap_expect = self.bootstrap_expect.unwrap_or(1);
-        found.value_or_default(check_group(bootstrap_expect, &peers, &join));
+        diagnostics.value_or_default(check_group(bootstrap_expect, &peers, &join));
         let log_level = self.log_level.as_deref().unwrap_or("info");
         let level = krakend_log::parse_level(log_level);
-        let level = level.map_err(|error| wrong("log_level", log_level, error.advice()));
-        Settings {
+        let level = level.map_err(|error| invalid_value("log_level", log_level, error.advice()));
+        ManagerConfig {
             name: (self.name.clone())
                 .filter(|it| !it.trim().is_empty())
                 .unwrap_or(host_name),
@@ -222,14 +226,15 @@ impl Partial {
             secret_file: (self.secret_file.clone())
                 .unwrap_or_else(|| data_dir.join("group-secret")),
             data_dir,
-            https: found.value_or_default(https::resolve(&self)),
-            trusted_proxies: found
+            https: diagnostics.value_or_default(https::resolve(&self)),
+            trusted_proxies: diagnostics
                 .value_or_default(proxies::resolve(self.trusted_proxies.as_deref())),
             grace_ms: self.grace_s.unwrap_or(60).saturating_mul(1000),
             reap_ms: self.reap_s.unwrap_or(259_200).saturating_mul(1000),
             lease_ms: self.lease_s.unwrap_or(604_800).saturating_mul(1000),
-            certificate_life_ms: found.value_or_default(certificate_life(self.certificate_life_s)),
-            backups: found.value_or_default(backups::resolve(&self)),
+            certificate_life_ms: diagnostics
+                .value_or_default(certificate_life(self.certificate_life_s)),
+            backups: diagnostics.value_or_default(backups::resolve(&self)),
             statistics_max_bytes: self
                 .statistics_max_bytes
                 .unwrap_or(krakend_domain::DEFAULT_STATISTICS_BYTES)
@@ -238,20 +243,21 @@ impl Partial {
                 .keep_versions
                 .unwrap_or(krakend_domain::DEFAULT_KEEP_VERSIONS)
                 .max(krakend_domain::MIN_KEEP_VERSIONS),
-            influx: found.value_or_default(influx::resolve(&self)),
-            health: found.value_or_default(health::resolve(&self)),
-            max_document_bytes: found.value_or_default(document_bytes(self.max_document_bytes)),
-            snapshots: found.value_or_default(snapshots::resolve(&self)),
+            influx: diagnostics.value_or_default(influx::resolve(&self)),
+            health: diagnostics.value_or_default(health::resolve(&self)),
+            max_document_bytes: diagnostics
+                .value_or_default(document_bytes(self.max_document_bytes)),
+            snapshots: diagnostics.value_or_default(snapshots::resolve(&self)),
             disk_reserve_bytes: self.disk_reserve_bytes,
             join_secret_files: fleet_files::resolve(
                 "join_secret_file",
                 self.join_secret_file.as_deref(),
-                found,
+                diagnostics,
             ),
             fleet_token_files: fleet_files::resolve(
                 "fleet_token_file",
                 self.fleet_token_file.as_deref(),
-                found,
+                diagnostics,
             ),
             admin_token_file: self
                 .admin_token_file
@@ -261,79 +267,94 @@ impl Partial {
             timers: self.timers.unwrap_or_default(),
             metrics_open: self.metrics_open.unwrap_or(false),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
-            log_level: found.value_or_default(level),
+            log_level: diagnostics.value_or_default(level),
             warnings: Vec::new(),
         }
     }
 }
 
-fn wrong(key: &'static str, value: &str, reason: String) -> SettingsError {
+fn invalid_value(key: &'static str, value: &str, reason: String) -> SettingsError {
     let value = value.into();
     SettingsError::Value { key, value, reason }
 }
 
 /// As it stands before a port.
-fn host(key: &'static str, given: &str) -> Result<String, SettingsError> {
-    krakend_settings::host(given).map_err(|reason| wrong(key, given, reason))
+fn parse_host(key: &'static str, configured: &str) -> Result<String, SettingsError> {
+    krakend_settings::host(configured).map_err(|reason| invalid_value(key, configured, reason))
 }
 
 fn addresses(
     key: &'static str,
-    given: Option<&[String]>,
-    usual_port: u16,
-    found: &mut SettingsDiagnostics,
+    configured: Option<&[String]>,
+    default_port: u16,
+    diagnostics: &mut SettingsDiagnostics,
 ) -> Vec<String> {
-    let given = parse_list(given.unwrap_or_default()).into_iter();
-    let addresses = given.map(|given| {
-        let address = host_and_port(&given, usual_port);
-        found.value_or_default(address.map_err(|reason| wrong(key, &given, reason)))
+    let configured = parse_list(configured.unwrap_or_default()).into_iter();
+    let addresses = configured.map(|configured| {
+        let address = host_and_port(&configured, default_port);
+        diagnostics
+            .value_or_default(address.map_err(|reason| invalid_value(key, &configured, reason)))
     });
     addresses.collect()
 }
 
 /// Shorter lives would be renewed all the time, longer ones bound nothing.
-fn certificate_life(given: Option<u64>) -> Result<u64, SettingsError> {
-    match given {
+fn certificate_life(configured: Option<u64>) -> Result<u64, SettingsError> {
+    match configured {
         None => Ok(krakend_domain::CertificateLifetime::DEFAULT_MS),
         Some(seconds @ 15..=31_622_400) => Ok(seconds * 1000),
         Some(seconds) => {
             let reason = "use 15 seconds to 366 days".into();
-            Err(wrong("certificate_life_s", &seconds.to_string(), reason))
+            Err(invalid_value(
+                "certificate_life_s",
+                &seconds.to_string(),
+                reason,
+            ))
         }
     }
 }
 
-fn document_bytes(given: Option<usize>) -> Result<usize, SettingsError> {
-    match given.unwrap_or(MAX_DOCUMENT_BYTES) {
+fn document_bytes(configured: Option<usize>) -> Result<usize, SettingsError> {
+    match configured.unwrap_or(MAX_DOCUMENT_BYTES) {
         bytes @ 1..=MAX_DOCUMENT_BYTES => Ok(bytes),
         bytes => {
             let reason = format!("use 1 to {MAX_DOCUMENT_BYTES}");
-            Err(wrong("max_document_bytes", &bytes.to_string(), reason))
+            Err(invalid_value(
+                "max_document_bytes",
+                &bytes.to_string(),
+                reason,
+            ))
         }
     }
 }
 
 /// A group is formed with the peers that are expected, or joined.
 fn check_group(expect: usize, peers: &[String], join: &[String]) -> Result<(), SettingsError> {
-    let wrong_expect = |reason| Err(wrong("bootstrap_expect", &expect.to_string(), reason));
+    let invalid_expect = |reason| {
+        Err(invalid_value(
+            "bootstrap_expect",
+            &expect.to_string(),
+            reason,
+        ))
+    };
     if expect == 0 || expect > 9 {
-        return wrong_expect("use 1 to 9, best 3 or 5".into());
+        return invalid_expect("use 1 to 9, best 3 or 5".into());
     }
     if expect > 1 && peers.len() != expect {
-        return wrong_expect(format!(
+        return invalid_expect(format!(
             "`peers` must list exactly that many managers as host:7001, this one included; it lists {}",
             peers.len()
         ));
     }
     if !join.is_empty() && !peers.is_empty() {
         let reason = "use either `join` (a group that exists) or `peers` (a group to form)";
-        return Err(wrong("join", &join.join(","), reason.into()));
+        return Err(invalid_value("join", &join.join(","), reason.into()));
     }
     Ok(())
 }
 
 /// As `host:port` begins.
-fn every_address() -> String {
+fn wildcard_host() -> String {
     match krakend_gossip::wildcard_address() {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),

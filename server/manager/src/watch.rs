@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 /// For each topic the log index of its last change.
 #[derive(Debug)]
-pub struct Watch {
+pub struct TopicWatch {
     topics: Vec<watch::Sender<u64>>,
     drains: watch::Sender<u64>,
 }
 
-impl Default for Watch {
+impl Default for TopicWatch {
     fn default() -> Self {
         Self {
             topics: WatchTopic::ALL
@@ -31,7 +31,7 @@ impl Default for Watch {
     }
 }
 
-impl Watch {
+impl TopicWatch {
     /// Follows a topic's last change.
     pub fn receiver(&self, topic: WatchTopic) -> watch::Receiver<u64> {
         self.topics[topic as usize].subscribe()
@@ -43,7 +43,7 @@ impl Watch {
     }
 
     /// Resolves when one of the topics has changed after `index`.
-    pub fn beyond(
+    pub fn changed_after(
         &self,
         topics: &[WatchTopic],
         index: u64,
@@ -68,15 +68,15 @@ impl Watch {
 
     fn publish(&self, modified: impl Fn(WatchTopic) -> u64) {
         for topic in WatchTopic::ALL {
-            tell(&self.topics[topic as usize], modified(topic));
+            send_if_changed(&self.topics[topic as usize], modified(topic));
         }
     }
 }
 
-fn tell(watched: &watch::Sender<u64>, now: u64) {
-    watched.send_if_modified(|known| {
-        let changed = *known != now;
-        *known = now;
+fn send_if_changed(sender: &watch::Sender<u64>, index: u64) {
+    sender.send_if_modified(|current| {
+        let changed = *current != index;
+        *current = index;
         changed
     });
 }
@@ -95,36 +95,36 @@ pub fn modified(view: &StateView, topic: WatchTopic) -> u64 {
 }
 
 /// Log index of the last change of any of the topics.
-pub fn newest(view: &StateView, topics: &[WatchTopic]) -> u64 {
+pub fn last_modified(view: &StateView, topics: &[WatchTopic]) -> u64 {
     let modified = topics.iter().map(|topic| modified(view, *topic));
     modified.max().unwrap_or(0)
 }
 
 /// Entries within this time wake once; the first of them at once.
-const TOGETHER: Duration = Duration::from_millis(5);
+const COALESCE_WINDOW: Duration = Duration::from_millis(5);
 
 /// Follows the applied index for as long as the manager runs.
-pub async fn run(watch: Arc<Watch>, group: GroupHandle, stop: CancellationToken) {
+pub async fn run(watch: Arc<TopicWatch>, group: GroupHandle, stop: CancellationToken) {
     let mut applied = group.applied();
     let mut nodes = watch.receiver(WatchTopic::Nodes);
-    let mut woken = Instant::now();
+    let mut last_wakeup = Instant::now();
     loop {
         applied.borrow_and_update();
         let view = group.stale();
         watch.publish(|topic| modified(&view, topic));
         if nodes.has_changed().unwrap_or(false) {
             nodes.mark_unchanged();
-            tell(&watch.drains, view.state.newest_drain_order());
+            send_if_changed(&watch.drains, view.state.newest_drain_order());
         }
         drop(view);
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
             () = stop.cancelled() => return,
         }
-        if woken.elapsed() < TOGETHER {
-            tokio::time::sleep(TOGETHER).await;
+        if last_wakeup.elapsed() < COALESCE_WINDOW {
+            tokio::time::sleep(COALESCE_WINDOW).await;
         }
-        woken = Instant::now();
+        last_wakeup = Instant::now();
     }
 }
 
@@ -135,11 +135,11 @@ mod tests {
 
     #[test]
     fn a_reader_wakes_for_its_topics_beyond_its_index_and_for_nothing_else() {
-        let watch = Watch::default();
+        let watch = TopicWatch::default();
         let publish = |topic: WatchTopic, index: u64| {
             watch.publish(|it| if it == topic { index } else { 0 });
         };
-        let mut nodes = Box::pin(watch.beyond(&[WatchTopic::Nodes, WatchTopic::Fleets], 10));
+        let mut nodes = Box::pin(watch.changed_after(&[WatchTopic::Nodes, WatchTopic::Fleets], 10));
         assert!(nodes.as_mut().now_or_never().is_none());
         publish(WatchTopic::Statistics, 11);
         assert!(nodes.as_mut().now_or_never().is_none(), "another topic");
@@ -147,7 +147,7 @@ mod tests {
         assert!(nodes.as_mut().now_or_never().is_none(), "known already");
         publish(WatchTopic::Fleets, 12);
         assert!(nodes.as_mut().now_or_never().is_some());
-        let late = watch.beyond(&[WatchTopic::Fleets], 11);
+        let late = watch.changed_after(&[WatchTopic::Fleets], 11);
         assert!(late.now_or_never().is_some(), "changed before it waited");
     }
 }

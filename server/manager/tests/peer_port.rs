@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use krakend_cluster_manager::trust::{Authority, CertifiedRole, GroupSecret, role_of};
+use krakend_cluster_manager::trust::{CertifiedRole, GroupCa, GroupSecret, role_of};
 use krakend_domain::FleetName;
 use krakend_proto::{
     join::SERVER_NAME,
@@ -19,17 +19,17 @@ use tonic::{
 use uuid::Uuid;
 
 /// When the tests' certificates end: in 2100.
-const FAR_MS: u64 = 4_102_444_800_000;
+const NOT_AFTER_MS: u64 = 4_102_444_800_000;
 
-struct Port {
+struct PeerServer {
     address: String,
-    authority: Authority,
+    ca: GroupCa,
     _dir: tempfile::TempDir,
 }
 
-fn authority(digit: &str) -> Authority {
+fn derive_ca(digit: &str) -> GroupCa {
     let secret = GroupSecret::parse(&digit.repeat(64), "the test").expect("a secret");
-    Authority::derive(&secret).expect("an authority")
+    GroupCa::derive(&secret).expect("an authority")
 }
 
 fn clock() -> u64 {
@@ -37,15 +37,15 @@ fn clock() -> u64 {
 }
 
 /// A manager's port as the program serves it.
-async fn serve() -> Port {
+async fn serve() -> PeerServer {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = authority("a");
-    let leaf = authority
-        .issue_manager(Uuid::new_v4(), &[], FAR_MS)
+    let ca = derive_ca("a");
+    let leaf = ca
+        .issue_manager(Uuid::new_v4(), &[], NOT_AFTER_MS)
         .expect("a leaf");
     let material = TlsMaterial {
-        roots_pem: authority.certificate_pem(),
+        roots_pem: ca.certificate_pem(),
         chain_pem: leaf.chain_pem,
         key_pem: leaf.key_pem,
     };
@@ -66,22 +66,26 @@ async fn serve() -> Port {
             .serve(listener, Some(verify), std::future::pending())
             .await
     });
-    Port {
+    PeerServer {
         address,
-        authority,
+        ca,
         _dir: dir,
     }
 }
 
 /// Asks who is there, with this certificate, believing this authority.
-async fn probe(port: &Port, trusted: &Authority, identity: Option<Identity>) -> Result<(), Code> {
+async fn probe(
+    server: &PeerServer,
+    trusted: &GroupCa,
+    identity: Option<Identity>,
+) -> Result<(), Code> {
     let mut tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(trusted.certificate_pem()))
         .domain_name(SERVER_NAME);
     if let Some(identity) = identity {
         tls = tls.identity(identity);
     }
-    let channel = Endpoint::from_shared(format!("https://{}", port.address))
+    let channel = Endpoint::from_shared(format!("https://{}", server.address))
         .and_then(|it| it.tls_config(tls))
         .expect("an endpoint")
         .connect_lazy();
@@ -97,61 +101,64 @@ async fn probe(port: &Port, trusted: &Authority, identity: Option<Identity>) -> 
         // The format, and a question without an address.
         payload: vec![1, 0].into(),
     };
-    let answer = ManagerPeerClient::new(channel).probe(request).await;
-    answer.map(drop).map_err(|status| status.code())
+    let response = ManagerPeerClient::new(channel).probe(request).await;
+    response.map(drop).map_err(|status| status.code())
 }
 
 /// Whether the call ended below gRPC. With TLS 1.3 the client learns of its refusal only after its own half of the
 /// handshake, while it connects, writes or waits, and each of these has a code of its own. The port's own refusals
 /// have others.
-fn without_connection(answer: &Result<(), Code>) -> bool {
+fn is_connection_error(response: &Result<(), Code>) -> bool {
     matches!(
-        answer,
+        response,
         Err(Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled)
     )
 }
 
-fn manager_of(authority: &Authority) -> Identity {
-    let leaf = authority
-        .issue_manager(Uuid::new_v4(), &[], FAR_MS)
+fn manager_identity(ca: &GroupCa) -> Identity {
+    let leaf = ca
+        .issue_manager(Uuid::new_v4(), &[], NOT_AFTER_MS)
         .expect("a leaf");
     Identity::from_pem(leaf.chain_pem, leaf.key_pem.as_bytes())
 }
 
-fn node_of(authority: &Authority) -> Identity {
+fn node_identity(ca: &GroupCa) -> Identity {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let request = CertificateParams::default().serialize_request(&key);
     let request = request.and_then(|it| it.pem()).expect("a request");
     let fleet = FleetName::default_fleet();
-    let chain = authority.issue_node(Uuid::new_v4(), &fleet, &request, FAR_MS);
+    let chain = ca.issue_node(Uuid::new_v4(), &fleet, &request, NOT_AFTER_MS);
     Identity::from_pem(chain.expect("a certificate"), key.serialize_pem())
 }
 
 #[tokio::test]
 async fn a_manager_of_the_group_is_answered() {
-    let port = serve().await;
-    let ours = manager_of(&port.authority);
-    assert_eq!(probe(&port, &port.authority, Some(ours)).await, Ok(()));
+    let server = serve().await;
+    let ours = manager_identity(&server.ca);
+    assert_eq!(probe(&server, &server.ca, Some(ours)).await, Ok(()));
 }
 
 #[tokio::test]
 async fn a_node_is_refused_although_its_certificate_is_the_groups() {
-    let port = serve().await;
-    let node = node_of(&port.authority);
-    let answer = probe(&port, &port.authority, Some(node)).await;
-    assert_eq!(answer, Err(Code::PermissionDenied));
+    let server = serve().await;
+    let node = node_identity(&server.ca);
+    let response = probe(&server, &server.ca, Some(node)).await;
+    assert_eq!(response, Err(Code::PermissionDenied));
 }
 
 #[tokio::test]
-async fn an_outsider_and_a_stranger_without_certificate_get_no_connection() {
-    let port = serve().await;
-    let other = authority("b");
-    let outsider = probe(&port, &port.authority, Some(manager_of(&other))).await;
-    assert!(without_connection(&outsider), "{outsider:?}");
-    let nobody = probe(&port, &port.authority, None).await;
-    assert!(without_connection(&nobody), "{nobody:?}");
+async fn clients_with_a_foreign_certificate_or_none_get_no_connection() {
+    let server = serve().await;
+    let other = derive_ca("b");
+    let outsider = probe(&server, &server.ca, Some(manager_identity(&other))).await;
+    assert!(is_connection_error(&outsider), "{outsider:?}");
+    let anonymous = probe(&server, &server.ca, None).await;
+    assert!(is_connection_error(&anonymous), "{anonymous:?}");
     // And nobody is taken for a manager who cannot show this group's authority.
-    let ours = manager_of(&port.authority);
-    let mistaken = probe(&port, &other, Some(ours)).await;
-    assert!(without_connection(&mistaken), "{mistaken:?}");
+    let ours = manager_identity(&server.ca);
+    let untrusted_server = probe(&server, &other, Some(ours)).await;
+    assert!(
+        is_connection_error(&untrusted_server),
+        "{untrusted_server:?}"
+    );
 }

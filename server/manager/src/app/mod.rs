@@ -1,8 +1,8 @@
 //! Puts a manager together and runs it. Each part gets what it needs here; none of them knows the whole.
 
-mod check;
-mod ports;
-mod relayed;
+mod check_settings;
+mod listeners;
+mod relay_dispatch;
 mod secrets;
 
 use std::{
@@ -21,33 +21,33 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     advertise, backups, clock,
-    control::{self, Control},
+    control::{self, ControlLoopContext},
     data_dir, dns,
-    epoch::NewestObeyed,
-    exit::{DamagedFiles, StartAgain, WrongSettings},
+    epoch::NewestAppliedOrder,
+    exit::{DamagedFilesError, RestartRequiredError, StartupSettingsError},
     gossip,
-    http::{self, Api},
+    group_metrics::{self, MetricsCollector},
+    http::{self, ApiContext},
     influx, join,
-    licensing::{self, Licensing, Verifier},
-    limits::Limits,
-    measure::{self, Measure},
-    nodes::{self, NodePort, RefusalReporter, Sessions},
-    provision::{self, Provision},
-    settings::{Settings, TimersProfile},
+    licensing::{self, LicenseService, LicenseVerifier},
+    nodes::{self, NodeServiceContext, RejectionReporter, SessionRegistry},
+    provision::{self, Provisioner},
+    rate_limit::RateLimiter,
+    settings::{ManagerConfig, TimersProfile},
     trust::{self, CertifiedRole, role_of},
-    watch::{self, Watch},
+    watch::{self, TopicWatch},
 };
-pub use check::check_files;
-use ports::Ports;
+pub use check_settings::check_files;
+use listeners::ManagerListeners;
 
 /// Handing over, and writing what is left.
-const CLOSE_WITHIN: Duration = Duration::from_secs(15);
+const GROUP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A manager that is ready to run.
-pub(crate) struct App {
-    pub api: Arc<Api>,
-    pub control: Arc<Control>,
-    nodes: Arc<NodePort>,
+pub(crate) struct ManagerApp {
+    pub api: Arc<ApiContext>,
+    pub control: Arc<ControlLoopContext>,
+    nodes: Arc<NodeServiceContext>,
     group: GroupHandle,
     gossip: GossipHandle,
     locator: AdvertiseResolver,
@@ -55,20 +55,20 @@ pub(crate) struct App {
 }
 
 /// Runs a manager until a signal ends it or something it cannot live without breaks.
-pub async fn run(settings: Settings) -> anyhow::Result<()> {
+pub async fn run(settings: ManagerConfig) -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     raise_open_file_limit();
-    data_dir::keep_private(&settings.data_dir);
+    data_dir::restrict_permissions(&settings.data_dir);
     let settings = join::prepare(settings).await?;
     let (app, ports) = open(settings).await?;
-    let mut tasks = start(&app, ports);
-    announce(&app.api.settings, &app.group);
-    let ended = wait(&app, &mut tasks).await;
+    let mut tasks = spawn_tasks(&app, ports);
+    log_listen_addresses(&app.api.settings, &app.group);
+    let result = wait_for_exit(&app, &mut tasks).await;
     shut_down(app, tasks).await;
-    ended
+    result
 }
 
-fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
+fn spawn_tasks(app: &ManagerApp, ports: ManagerListeners) -> JoinSet<anyhow::Result<()>> {
     let api = &app.api;
     let settings = || api.settings.clone();
     let group = || app.group.clone();
@@ -86,11 +86,11 @@ fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
     tasks.spawn(control::run(app.control.clone()));
     tasks.spawn(control::stay_reachable(app.control.clone()));
     tasks.spawn(control::drive_rollouts(app.nodes.clone(), http::impact));
-    let judge = api.clone();
-    let alarms = Arc::new(move |view: &_| http::all_alarms(&judge, view));
-    tasks.spawn(control::report_troubles(group(), alarms, stop()));
+    let alarms_api = api.clone();
+    let alarms = Arc::new(move |view: &_| http::all_alarms(&alarms_api, view));
+    tasks.spawn(control::record_alarm_events(group(), alarms, stop()));
     let locator = app.locator.clone();
-    tasks.spawn(gossip::keep_address(
+    tasks.spawn(gossip::refresh_address(
         settings(),
         group(),
         gossip(),
@@ -99,7 +99,7 @@ fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
     ));
     tasks.spawn(backups::run(settings(), group(), stop()));
     tasks.spawn(influx::run(api.settings.influx.clone(), group(), stop()));
-    tasks.spawn(trust::keep(api.trust.clone(), group(), gossip(), stop()));
+    tasks.spawn(trust::run(api.trust.clone(), group(), gossip(), stop()));
     tasks.spawn(licensing::run(
         api.licensing.clone(),
         api.watch.clone(),
@@ -110,39 +110,41 @@ fn start(app: &App, ports: Ports) -> JoinSet<anyhow::Result<()>> {
         api.licensing.clone(),
         stop(),
     ));
-    tasks.spawn(measure::run(api.measure.clone(), stop()));
+    tasks.spawn(group_metrics::run(api.metrics.clone(), stop()));
     tasks
 }
 
 /// All parts of a manager, and its ports, which nobody serves yet.
-pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)> {
+pub(crate) async fn open(
+    mut settings: ManagerConfig,
+) -> anyhow::Result<(ManagerApp, ManagerListeners)> {
     let trust = Arc::new(secrets::open_trust(&settings)?);
     let verifier = open_verifier(&settings)?;
-    let (ports, socket) = ports::listen(&settings).await?;
-    advertise::settle(&mut settings).await;
+    let (ports, socket) = listeners::listen(&settings).await?;
+    advertise::choose_address(&mut settings).await;
     let settings = Arc::new(settings);
-    let provision = Arc::new(Provision::open(settings.clone())?);
-    let group = open_group(&settings, trust.managers()).await?;
+    let provision = Arc::new(Provisioner::open(settings.clone())?);
+    let group = open_group(&settings, trust.manager_tls()).await?;
     check_level(group.inspect(|state| state.meta().feature_level))?;
-    trust.begin(&group).map_err(WrongSettings)?;
+    trust.attach_group(&group).map_err(StartupSettingsError)?;
     let (gossip, locator) = gossip::start(&settings, &trust, &group, socket).await?;
     let stop = CancellationToken::new();
-    let sessions = Arc::new(Sessions::default());
-    let watch = Arc::new(Watch::default());
+    let sessions = Arc::new(SessionRegistry::default());
+    let watch = Arc::new(TopicWatch::default());
     let has_admin_token = Arc::new(AtomicBool::new(false));
-    let nodes = Arc::new(NodePort {
+    let nodes = Arc::new(NodeServiceContext {
         settings: settings.clone(),
         group: group.clone(),
         trust: trust.clone(),
         sessions: sessions.clone(),
         watch: watch.clone(),
-        newest_obeyed: NewestObeyed::default(),
-        joining: Limits::default(),
-        refusals: RefusalReporter::default(),
+        newest_applied: NewestAppliedOrder::default(),
+        join_limiter: RateLimiter::default(),
+        rejections: RejectionReporter::default(),
         provision: provision.clone(),
         stop: stop.clone(),
     });
-    let control = Arc::new(Control {
+    let control = Arc::new(ControlLoopContext {
         settings: settings.clone(),
         group: group.clone(),
         gossip: gossip.clone(),
@@ -152,28 +154,30 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
         has_admin_token: has_admin_token.clone(),
         stop: stop.clone(),
     });
-    let licensing = Arc::new(Licensing {
+    let licensing = Arc::new(LicenseService {
         name: settings.name.clone(),
         group: group.clone(),
         trust: trust.clone(),
         verifier,
     });
-    let measure = Arc::new(Measure::new(&group, &gossip, &trust, &sessions, &provision));
-    let api = Arc::new(Api {
+    let metrics_collector = Arc::new(MetricsCollector::new(
+        &group, &gossip, &trust, &sessions, &provision,
+    ));
+    let api = Arc::new(ApiContext {
         settings,
         group: group.clone(),
         gossip: gossip.clone(),
         trust,
         nodes: nodes.clone(),
         licensing,
-        measure,
+        metrics: metrics_collector,
         watch,
         has_admin_token,
-        shared: http::Shared::default(),
+        shared: http::SharedHttpState::default(),
         stop: stop.clone(),
     });
-    relayed::answer_with(&api);
-    let app = App {
+    relay_dispatch::install_handler(&api);
+    let app = ManagerApp {
         api,
         control,
         nodes,
@@ -185,7 +189,7 @@ pub(crate) async fn open(mut settings: Settings) -> anyhow::Result<(App, Ports)>
     Ok((app, ports))
 }
 
-fn announce(settings: &Settings, group: &GroupHandle) {
+fn log_listen_addresses(settings: &ManagerConfig, group: &GroupHandle) {
     tracing::info!(
         "manager {} ({}) listens: web and API {}://{}, nodes {}, managers {}",
         settings.name,
@@ -195,7 +199,7 @@ fn announce(settings: &Settings, group: &GroupHandle) {
         settings.listen_nodes,
         settings.listen_managers
     );
-    if !settings.https.is_on() && !http::is_loopback(&settings.listen_http) {
+    if !settings.https.is_enabled() && !http::is_loopback(&settings.listen_http) {
         tracing::warn!(
             "the dashboard and API on {} use plain HTTP beyond this machine, so tokens can be intercepted: set `https: auto` or `https_certificate_file`, put TLS in front, or listen on loopback",
             settings.listen_http
@@ -203,12 +207,12 @@ fn announce(settings: &Settings, group: &GroupHandle) {
     }
 }
 
-fn open_verifier(settings: &Settings) -> anyhow::Result<Verifier> {
-    let opened = Verifier::open(settings.license_key_file.clone());
-    opened.map_err(|error| WrongSettings(format!("license_key_file: {error}")).into())
+fn open_verifier(settings: &ManagerConfig) -> anyhow::Result<LicenseVerifier> {
+    let opened = LicenseVerifier::open(settings.license_key_file.clone());
+    opened.map_err(|error| StartupSettingsError(format!("license_key_file: {error}")).into())
 }
 
-async fn open_group(settings: &Settings, tls: ReloadableTls) -> anyhow::Result<GroupHandle> {
+async fn open_group(settings: &ManagerConfig, tls: ReloadableTls) -> anyhow::Result<GroupHandle> {
     let mut config = GroupConfig::new(settings.data_dir.clone(), settings.manager_node());
     config.timers = match settings.timers {
         TimersProfile::Lan => RaftTimers::lan(),
@@ -220,7 +224,7 @@ async fn open_group(settings: &Settings, tls: ReloadableTls) -> anyhow::Result<G
     let opened = GroupHandle::open(config, Some(tls), clock::now_ms).await;
     opened.map_err(|error| match error {
         OpenError::DamagedAlone(_) | OpenError::StateLost { .. } => {
-            DamagedFiles(error.to_string()).into()
+            DamagedFilesError(error.to_string()).into()
         }
         error => error.into(),
     })
@@ -244,7 +248,10 @@ async fn serve_managers(
         .context("the manager port failed")
 }
 
-async fn wait(app: &App, tasks: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Result<()> {
+async fn wait_for_exit(
+    app: &ManagerApp,
+    tasks: &mut JoinSet<anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -253,12 +260,12 @@ async fn wait(app: &App, tasks: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Res
         _ = interrupt.recv() => Ok(()),
         () = app.group.wants_rebuild() => {
             tracing::warn!("this manager's state differs from the others': restarting to rebuild it");
-            Err(StartAgain.into())
+            Err(RestartRequiredError.into())
         }
         reason = app.group.fatal() => {
             anyhow::bail!("the Raft group member stopped: {reason}; check its data directory and restart it")
         }
-        ended = tasks.join_next() => match ended {
+        result = tasks.join_next() => match result {
             Some(Ok(Ok(()))) | None => anyhow::bail!("a task of the manager stopped unexpectedly"),
             Some(Ok(Err(error))) => Err(error),
             Some(Err(error)) => Err(error.into()),
@@ -266,12 +273,12 @@ async fn wait(app: &App, tasks: &mut JoinSet<anyhow::Result<()>>) -> anyhow::Res
     }
 }
 
-async fn shut_down(app: App, mut tasks: JoinSet<anyhow::Result<()>>) {
+async fn shut_down(app: ManagerApp, mut tasks: JoinSet<anyhow::Result<()>>) {
     tracing::info!("stopping: handing leadership over first if this manager leads");
     // A disk that does not answer must not keep the process from ending.
-    let closed = tokio::time::timeout(CLOSE_WITHIN, app.group.shutdown()).await;
+    let closed = tokio::time::timeout(GROUP_SHUTDOWN_TIMEOUT, app.group.shutdown()).await;
     if closed.is_err() {
-        tracing::error!("the group member did not stop within {CLOSE_WITHIN:?}");
+        tracing::error!("the group member did not stop within {GROUP_SHUTDOWN_TIMEOUT:?}");
     }
     app.stop.cancel();
     app.gossip.clone().leave(Duration::from_millis(500)).await;

@@ -4,51 +4,51 @@ use anyhow::Context;
 use krakend_domain::CertificateLifetime;
 
 use crate::{
-    exit::WrongSettings,
-    settings::Settings,
-    trust::{GroupSecret, Trust},
+    exit::StartupSettingsError,
+    settings::ManagerConfig,
+    trust::{GroupSecret, TrustStore},
 };
 
-pub fn open_trust(settings: &Settings) -> anyhow::Result<Trust> {
-    let life = CertificateLifetime {
+pub fn open_trust(settings: &ManagerConfig) -> anyhow::Result<TrustStore> {
+    let lifetime = CertificateLifetime {
         lifetime_ms: settings.certificate_life_ms,
     };
-    if let Some(secrets) = secrets_of_environment()? {
-        return Trust::new(secrets, None, life);
+    if let Some(secrets) = secrets_from_env()? {
+        return TrustStore::new(secrets, None, lifetime);
     }
     std::fs::create_dir_all(&settings.data_dir).with_context(|| {
         let dir = settings.data_dir.display();
         format!("cannot create the data directory {dir}: check its permissions, or set another `data_dir`")
     })?;
     let path = &settings.secret_file;
-    let secrets = match begins_alone(settings) {
+    let secrets = match should_generate_secret(settings) {
         true => {
             tracing::info!("created a group secret in {}", path.display());
             vec![GroupSecret::create(path)?]
         }
         false => read_secrets(settings)?,
     };
-    Trust::new(secrets, Some(path.clone()), life)
+    TrustStore::new(secrets, Some(path.clone()), lifetime)
 }
 
-fn secrets_of_environment() -> anyhow::Result<Option<Vec<GroupSecret>>> {
+fn secrets_from_env() -> anyhow::Result<Option<Vec<GroupSecret>>> {
     const NAME: &str = "KRAKEND_CM_SECRET";
     let text = std::env::var(NAME).map(zeroize::Zeroizing::new);
     let Some(text) = text.ok().filter(|it| !it.trim().is_empty()) else {
         return Ok(None);
     };
     let secrets = GroupSecret::parse_all(&text, &format!("the environment variable {NAME}"));
-    let secrets = secrets.map_err(|error| WrongSettings(error.to_string()))?;
+    let secrets = secrets.map_err(|error| StartupSettingsError(error.to_string()))?;
     Ok(Some(secrets))
 }
 
 /// Whether a start makes the group's secret.
-fn begins_alone(settings: &Settings) -> bool {
+fn should_generate_secret(settings: &ManagerConfig) -> bool {
     let is_alone = settings.bootstrap_expect == 1 && settings.peers.is_empty();
     is_alone && !settings.secret_file.exists() && !belongs_to_group(&settings.data_dir)
 }
 
-fn read_secrets(settings: &Settings) -> anyhow::Result<Vec<GroupSecret>> {
+fn read_secrets(settings: &ManagerConfig) -> anyhow::Result<Vec<GroupSecret>> {
     let path = &settings.secret_file;
     if !krakend_settings::exists(path) && belongs_to_group(&settings.data_dir) {
         // A new one would be another certificate authority, which no node trusts.
@@ -56,14 +56,14 @@ fn read_secrets(settings: &Settings) -> anyhow::Result<Vec<GroupSecret>> {
         let text = format!(
             "the group secret {path} is missing, but {dir} belongs to a group: copy the group's secret there, mode 0600"
         );
-        return Err(WrongSettings(text).into());
+        return Err(StartupSettingsError(text).into());
     }
-    GroupSecret::read_all(path).map_err(|error| WrongSettings(error.to_string()).into())
+    GroupSecret::read_all(path).map_err(|error| StartupSettingsError(error.to_string()).into())
 }
 
 /// Whether a start would find its secrets. Makes none.
-pub fn check_secrets(settings: &Settings) -> anyhow::Result<()> {
-    if secrets_of_environment()?.is_none() && !begins_alone(settings) {
+pub fn check_secrets(settings: &ManagerConfig) -> anyhow::Result<()> {
+    if secrets_from_env()?.is_none() && !should_generate_secret(settings) {
         read_secrets(settings)?;
     }
     Ok(())

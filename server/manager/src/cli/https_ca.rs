@@ -16,7 +16,7 @@ use crate::settings::NODE_PORT;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
-pub struct HttpsCa {
+pub struct HttpsCaArgs {
     /// A manager's port for nodes (7000)
     #[arg(long, value_name = "HOST:PORT")]
     seed: String,
@@ -31,17 +31,20 @@ pub struct HttpsCa {
     timeout: u64,
 }
 
-impl HttpsCa {
+impl HttpsCaArgs {
     pub async fn run(self) -> anyhow::Result<()> {
         let seed =
             host_and_port(&self.seed, NODE_PORT).map_err(|reason| anyhow!("--seed: {reason}"))?;
-        let words = split_secrets(&read_secret(&self.join_secret_file)?.text);
-        let secrets: Result<Vec<_>, _> = words.iter().map(|it| JoinSecret::new(it)).collect();
+        let secret_texts = split_secrets(&read_secret(&self.join_secret_file)?.text);
+        let secrets: Result<Vec<_>, _> =
+            secret_texts.iter().map(|it| JoinSecret::new(it)).collect();
         let secrets = secrets.context("the join secret cannot be used")?;
         let (started, mut reported) = (Instant::now(), String::new());
         loop {
             match discover(&seed, &secrets).await {
-                Ok(found) => return write_to(self.file.as_deref(), found.https_ca_pem.as_bytes()),
+                Ok(discovery) => {
+                    return write_to(self.file.as_deref(), discovery.https_ca_pem.as_bytes());
+                }
                 Err(error) if started.elapsed().as_secs() >= self.timeout => {
                     return Err(error.into());
                 }

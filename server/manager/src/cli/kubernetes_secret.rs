@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ATTEMPTS: usize = 3;
 
 #[derive(clap::Args)]
-pub struct KubernetesSecret {
+pub struct KubernetesSecretArgs {
     /// Name of the Secret, in the pod's namespace
     #[arg(value_parser = path_segment)]
     name: String,
@@ -37,9 +37,9 @@ fn path_segment(name: &str) -> Result<String, &'static str> {
         .ok_or("use lower-case letters, digits, `-` and `.`")
 }
 
-impl KubernetesSecret {
+impl KubernetesSecretArgs {
     pub async fn run(self, output: OutputFormat) -> anyhow::Result<()> {
-        let api = SecretsApi::of_this_pod()?;
+        let api = KubernetesSecretsApi::in_cluster()?;
         let path = format!("/{}", self.name);
         for _ in 0..MAX_ATTEMPTS {
             let existing = api.send(Method::GET, &path, None).await?;
@@ -89,19 +89,19 @@ impl KubernetesSecret {
 }
 
 /// The Secrets of the pod's namespace, as its service account sees them.
-struct SecretsApi {
+struct KubernetesSecretsApi {
     client: Client<HttpsConnector, Full<Bytes>>,
     url: String,
     token: String,
 }
 
-struct ApiResponse {
+struct KubernetesResponse {
     status: StatusCode,
     body: Value,
 }
 
-impl SecretsApi {
-    fn of_this_pod() -> anyhow::Result<Self> {
+impl KubernetesSecretsApi {
+    fn in_cluster() -> anyhow::Result<Self> {
         let variable = |name| {
             std::env::var(name)
                 .with_context(|| format!("{name} is not set: this command runs in a pod"))
@@ -138,7 +138,7 @@ impl SecretsApi {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> anyhow::Result<ApiResponse> {
+    ) -> anyhow::Result<KubernetesResponse> {
         let content_type = if method == Method::PATCH {
             "application/merge-patch+json"
         } else {
@@ -154,7 +154,7 @@ impl SecretsApi {
             let (head, body) = self.client.request(request).await?.into_parts();
             let body =
                 serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
-            anyhow::Ok(ApiResponse {
+            anyhow::Ok(KubernetesResponse {
                 status: head.status,
                 body,
             })
@@ -166,7 +166,7 @@ impl SecretsApi {
     }
 }
 
-impl ApiResponse {
+impl KubernetesResponse {
     fn into_body(self) -> anyhow::Result<Value> {
         if !self.status.is_success() {
             let message = self.body["message"].as_str().unwrap_or_default();
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn only_missing_keys_are_written_and_only_to_the_version_that_was_read() {
-        let command = KubernetesSecret {
+        let command = KubernetesSecretArgs {
             name: "gateway".into(),
             keys: vec!["a".into(), "b".into()],
         };

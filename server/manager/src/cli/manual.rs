@@ -7,33 +7,33 @@ use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use krakend_cli::output::print_line;
 
-use super::Arguments;
+use super::CliArguments;
 
 const NAME: &str = "krakend-cluster-manager";
 
 /// `completion SHELL`
-pub fn completion(shell: Shell) -> anyhow::Result<()> {
+pub fn print_completion(shell: Shell) -> anyhow::Result<()> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), NAME, &mut script);
+    clap_complete::generate(shell, &mut CliArguments::command(), NAME, &mut script);
     print_line(String::from_utf8_lossy(&script).trim_end()).map(drop)
 }
 
 /// `man DIR`: one page for the program and one for each command.
-pub fn pages(directory: &Path) -> anyhow::Result<()> {
+pub fn write_pages(directory: &Path) -> anyhow::Result<()> {
     if krakend_settings::is_stdio(directory) {
         bail!("there is a page for each command: name a directory for them");
     }
     std::fs::create_dir_all(directory)
         .with_context(|| format!("making {}", directory.display()))?;
-    let mut definition = Arguments::command();
+    let mut definition = CliArguments::command();
     definition.build();
     let mut written = Vec::new();
-    write(&definition, NAME, directory, &mut written)?;
-    let done = format!("{} pages in {}", written.len(), directory.display());
-    print_line(&done).map(drop)
+    write_page_tree(&definition, NAME, directory, &mut written)?;
+    let summary = format!("{} pages in {}", written.len(), directory.display());
+    print_line(&summary).map(drop)
 }
 
-fn write(
+fn write_page_tree(
     command: &Command,
     name: &str,
     directory: &Path,
@@ -58,7 +58,7 @@ fn write(
     let commands = command.get_subcommands().filter(|it| !it.is_hide_set());
     for command in commands.filter(|it| it.get_name() != "help") {
         let name = format!("{name}-{}", command.get_name());
-        write(command, &name, directory, written)?;
+        write_page_tree(command, &name, directory, written)?;
     }
     Ok(())
 }
@@ -68,17 +68,21 @@ mod tests {
     use super::*;
 
     /// Every command by the words that call it.
-    fn commands(command: &Command, name: &str, found: &mut Vec<(String, Command)>) {
+    fn collect_commands(command: &Command, name: &str, found: &mut Vec<(String, Command)>) {
         found.push((name.to_owned(), command.clone()));
-        for part in command.get_subcommands() {
-            commands(part, &format!("{name} {}", part.get_name()), found);
+        for subcommand in command.get_subcommands() {
+            collect_commands(
+                subcommand,
+                &format!("{name} {}", subcommand.get_name()),
+                found,
+            );
         }
     }
 
     #[test]
     fn the_help_explains_every_argument_and_names_every_command() {
         let mut found = Vec::new();
-        commands(&Arguments::command(), NAME, &mut found);
+        collect_commands(&CliArguments::command(), NAME, &mut found);
         assert!(found.len() > 50, "{}", found.len());
         for (name, command) in found {
             for argument in command.get_arguments() {
@@ -88,8 +92,9 @@ mod tests {
             let about = command.get_about().map(ToString::to_string);
             let about = about.unwrap_or_default();
             assert!(!about.is_empty(), "{name} has no help");
-            let mut parts = command.get_subcommands().map(Command::get_name);
-            let missing = parts.find(|part| name != NAME && !about.contains(part));
+            let mut subcommands = command.get_subcommands().map(Command::get_name);
+            let missing =
+                subcommands.find(|subcommand| name != NAME && !about.contains(subcommand));
             assert_eq!(missing, None, "{name}: {about}");
         }
     }
@@ -97,7 +102,7 @@ mod tests {
     #[test]
     fn every_command_has_a_page_and_is_completed() {
         let dir = tempfile::tempdir().expect("a directory");
-        pages(dir.path()).expect("written");
+        write_pages(dir.path()).expect("written");
         for (page, text) in [
             (NAME, "EXIT CODES"),
             ("krakend-cluster-manager-nodes-drain", "traffic"),
@@ -109,7 +114,7 @@ mod tests {
         }
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), NAME, &mut script);
+            clap_complete::generate(shell, &mut CliArguments::command(), NAME, &mut script);
             let script = String::from_utf8(script).expect("text");
             assert!(script.contains("undrain"), "{shell}");
         }

@@ -1,11 +1,11 @@
 //! The program's command line: a manager's flags, the commands that work on its files and keys, and those of `krakend-cli`.
 
-mod alone;
+mod default_subcommand;
 #[cfg(test)]
-mod documented;
+mod handbook_tests;
 mod https_ca;
-mod issue;
 mod kubernetes_secret;
+mod license_tools;
 mod manual;
 mod offline;
 mod ownership;
@@ -20,8 +20,8 @@ use clap::{
 use krakend_cli::{ClientOptions, client::ApiClient, finish, license, output::EXIT_USAGE};
 use krakend_log::console;
 
-use crate::settings::Partial;
-use snapshot::Snapshot;
+use crate::settings::PartialSettings;
+use snapshot::SnapshotCommand;
 
 const EXAMPLES: &str = "Examples:
   krakend-cluster-manager                                      run a manager
@@ -39,7 +39,7 @@ Exit codes: 0 success (`status`: healthy); 1 error, or no manager reached; 2 usa
 /// 7001. With a command it asks a running manager.
 #[derive(Parser)]
 #[command(version, about, after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
-pub struct Arguments {
+pub struct CliArguments {
     /// File with the settings of the manager to run [default: /etc/krakend/cluster-manager.yml, which may be missing]
     #[arg(long, env = "KRAKEND_CM_SETTINGS", value_name = "FILE")]
     pub settings: Option<PathBuf>,
@@ -47,30 +47,30 @@ pub struct Arguments {
     #[arg(long)]
     pub check_settings: bool,
     #[command(flatten)]
-    pub settings_flags: Box<Partial>,
+    pub settings_flags: Box<PartialSettings>,
     #[command(flatten)]
     pub client: ClientOptions,
     #[command(subcommand)]
-    pub command: Option<Command>,
+    pub command: Option<CliCommand>,
 }
 
-impl Arguments {
+impl CliArguments {
     /// Reads the command line. Ends the process with a message when it is wrong.
     pub fn from_command_line() -> Self {
-        Self::read(std::env::args_os()).unwrap_or_else(|error| {
+        Self::parse_args(std::env::args_os()).unwrap_or_else(|error| {
             std::process::exit(console::print_usage(&error, EXIT_USAGE).into())
         })
     }
 
     /// A flag that starts a manager makes no sense with a command, and is refused rather than ignored. In the
     /// environment such a setting may stand: a container's commands have it, too.
-    fn read(line: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+    fn parse_args(line: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut definition = krakend_settings::without_empty_variables(Self::command());
         let line: Vec<_> = line.into_iter().collect();
         let matches = match definition.try_get_matches_from_mut(&line) {
             Ok(matches) => matches,
             Err(error) => {
-                let line = match alone::with_verb(&line, error.kind()) {
+                let line = match default_subcommand::append_to(&line, error.kind()) {
                     Some(line) => line,
                     None => return Err(error),
                 };
@@ -80,11 +80,11 @@ impl Arguments {
             }
         };
         if let Some(command) = matches.subcommand_name() {
-            let given = definition.get_arguments().find(|it| {
+            let server_flag = definition.get_arguments().find(|it| {
                 let id = it.get_id().as_str();
                 !it.is_global_set() && matches.value_source(id) == Some(ValueSource::CommandLine)
             });
-            if let Some(flag) = given.and_then(|it| it.get_long()) {
+            if let Some(flag) = server_flag.and_then(|it| it.get_long()) {
                 let text = format!(
                     "`--{flag}` is for starting a manager, and `{command}` talks to a running one: omit the flag or the command"
                 );
@@ -98,24 +98,24 @@ impl Arguments {
 }
 
 #[derive(Subcommand)]
-pub enum Command {
+pub enum CliCommand {
     #[command(flatten)]
     Online(krakend_cli::OperatorCommand),
     /// The licence: show, install, remove, verify; for issuers: issue, new-key
     #[command(subcommand)]
-    License(License),
+    License(LicenseCommand),
     /// Backups: save, inspect, restore
     #[command(subcommand)]
-    Snapshot(Snapshot),
+    Snapshot(SnapshotCommand),
     /// Make one manager a group of its own after most managers were lost for good
     ///
     /// To be run on that manager's machine, while the manager is stopped. `--dry-run` tells what would be kept and what lost: compare
     /// what it says on every machine that is left.
-    Recover(offline::Recover),
+    Recover(offline::RecoverArgs),
     /// Fetch the authority of `https: auto` from a manager that proves to have a join secret
-    HttpsCa(https_ca::HttpsCa),
+    HttpsCa(https_ca::HttpsCaArgs),
     /// In a pod: create a Kubernetes Secret with random values, or add the keys that it lacks
-    KubernetesSecret(kubernetes_secret::KubernetesSecret),
+    KubernetesSecret(kubernetes_secret::KubernetesSecretArgs),
     /// Print the completion script of a shell, for example `completion bash > /etc/bash_completion.d/krakend-cm`
     Completion {
         /// Shell that the script is for
@@ -130,19 +130,19 @@ pub enum Command {
 }
 
 #[derive(Subcommand)]
-pub enum License {
+pub enum LicenseCommand {
     /// Issue a licence, with the issuer's key file; needs no running manager
-    Issue(issue::Issue),
+    Issue(license_tools::IssueLicenseArgs),
     /// Create an issuer's key file and print the line that managers verify with; needs no running manager
-    NewKey(issue::NewKey),
+    NewKey(license_tools::NewIssuerKeyArgs),
     /// Verify a licence: with --key-file or --secret-file here, or else by asking a manager whether it would accept it
-    Verify(issue::Verify),
+    Verify(license_tools::VerifyLicenseArgs),
     #[command(flatten)]
     Installed(license::InstalledLicenseCommand),
 }
 
 /// Runs one command and ends as [`EXIT_CODES`] says, with the reason on standard error.
-pub fn run(command: Command, options: &ClientOptions) -> ExitCode {
+pub fn run(command: CliCommand, options: &ClientOptions) -> ExitCode {
     let output = options.output;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -153,30 +153,36 @@ pub fn run(command: Command, options: &ClientOptions) -> ExitCode {
     }
 }
 
-async fn run_async(command: Command, options: &ClientOptions) -> anyhow::Result<()> {
+async fn run_async(command: CliCommand, options: &ClientOptions) -> anyhow::Result<()> {
     let output = options.output;
     let client = || ApiClient::new(options);
     match command {
-        Command::Online(command) => krakend_cli::run(command, options, file_errors).await,
-        Command::License(License::Issue(issue)) => issue.run(),
-        Command::License(License::NewKey(new_key)) => new_key.run(),
-        Command::License(License::Verify(verify)) if verify.is_offline() => verify.run(output),
-        Command::License(License::Verify(verify)) => {
+        CliCommand::Online(command) => krakend_cli::run(command, options, file_errors).await,
+        CliCommand::License(LicenseCommand::Issue(issue)) => issue.run(),
+        CliCommand::License(LicenseCommand::NewKey(new_key)) => new_key.run(),
+        CliCommand::License(LicenseCommand::Verify(verify)) if verify.is_offline() => {
+            verify.run(output)
+        }
+        CliCommand::License(LicenseCommand::Verify(verify)) => {
             license::verify(&client()?, &verify.file, output).await
         }
-        Command::License(License::Installed(command)) => command.run(&client()?, output).await,
-        Command::Snapshot(Snapshot::Save { file, force, stale }) => {
+        CliCommand::License(LicenseCommand::Installed(command)) => {
+            command.run(&client()?, output).await
+        }
+        CliCommand::Snapshot(SnapshotCommand::Save { file, force, stale }) => {
             snapshot::save(&client()?, (&file, force, stale), output).await
         }
-        Command::Snapshot(Snapshot::Inspect { file }) => snapshot::inspect(&file, output),
-        Command::Snapshot(Snapshot::Restore { file, place, epoch }) => {
-            snapshot::restore((&file, epoch), &place, output).await
-        }
-        Command::Recover(recover) => recover.run(output).await,
-        Command::HttpsCa(command) => command.run().await,
-        Command::KubernetesSecret(command) => command.run(output).await,
-        Command::Completion { shell } => manual::completion(shell),
-        Command::Man { directory } => manual::pages(&directory),
+        CliCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file, output),
+        CliCommand::Snapshot(SnapshotCommand::Restore {
+            file,
+            place: location,
+            epoch,
+        }) => snapshot::restore((&file, epoch), &location, output).await,
+        CliCommand::Recover(recover) => recover.run(output).await,
+        CliCommand::HttpsCa(command) => command.run().await,
+        CliCommand::KubernetesSecret(command) => command.run(output).await,
+        CliCommand::Completion { shell } => manual::print_completion(shell),
+        CliCommand::Man { directory } => manual::write_pages(&directory),
     }
 }
 
@@ -191,13 +197,13 @@ fn file_errors(document: &[u8], read: &dyn Fn(&str) -> std::io::Result<Vec<u8>>)
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<Arguments, clap::Error> {
-        Arguments::read(line.split(' ').map(OsString::from))
+    fn parse(line: &str) -> Result<CliArguments, clap::Error> {
+        CliArguments::parse_args(line.split(' ').map(OsString::from))
     }
 
     #[test]
     fn the_command_line_is_well_formed() {
-        Arguments::command().debug_assert();
+        CliArguments::command().debug_assert();
     }
 
     #[test]
@@ -206,19 +212,19 @@ mod tests {
             "m --server http://a:1 --output json status",
             "m status --server http://a:1 --output json",
         ] {
-            let arguments = read(line).expect("taken");
+            let arguments = parse(line).expect("taken");
             assert_eq!(arguments.client.server, ["http://a:1"]);
             assert!(arguments.client.output == krakend_cli::OutputFormat::Json);
             let flags = arguments.client.flags;
             assert!(flags.server && !flags.profile, "{line}");
         }
-        let error = read("m --data-dir /d status").err().expect("refused");
+        let error = parse("m --data-dir /d status").err().expect("refused");
         assert!(error.to_string().contains("`--data-dir` is for starting"));
-        assert!(read("m --data-dir /d").is_ok());
+        assert!(parse("m --data-dir /d").is_ok());
     }
 
     #[test]
-    fn what_shows_a_state_is_watched_and_what_happens_is_followed() {
+    fn status_commands_accept_watch_and_log_commands_accept_follow() {
         for command in [
             "managers",
             "managers list",
@@ -234,46 +240,49 @@ mod tests {
             "clock status",
             "feature-level status",
         ] {
-            assert!(read(&format!("m {command} --watch=5")).is_ok(), "{command}");
+            assert!(
+                parse(&format!("m {command} --watch=5")).is_ok(),
+                "{command}"
+            );
         }
         for command in ["events", "audit list", "log", "nodes log n"] {
-            assert!(read(&format!("m {command} --follow")).is_ok(), "{command}");
+            assert!(parse(&format!("m {command} --follow")).is_ok(), "{command}");
         }
-        assert!(read("m events --follow --watch").is_err(), "both");
+        assert!(parse("m events --follow --watch").is_err(), "both");
     }
 
     /// Command boxes of the dashboard's pages, as people copy them.
-    fn shown(dir: &std::path::Path, out: &mut Vec<String>) {
+    fn collect_dashboard_commands(dir: &std::path::Path, out: &mut Vec<String>) {
         for entry in std::fs::read_dir(dir).expect("the pages") {
             let path = entry.expect("a file").path();
             if path.is_dir() {
-                shown(&path, out);
+                collect_dashboard_commands(&path, out);
                 continue;
             }
             let text = std::fs::read_to_string(&path).expect("text");
-            let begins = text.match_indices("\"krakend-cluster-manager ");
-            out.extend(begins.filter_map(|(at, _)| {
-                let line = text[at + 1..].split('"').next()?;
+            let starts = text.match_indices("\"krakend-cluster-manager ");
+            out.extend(starts.filter_map(|(index, _)| {
+                let line = text[index + 1..].split('"').next()?;
                 Some(line.to_owned())
             }));
         }
     }
 
     #[test]
-    fn every_command_that_the_dashboard_shows_is_one() {
+    fn every_command_that_the_dashboard_shows_parses() {
         let pages = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../web/src/pages");
         let mut commands = Vec::new();
-        shown(&pages, &mut commands);
+        collect_dashboard_commands(&pages, &mut commands);
         assert!(commands.len() >= 3, "{commands:?}");
         for command in commands {
             // What stands in quotes is one word.
             let quoted = command.split('\'').enumerate();
-            let words = quoted.map(|(at, part)| match at % 2 {
+            let words = quoted.map(|(index, part)| match index % 2 {
                 0 => part.to_owned(),
                 _ => part.replace(' ', "_"),
             });
             let line = words.collect::<String>();
-            if let Err(error) = read(&line) {
+            if let Err(error) = parse(&line) {
                 panic!("{command}: {error}");
             }
         }

@@ -12,11 +12,11 @@ use uuid::Uuid;
 use super::user;
 use crate::{
     clock,
-    settings::{Partial, Settings},
+    settings::{ManagerConfig, PartialSettings},
 };
 
 /// Said after a restore or a recovery.
-const LEFT_TO_DO: [&str; 4] = [
+const NEXT_STEPS: [&str; 4] = [
     "Next steps:",
     "  1. Start this manager, with the same group secret as before.",
     "  2. Move the data directories of all other managers away, keeping the group secret, and start them: they join it empty.",
@@ -25,7 +25,7 @@ const LEFT_TO_DO: [&str; 4] = [
 
 /// Which manager's directory is meant.
 #[derive(clap::Args, Clone)]
-pub struct Place {
+pub struct DataDirArgs {
     /// The manager's data directory [default: what its settings say]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
@@ -34,15 +34,15 @@ pub struct Place {
     pub settings: Option<PathBuf>,
 }
 
-impl Place {
+impl DataDirArgs {
     /// The manager's settings, with this directory.
-    pub fn settings(&self) -> anyhow::Result<Settings> {
-        let flags = Partial {
+    pub fn settings(&self) -> anyhow::Result<ManagerConfig> {
+        let flags = PartialSettings {
             data_dir: self.data_dir.clone(),
-            ..Partial::default()
+            ..PartialSettings::default()
         };
         krakend_proto::private_files::set_umask();
-        Ok(Settings::load(
+        Ok(ManagerConfig::load(
             flags,
             krakend_settings::variables(),
             self.settings.as_deref(),
@@ -52,9 +52,9 @@ impl Place {
 
 /// Makes one manager a group of its own after the quorum was lost for good. The manager must not run.
 #[derive(clap::Args)]
-pub struct Recover {
+pub struct RecoverArgs {
     #[command(flatten)]
-    pub place: Place,
+    pub place: DataDirArgs,
     /// Show what would happen, and change nothing
     #[arg(long)]
     pub dry_run: bool,
@@ -63,32 +63,32 @@ pub struct Recover {
     pub group_id: Option<String>,
 }
 
-impl Recover {
+impl RecoverArgs {
     pub async fn run(&self, output: OutputFormat) -> anyhow::Result<()> {
         let settings = self.place.settings()?;
         let survey = krakend_raft::inspect_data_dir(&settings.data_dir).await?;
         if self.dry_run {
             return output.print(&as_json(&survey), |_| {
-                format!("{}\n\nNothing was changed.", plan(&survey))
+                format!("{}\n\nNothing was changed.", format_plan(&survey))
             });
         }
-        print_stderr!("{}", plan(&survey));
+        print_stderr!("{}", format_plan(&survey));
         let group_id = match &self.group_id {
             Some(given) => given.clone(),
-            None => ask()?,
+            None => prompt_for_group_id()?,
         };
         let group_id: Uuid = group_id
             .trim()
             .parse()
             .with_context(|| format!("{group_id:?} is not a group id; nothing was changed"))?;
-        let (dir, by) = (&settings.data_dir, user::name());
-        let recover = krakend_raft::recover(dir, group_id, &by, clock::now_ms());
-        let founded = super::ownership::keeping_owner(dir, recover).await??;
-        tell("recovered", &founded, &settings, output)
+        let (dir, author) = (&settings.data_dir, user::name());
+        let recover = krakend_raft::recover(dir, group_id, &author, clock::now_ms());
+        let new_group = super::ownership::preserving_owner(dir, recover).await??;
+        print_result("recovered", &new_group, &settings, output)
     }
 }
 
-fn ask() -> anyhow::Result<String> {
+fn prompt_for_group_id() -> anyhow::Result<String> {
     let input = std::io::stdin();
     if !input.is_terminal() {
         bail!("nothing was changed: repeat it with --group-id ID, or from a terminal");
@@ -99,7 +99,7 @@ fn ask() -> anyhow::Result<String> {
     Ok(line)
 }
 
-fn plan(survey: &DataDirReport) -> String {
+fn format_plan(survey: &DataDirReport) -> String {
     let state = &survey.state;
     let committed = match survey.committed_index {
         Some(index) => format!("known committed up to {index}"),
@@ -171,38 +171,38 @@ fn as_json(survey: &DataDirReport) -> serde_json::Value {
 }
 
 /// Says what was done, and what is left to do.
-pub fn tell(
-    done: &str,
-    founded: &NewGroup,
-    settings: &Settings,
+pub fn print_result(
+    action: &str,
+    new_group: &NewGroup,
+    settings: &ManagerConfig,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
     if output != OutputFormat::Table {
         let value = json!({
             "data_dir": settings.data_dir.display().to_string(),
-            "group_id": founded.group_id,
-            "former_group_id": founded.former_group_id,
-            "epoch": founded.epoch,
-            "index": founded.index,
-            "manager_id": founded.manager_id,
-            "archive": founded.archive.as_ref().map(|path| path.display().to_string()),
+            "group_id": new_group.group_id,
+            "former_group_id": new_group.former_group_id,
+            "epoch": new_group.epoch,
+            "index": new_group.index,
+            "manager_id": new_group.manager_id,
+            "archive": new_group.archive.as_ref().map(|path| path.display().to_string()),
             "changed": true,
         });
         return output.print(&value, |_| String::new());
     }
     let mut lines = vec![format!(
-        "{done} into {}: group {}, epoch {} (before: group {})",
+        "{action} into {}: group {}, epoch {} (before: group {})",
         settings.data_dir.display(),
-        founded.group_id,
-        founded.epoch,
-        founded.former_group_id
+        new_group.group_id,
+        new_group.epoch,
+        new_group.former_group_id
     )];
-    if let Some(archive) = &founded.archive {
+    if let Some(archive) = &new_group.archive {
         lines.push(format!(
             "The former content is kept in {}; remove it when all is well.",
             archive.display()
         ));
     }
-    lines.extend(LEFT_TO_DO.map(str::to_owned));
+    lines.extend(NEXT_STEPS.map(str::to_owned));
     print_line(&lines.join("\n")).map(drop)
 }

@@ -6,23 +6,28 @@ use std::path::Path;
 use anyhow::Context;
 
 /// Runs `replace`, and gives everything in `dir` to the user who owned it before.
-pub async fn keeping_owner<T>(dir: &Path, replace: impl Future<Output = T>) -> anyhow::Result<T> {
+pub async fn preserving_owner<T>(
+    dir: &Path,
+    replace: impl Future<Output = T>,
+) -> anyhow::Result<T> {
     let owner = std::fs::metadata(dir).ok().map(|it| (it.uid(), it.gid()));
     let result = replace.await;
     let is_root = rustix::process::geteuid().is_root();
     if let Some((user, group)) = owner.filter(|it| is_root && it.0 != 0) {
-        let given = dir.canonicalize().and_then(|it| give(&it, user, group));
-        given.with_context(|| format!("giving {} back to user {user}", dir.display()))?;
+        let chown_result = dir
+            .canonicalize()
+            .and_then(|it| chown_recursive(&it, user, group));
+        chown_result.with_context(|| format!("giving {} back to user {user}", dir.display()))?;
     }
     Ok(result)
 }
 
 /// Follows no link: the directory's owner could have put one there.
-fn give(path: &Path, user: u32, group: u32) -> std::io::Result<()> {
+fn chown_recursive(path: &Path, user: u32, group: u32) -> std::io::Result<()> {
     let metadata = std::fs::symlink_metadata(path)?;
     if metadata.is_dir() {
         for entry in std::fs::read_dir(path)? {
-            give(&entry?.path(), user, group)?;
+            chown_recursive(&entry?.path(), user, group)?;
         }
     } else if metadata.nlink() > 1 {
         return Ok(());
@@ -41,7 +46,7 @@ mod tests {
         let _ = lchown(dir.path(), Some(12_345), None);
         let (inner, file) = (dir.path().join("log"), dir.path().join("log/lock"));
         let write = async { std::fs::create_dir(&inner).and_then(|()| std::fs::write(&file, "")) };
-        keeping_owner(dir.path(), write)
+        preserving_owner(dir.path(), write)
             .await
             .expect("given")
             .expect("written");

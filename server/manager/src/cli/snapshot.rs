@@ -26,12 +26,12 @@ use super::{offline, user};
 use crate::clock;
 
 /// Writing a large state takes a manager a while before its first byte.
-const HEAD_WITHIN: Duration = Duration::from_secs(300);
-const PIECE_WITHIN: Duration = Duration::from_secs(60);
-const NOT_KEPT: &str = "the download was discarded";
+const RESPONSE_HEADER_TIMEOUT: Duration = Duration::from_secs(300);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+const DISCARDED_MESSAGE: &str = "the download was discarded";
 
 #[derive(Subcommand)]
-pub enum Snapshot {
+pub enum SnapshotCommand {
     /// Save everything that the group keeps to a file (admin only)
     Save {
         /// File to write; `-` writes to standard output
@@ -53,7 +53,7 @@ pub enum Snapshot {
         /// The backup; `-` reads standard input
         file: PathBuf,
         #[command(flatten)]
-        place: offline::Place,
+        place: offline::DataDirArgs,
         /// The new group's epoch: nodes obey it only if it is higher than any that they have seen [default: the backup's plus one]
         #[arg(long)]
         epoch: Option<u64>,
@@ -68,54 +68,54 @@ pub async fn save(
 ) -> anyhow::Result<()> {
     // Before anything is asked for: a name that is taken should cost nothing.
     if krakend_settings::is_stdio(file) {
-        let mut held = StdioTempFile::for_stdout("a backup")?;
-        fetch(client, stale, held.file()).await?;
-        let (meta, written) = verify_backup(&held.path()).context(NOT_KEPT)?;
-        held.copy_to_stdout()?;
-        print_stderr!("{}", saved(&meta, &written, "saved", output)?);
+        let mut temp_file = StdioTempFile::for_stdout("a backup")?;
+        fetch(client, stale, temp_file.file()).await?;
+        let (meta, written) = verify_backup(&temp_file.path()).context(DISCARDED_MESSAGE)?;
+        temp_file.copy_to_stdout()?;
+        print_stderr!("{}", format_saved(&meta, &written, "saved", output)?);
         return Ok(());
     }
     let mut target = BackupFile::create(file, force)?;
     fetch(client, stale, &mut target).await?;
     // Read back and verified before it gets its name.
-    let (meta, written) = verify_backup(target.path()).context(NOT_KEPT)?;
+    let (meta, written) = verify_backup(target.path()).context(DISCARDED_MESSAGE)?;
     target.publish(force)?;
     let name = file.display().to_string();
-    print_line(&saved(&meta, &written, &name, output)?).map(drop)
+    print_line(&format_saved(&meta, &written, &name, output)?).map(drop)
 }
 
-async fn fetch(client: &ApiClient, stale: bool, to: &mut impl Write) -> anyhow::Result<()> {
+async fn fetch(client: &ApiClient, stale: bool, writer: &mut impl Write) -> anyhow::Result<()> {
     let path = match stale {
         true => "/v1/snapshot?consistency=stale",
         false => "/v1/snapshot",
     };
-    let ask = ApiRequest {
+    let request = ApiRequest {
         path: path.into(),
-        timeout: HEAD_WITHIN,
+        timeout: RESPONSE_HEADER_TIMEOUT,
         ..ApiRequest::default()
     };
-    let answer = client.open_stream(&ask).await?;
-    let mut body = answer.into_body();
-    while let Some(piece) = tokio::time::timeout(PIECE_WITHIN, body.frame())
+    let response = client.open_stream(&request).await?;
+    let mut body = response.into_body();
+    while let Some(chunk) = tokio::time::timeout(CHUNK_TIMEOUT, body.frame())
         .await
         .context("the download stalled; the backup was discarded")?
     {
-        let piece = piece.context("the connection closed early; the backup was discarded")?;
-        if let Some(bytes) = piece.data_ref() {
-            to.write_all(bytes).context("writing the backup")?;
+        let chunk = chunk.context("the connection closed early; the backup was discarded")?;
+        if let Some(bytes) = chunk.data_ref() {
+            writer.write_all(bytes).context("writing the backup")?;
         }
     }
     Ok(())
 }
 
-fn saved(
+fn format_saved(
     meta: &BackupMeta,
     written: &WrittenBackup,
     name: &str,
     output: OutputFormat,
 ) -> anyhow::Result<String> {
     let (bytes, index) = (written.bytes, meta.index);
-    output.render(&head(meta, name, bytes, written.sha256), |_| {
+    output.render(&metadata_json(meta, name, bytes, written.sha256), |_| {
         let (group, epoch) = (meta.group_id, meta.epoch);
         format!("{name}: {bytes} bytes, group {group}, epoch {epoch}, index {index}")
     })
@@ -123,18 +123,18 @@ fn saved(
 
 /// Verifies a backup and prints what is in it.
 pub fn inspect(file: &Path, output: OutputFormat) -> anyhow::Result<()> {
-    show(&read(file)?, file, output)
+    print_contents(&read(file)?, file, output)
 }
 
 fn read(file: &Path) -> anyhow::Result<BackupContents> {
     if !krakend_settings::is_stdio(file) {
         return Ok(read_backup(file)?);
     }
-    let held = StdioTempFile::from_stdin()?;
-    read_backup(&held.path()).map_err(|error| held.replace_path_in(&error))
+    let temp_file = StdioTempFile::from_stdin()?;
+    read_backup(&temp_file.path()).map_err(|error| temp_file.replace_path_in(&error))
 }
 
-fn head(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
+fn metadata_json(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
     json!({
         "file": name,
         "bytes": bytes,
@@ -150,7 +150,11 @@ fn head(meta: &BackupMeta, name: &str, bytes: u64, sha256: [u8; 32]) -> Value {
     })
 }
 
-fn show(contents: &BackupContents, file: &Path, output: OutputFormat) -> anyhow::Result<()> {
+fn print_contents(
+    contents: &BackupContents,
+    file: &Path,
+    output: OutputFormat,
+) -> anyhow::Result<()> {
     let meta = &contents.meta;
     // The licence as it stood then: when the backup is used, time will tell.
     let license = contents.state.license_status(meta.time_ms);
@@ -164,7 +168,7 @@ fn show(contents: &BackupContents, file: &Path, output: OutputFormat) -> anyhow:
         })
         .collect();
     let name = file.display().to_string();
-    let mut value = head(meta, &name, contents.bytes, contents.sha256);
+    let mut value = metadata_json(meta, &name, contents.bytes, contents.sha256);
     value["license_level"] = level.clone().into();
     value["max_nodes"] = license.limits.max_nodes.into();
     value["kinds"] = kinds.into();
@@ -207,22 +211,22 @@ fn backup_kinds(
 /// Restores a backup into an empty data directory.
 pub async fn restore(
     (file, epoch): (&Path, Option<u64>),
-    place: &offline::Place,
+    location: &offline::DataDirArgs,
     output: OutputFormat,
 ) -> anyhow::Result<()> {
-    let settings = place.settings()?;
+    let settings = location.settings()?;
     let has_variable = std::env::var_os("KRAKEND_CM_DATA_DIR").is_some_and(|it| !it.is_empty());
-    if place.data_dir.is_none() && place.settings.is_none() && !has_variable {
+    if location.data_dir.is_none() && location.settings.is_none() && !has_variable {
         bail!("name the data directory with --data-dir, or the manager's settings with --settings");
     }
     let contents = read(file)?;
-    let order = RestoreOptions {
+    let options = RestoreOptions {
         node: settings.manager_node(),
         epoch,
         user: user::name(),
         now_ms: clock::now_ms(),
     };
-    let restore = krakend_raft::restore(contents, file, &settings.data_dir, order);
-    let founded = super::ownership::keeping_owner(&settings.data_dir, restore).await??;
-    offline::tell("restored", &founded, &settings, output)
+    let restore = krakend_raft::restore(contents, file, &settings.data_dir, options);
+    let new_group = super::ownership::preserving_owner(&settings.data_dir, restore).await??;
+    offline::print_result("restored", &new_group, &settings, output)
 }

@@ -4,14 +4,14 @@
 pub fn name() -> String {
     let id = rustix::process::getuid().as_raw();
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let user = named(id, &users);
+    let user = lookup_name(id, &users);
     match std::env::var("SUDO_USER") {
         Ok(caller) if !caller.is_empty() && caller != user => format!("{caller} as {user}"),
         _ => user,
     }
 }
 
-fn named(id: u32, users: &str) -> String {
+fn lookup_name(id: u32, users: &str) -> String {
     let found = users.lines().find_map(|line| {
         let mut fields = line.split(':');
         let (name, number) = (fields.next()?, fields.nth(1)?);
@@ -27,8 +27,8 @@ mod tests {
     #[test]
     fn a_user_has_the_name_that_the_machine_knows_or_a_number() {
         let users = "root:x:0:0:root:/root:/bin/sh\n\n+\nann:x:1000:7:Ann:/home/ann:/bin/sh\n";
-        assert_eq!(named(0, users), "root");
-        assert_eq!(named(1000, users), "ann");
-        assert_eq!(named(7, users), "user 7");
+        assert_eq!(lookup_name(0, users), "root");
+        assert_eq!(lookup_name(1000, users), "ann");
+        assert_eq!(lookup_name(7, users), "user 7");
     }
 }

@@ -16,14 +16,14 @@ const MIN_INTERVAL_MS: u64 = 1_000;
 /// One finished request.
 struct CheckResponse {
     name: String,
-    asked_ms: Millis,
+    requested_ms: Millis,
     outcome: CheckOutcome,
     text: String,
 }
 
 /// The results for the batch at work.
 #[derive(Default)]
-pub struct CheckRunner {
+pub struct ExternalCheckRunner {
     /// The checks that the results are of.
     checks: BTreeMap<String, ExternalCheck>,
     results: BTreeMap<String, CheckResult>,
@@ -31,7 +31,7 @@ pub struct CheckRunner {
     requests: JoinSet<CheckResponse>,
 }
 
-impl CheckRunner {
+impl ExternalCheckRunner {
     pub fn results(&self) -> &BTreeMap<String, CheckResult> {
         &self.results
     }
@@ -52,8 +52,12 @@ impl CheckRunner {
         self.checks.clone_from(checks);
         while let Some(Ok(it)) = self.requests.try_join_next() {
             self.in_flight.remove(&it.name);
-            let result =
-                CheckResult::after(self.results.get(&it.name), it.outcome, it.text, it.asked_ms);
+            let result = CheckResult::after(
+                self.results.get(&it.name),
+                it.outcome,
+                it.text,
+                it.requested_ms,
+            );
             self.results.insert(it.name, result);
         }
         let verify_ms = rollout.rules.verify_ms;
@@ -64,16 +68,16 @@ impl CheckRunner {
                 now >= last.requested_ms + interval_ms
                     || (last.requested_ms < window_end_ms && now >= window_end_ms)
             });
-            let context = is_due.then(|| CheckContext::of(name, rollout, now));
+            let context = is_due.then(|| CheckContext::new(name, rollout, now));
             if let Some(context) = context.filter(|it| !external_check::is_premature(check, it))
                 && self.in_flight.insert(name.clone())
             {
                 let (name, check) = (name.clone(), check.clone());
                 self.requests.spawn(async move {
-                    let (outcome, text) = external_check::ask(&check, &context).await;
+                    let (outcome, text) = external_check::run(&check, &context).await;
                     CheckResponse {
                         name,
-                        asked_ms: now,
+                        requested_ms: now,
                         outcome,
                         text,
                     }

@@ -9,16 +9,20 @@ use uuid::Uuid;
 use crate::clock;
 
 /// After so long a silence an election is over, and gossip has told of it.
-const SILENT_MS: u64 = 10_000;
+const LEADER_SILENCE_MS: u64 = 10_000;
 
 /// Who leads without this manager, and what to do; `None` while it hears a leader, or gossip knows of none that lives.
-pub fn left_out(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<String> {
-    let silent = view.leader.is_none() && view.staleness_ms >= SILENT_MS;
+pub fn left_out_reason(
+    group: &GroupHandle,
+    gossip: &GossipHandle,
+    view: &StateView,
+) -> Option<String> {
+    let silent = view.leader.is_none() && view.staleness_ms >= LEADER_SILENCE_MS;
     if !silent || view.state.meta().group_id.is_none() {
         return None;
     }
     let me = group.identity().manager_id;
-    let leader = living_leader(me, &gossip.hint().borrow(), &gossip.members())?;
+    let leader = live_leader(me, &gossip.hint().borrow(), &gossip.members())?;
     let known = group.status().members;
     let known = known.into_iter().find(|member| member.id == leader);
     let name = known.map_or_else(|| leader.to_string(), |member| member.node.name);
@@ -31,16 +35,17 @@ pub fn left_out(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) ->
 pub fn alarm(group: &GroupHandle, gossip: &GossipHandle, view: &StateView) -> Option<api::Alarm> {
     Some(api::Alarm {
         kind: "left-out".into(),
-        message: left_out(group, gossip, view)?,
+        message: left_out_reason(group, gossip, view)?,
         since: clock::rfc3339(clock::now_ms().saturating_sub(view.staleness_ms)),
         fleet: None,
     })
 }
 
-fn living_leader(me: Uuid, hint: &ClusterHint, members: &[GossipMember]) -> Option<Uuid> {
+fn live_leader(me: Uuid, hint: &ClusterHint, members: &[GossipMember]) -> Option<Uuid> {
     let leader = hint.leader.as_ref()?.id;
-    let lives = |member: &GossipMember| member.id == leader && member.state == MemberState::Alive;
-    (leader != me && members.iter().any(lives)).then_some(leader)
+    let is_alive =
+        |member: &GossipMember| member.id == leader && member.state == MemberState::Alive;
+    (leader != me && members.iter().any(is_alive)).then_some(leader)
 }
 
 #[cfg(test)]
@@ -68,9 +73,9 @@ mod tests {
         };
         let [alive, down] = [MemberState::Alive, MemberState::Down].map(member);
         let alive = [alive];
-        assert_eq!(living_leader(me, &hint(other), &alive), Some(other));
-        assert_eq!(living_leader(me, &hint(other), &[down]), None);
-        assert_eq!(living_leader(me, &hint(me), &alive), None);
-        assert_eq!(living_leader(me, &ClusterHint::default(), &alive), None);
+        assert_eq!(live_leader(me, &hint(other), &alive), Some(other));
+        assert_eq!(live_leader(me, &hint(other), &[down]), None);
+        assert_eq!(live_leader(me, &hint(me), &alive), None);
+        assert_eq!(live_leader(me, &ClusterHint::default(), &alive), None);
     }
 }

@@ -1,16 +1,16 @@
 //! The control loops: only the leader runs them, and all they do is propose.
 
+mod alarm_events;
 mod check_runner;
-mod clocks;
+mod clock_skew;
 mod left_out;
-mod members;
-mod observe;
+mod membership;
+mod node_observer;
 mod pruning;
-mod reach;
+mod reachability;
 mod rollouts;
 mod seeds;
 mod statefulset;
-mod troubles;
 
 use std::{
     sync::{
@@ -30,35 +30,35 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     clock,
-    nodes::Sessions,
-    propose::{PROPOSE_WITHIN, propose},
-    settings::Settings,
-    trust::{Held, Trust},
+    nodes::SessionRegistry,
+    propose::{PROPOSE_TIMEOUT, propose},
+    settings::ManagerConfig,
+    trust::{SecretKeys, TrustStore},
 };
-use members::Keeper;
-use observe::Observer;
-use pruning::Pruner;
-use seeds::Seeds;
+use membership::MembershipReconciler;
+use node_observer::NodeObserver;
+use pruning::VersionPruner;
+use seeds::GossipSeeder;
 
-pub use left_out::{alarm as left_out_alarm, left_out};
-pub use members::changed;
-pub use reach::stay_reachable;
+pub use alarm_events::record_alarm_events;
+pub use left_out::{alarm as left_out_alarm, left_out_reason};
+pub use membership::change_command;
+pub use reachability::stay_reachable;
 pub use rollouts::drive_rollouts;
 pub use statefulset::forming_advice;
-pub use troubles::report_troubles;
 
-const STEP: Duration = Duration::from_millis(250);
-const TICK: Duration = Duration::from_secs(60);
+const LOOP_INTERVAL: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_secs(60);
 /// After a write that a disk refused.
-const WRITE_AGAIN: Duration = Duration::from_secs(5);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// What the control loops work with.
-pub struct Control {
-    pub settings: Arc<Settings>,
+pub struct ControlLoopContext {
+    pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
     pub gossip: GossipHandle,
-    pub trust: Arc<Trust>,
-    pub sessions: Arc<Sessions>,
+    pub trust: Arc<TrustStore>,
+    pub sessions: Arc<SessionRegistry>,
     /// The SHA-256 of the first admin token, if the operator supplies it.
     pub admin_token: Option<krakend_domain::Digest>,
     /// Set once the admin token's file is there, or is not to be written any more.
@@ -67,7 +67,7 @@ pub struct Control {
 }
 
 /// Forms the group, then leads whenever this manager is the leader.
-pub async fn run(control: Arc<Control>) -> anyhow::Result<()> {
+pub async fn run(control: Arc<ControlLoopContext>) -> anyhow::Result<()> {
     let forming = control
         .group
         .form(&control.settings.peers, control.settings.bootstrap_expect);
@@ -76,20 +76,20 @@ pub async fn run(control: Arc<Control>) -> anyhow::Result<()> {
         never = statefulset::warn_while_forming(&control.group) => match never {},
         () = control.stop.cancelled() => return Ok(()),
     }
-    let registrar = tokio::spawn(register_until_known(control.clone()));
+    let registrar = tokio::spawn(register_with_retries(control.clone()));
     let mut leadership = control.group.leadership();
-    let mut seeds = Seeds::default();
-    let mut followed = None;
+    let mut seeds = GossipSeeder::default();
+    let mut last_logged = None;
     while !control.stop.is_cancelled() {
-        let now = *leadership.borrow_and_update();
-        if now.is_me {
-            let last_minutes = &control.sessions.last_minutes;
-            last_minutes.begin(control.settings.statistics_max_bytes);
-            lead(&control, now.term, &mut seeds).await;
-            last_minutes.end();
+        let current = *leadership.borrow_and_update();
+        if current.is_me {
+            let live_statistics = &control.sessions.live_statistics;
+            live_statistics.start(control.settings.statistics_max_bytes);
+            run_leader_term(&control, current.term, &mut seeds).await;
+            live_statistics.stop();
         } else {
-            seeds.look(&control);
-            tell_leader(&control, &now, &mut followed);
+            seeds.poll(&control);
+            log_leader_change(&control, &current, &mut last_logged);
         }
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { break },
@@ -102,31 +102,35 @@ pub async fn run(control: Arc<Control>) -> anyhow::Result<()> {
 }
 
 /// One line for each leader that this manager follows, so that one machine's log tells who led when.
-fn tell_leader(
-    control: &Control,
-    now: &LeadershipStatus,
-    followed: &mut Option<(uuid::Uuid, u64)>,
+fn log_leader_change(
+    control: &ControlLoopContext,
+    current: &LeadershipStatus,
+    last_logged: &mut Option<(uuid::Uuid, u64)>,
 ) {
     // After a start Raft names the leader of before, who may be gone: one that is heard counts.
-    let heard = control.group.stale().leader;
-    let newest = heard.map(|leader| (leader, now.term));
-    if heard.is_none() || heard != now.leader || newest == *followed {
+    let live_leader = control.group.stale().leader;
+    let newest = live_leader.map(|leader| (leader, current.term));
+    if live_leader.is_none() || live_leader != current.leader || newest == *last_logged {
         return;
     }
-    *followed = newest;
+    *last_logged = newest;
     let members = control.group.status().members;
-    if let Some(leader) = members.iter().find(|it| Some(it.id) == now.leader) {
-        tracing::info!("{} leads the group, term {}", leader.node.name, now.term);
+    if let Some(leader) = members.iter().find(|it| Some(it.id) == current.leader) {
+        tracing::info!(
+            "{} leads the group, term {}",
+            leader.node.name,
+            current.term
+        );
     }
 }
 
-async fn lead(control: &Arc<Control>, term: u64, seeds: &mut Seeds) {
+async fn run_leader_term(control: &Arc<ControlLoopContext>, term: u64, seeds: &mut GossipSeeder) {
     let me = control.group.identity().manager_id;
-    let mut founded = begin_term(control, term).await;
-    let mut observer = Observer::new(Instant::now());
-    let mut keeper = Keeper::default();
-    let mut pruner = Pruner::default();
-    let mut next_tick = Instant::now() + TICK;
+    let mut bootstrapped = begin_term(control, term).await;
+    let mut observer = NodeObserver::new(Instant::now());
+    let mut reconciler = MembershipReconciler::default();
+    let mut pruner = VersionPruner::default();
+    let mut next_tick = Instant::now() + TICK_INTERVAL;
     let mut leadership = control.group.leadership();
     let settings = LifeCycleSettings {
         grace_ms: control.settings.grace_ms,
@@ -134,85 +138,93 @@ async fn lead(control: &Arc<Control>, term: u64, seeds: &mut Seeds) {
         ..LifeCycleSettings::default()
     };
     loop {
-        let now = *leadership.borrow_and_update();
-        if !now.is_me || now.term != term || control.stop.is_cancelled() {
+        let current = *leadership.borrow_and_update();
+        if !current.is_me || current.term != term || control.stop.is_cancelled() {
             return;
         }
         let view = control.group.stale();
         if view.leader != Some(me) {
             // Cut off from its group it sees all nodes die. Once it is back, what it saw meanwhile says nothing about them.
-            observer = Observer::new(Instant::now());
+            observer = NodeObserver::new(Instant::now());
             tokio::select! {
                 _ = leadership.changed() => {}
-                () = tokio::time::sleep(STEP) => {}
+                () = tokio::time::sleep(LOOP_INTERVAL) => {}
                 () = control.stop.cancelled() => return,
             }
             continue;
         }
-        if founded || view.state.is_forming() {
-            founded = !raise_feature_level(control, founded).await;
+        if bootstrapped || view.state.is_forming() {
+            bootstrapped = !raise_feature_level(control, bootstrapped).await;
         }
         control
             .gossip
-            .set_hint(hint(control, &view.state, term, me));
-        seeds.look(control);
+            .set_hint(gossip_hint(control, &view.state, term, me));
+        seeds.poll(control);
         let observed = observer.observe(control, &view.state);
-        let now_ms = clock::decide_ms(&view.state);
-        let mut steps = plan_life_cycle(&view.state, &observed, now_ms, &settings);
+        let now_ms = clock::group_time_ms(&view.state);
+        let mut commands = plan_life_cycle(&view.state, &observed, now_ms, &settings);
         if view.state.has_unreported_license_change(now_ms) {
-            steps.push(Command::Tick);
+            commands.push(Command::Tick);
         }
-        steps.extend(clocks::reports(control, &view.state));
-        steps.extend(first_word(control, &view.state));
-        steps.extend(statistics_limit(control, &view.state));
-        steps.extend(pruner.due(&view.state, control.settings.keep_versions, Instant::now()));
-        for command in steps {
-            let until = Instant::now() + PROPOSE_WITHIN;
-            let Err(error) = control.group.propose_as_leader(term, command, until).await else {
+        commands.extend(clock_skew::reports(control, &view.state));
+        commands.extend(initial_secret_command(control, &view.state));
+        commands.extend(statistics_limit_command(control, &view.state));
+        commands.extend(pruner.due_commands(
+            &view.state,
+            control.settings.keep_versions,
+            Instant::now(),
+        ));
+        for command in commands {
+            let deadline = Instant::now() + PROPOSE_TIMEOUT;
+            let Err(error) = control
+                .group
+                .propose_as_leader(term, command, deadline)
+                .await
+            else {
                 continue;
             };
             tracing::debug!("a step was not taken: {error}");
             // The rest was decided by what may be no longer so.
-            let leads_no_more = matches!(
+            let lost_leadership = matches!(
                 error,
                 ProposeError::NoLeader
                     | ProposeError::NotBegun
                     | ProposeError::Indeterminate { .. }
             );
-            if leads_no_more {
+            if lost_leadership {
                 break;
             }
         }
-        keeper.step(control);
+        reconciler.step(control);
         if Instant::now() >= next_tick {
-            next_tick = Instant::now() + TICK;
+            next_tick = Instant::now() + TICK_INTERVAL;
             let _ = propose(&control.group, Command::Tick).await;
         }
         tokio::select! {
             _ = leadership.changed() => {}
-            () = tokio::time::sleep(STEP) => {}
+            () = tokio::time::sleep(LOOP_INTERVAL) => {}
             () = control.stop.cancelled() => return,
         }
     }
 }
 
 /// Whether this manager has just founded the group.
-async fn begin_term(control: &Control, term: u64) -> bool {
+async fn begin_term(control: &ControlLoopContext, term: u64) -> bool {
     let me = control.group.identity();
-    let mut founded = false;
+    let mut bootstrapped = false;
     if control.group.stale().state.meta().group_id.is_none() {
         let group_id = control.group.group_id().unwrap_or_default();
         let mut token = first_token(control.trust.ring().in_use(), group_id);
         token.sha256 = control.admin_token.unwrap_or(token.sha256);
-        let first = Command::Bootstrap {
+        let bootstrap = Command::Bootstrap {
             group_id,
             first_token: token,
         };
-        match propose(&control.group, first).await {
+        match propose(&control.group, bootstrap).await {
             Ok(_) => {
-                founded = true;
+                bootstrapped = true;
                 // So that the first leader has a name in the event trail.
-                let _ = propose(&control.group, register(control)).await;
+                let _ = propose(&control.group, register_command(control)).await;
             }
             Err(error) => tracing::debug!("the group's first entry was not written: {error}"),
         }
@@ -226,18 +238,18 @@ async fn begin_term(control: &Control, term: u64) -> bool {
         Ok(_) => tracing::info!("{} leads the group, term {term}", control.settings.name),
         Err(error) => tracing::warn!("the new term {term} could not be written: {error}"),
     }
-    let _ = propose(&control.group, register(control)).await;
-    founded
+    let _ = propose(&control.group, register_command(control)).await;
+    bootstrapped
 }
 
 /// Ends the forming. A group that was founded a moment ago has no older managers to go back to, so it begins with everything that
 /// it can; any other goes on with what every release knows. True when it is done.
-async fn raise_feature_level(control: &Control, founded: bool) -> bool {
+async fn raise_feature_level(control: &ControlLoopContext, bootstrapped: bool) -> bool {
     let raise = |level| {
         let by = control.settings.name.clone();
         propose(&control.group, Command::RaiseFeatureLevel { level, by })
     };
-    if founded && raise(supported_level()).await.is_ok() {
+    if bootstrapped && raise(supported_level()).await.is_ok() {
         return true;
     }
     // Refused as long as a voter has not answered. For the first release's level nobody is waited for.
@@ -246,11 +258,11 @@ async fn raise_feature_level(control: &Control, founded: bool) -> bool {
     {
         tracing::debug!("the group is not raised to its first level, trying again: {error}");
     }
-    !founded
+    !bootstrapped
 }
 
-fn first_token(held: &Held, group_id: uuid::Uuid) -> TokenRecord {
-    let text = held.first_token_text(group_id);
+fn first_token(keys: &SecretKeys, group_id: uuid::Uuid) -> TokenRecord {
+    let text = keys.first_token_text(group_id);
     TokenRecord {
         id: group_id,
         name: "admin".into(),
@@ -262,25 +274,31 @@ fn first_token(held: &Held, group_id: uuid::Uuid) -> TokenRecord {
 }
 
 /// A group says which secret it uses, so that one that is added is not taken for it.
-fn first_word(control: &Control, state: &krakend_domain::ClusterState) -> Option<Command> {
-    let unsaid = state.secret().in_use.is_none() && state.meta().group_id.is_some();
-    unsaid.then(|| Command::UseSecret {
+fn initial_secret_command(
+    control: &ControlLoopContext,
+    state: &krakend_domain::ClusterState,
+) -> Option<Command> {
+    let is_unset = state.secret().in_use.is_none() && state.meta().group_id.is_some();
+    is_unset.then(|| Command::UseSecret {
         id: control.trust.ring().in_use().id,
         by: control.settings.name.clone(),
     })
 }
 
 /// The room for statistics is in the state, because every manager has to drop the same windows. The leader's settings hold.
-fn statistics_limit(control: &Control, state: &krakend_domain::ClusterState) -> Option<Command> {
+fn statistics_limit_command(
+    control: &ControlLoopContext,
+    state: &krakend_domain::ClusterState,
+) -> Option<Command> {
     let max_bytes = control.settings.statistics_max_bytes;
-    let is_known = state.series_meta().max_bytes == max_bytes;
-    (!is_known).then(|| Command::SetStatisticsLimit {
+    let is_current = state.series_meta().max_bytes == max_bytes;
+    (!is_current).then(|| Command::SetStatisticsLimit {
         max_bytes,
         by: control.settings.name.clone(),
     })
 }
 
-fn register(control: &Control) -> Command {
+fn register_command(control: &ControlLoopContext) -> Command {
     let me = control.settings.manager_node();
     Command::RegisterManager(ManagerRecord {
         id: control.group.identity().manager_id,
@@ -293,60 +311,60 @@ fn register(control: &Control) -> Command {
 }
 
 /// After each start, until it is in the state; and the admin token's file once the group has begun.
-async fn register_until_known(control: Arc<Control>) {
-    let mut is_known = false;
+async fn register_with_retries(control: Arc<ControlLoopContext>) {
+    let mut is_registered = false;
     loop {
         let view = control.group.stale();
-        let begun = view.state.meta().group_id.is_some();
+        let is_formed = view.state.meta().group_id.is_some();
         let has_token = &control.has_admin_token;
-        let mut pause = Duration::from_millis(200);
-        if begun && !has_token.load(Ordering::Relaxed) {
+        let mut delay = Duration::from_millis(200);
+        if is_formed && !has_token.load(Ordering::Relaxed) {
             match write_admin_token(&control, &view.state) {
                 Ok(()) => has_token.store(true, Ordering::Relaxed),
                 Err(error) => {
                     tracing::error!("cannot write the admin token, retrying: {error}");
-                    pause = WRITE_AGAIN;
+                    delay = WRITE_RETRY_DELAY;
                 }
             }
         }
         // One that was removed hears no leader, but would find one to tell that it is there.
-        if begun && !is_known && view.leader.is_some() {
-            match propose(&control.group, register(&control)).await {
-                Ok(_) => is_known = true,
+        if is_formed && !is_registered && view.leader.is_some() {
+            match propose(&control.group, register_command(&control)).await {
+                Ok(_) => is_registered = true,
                 Err(error) => tracing::debug!("not registered, trying again: {error}"),
             }
         }
-        if is_known && has_token.load(Ordering::Relaxed) {
+        if is_registered && has_token.load(Ordering::Relaxed) {
             return;
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
     }
 }
 
 /// Written once: a token that was revoked or moved away does not come back by a restart.
 fn write_admin_token(
-    control: &Control,
+    control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
 ) -> Result<(), krakend_storage::FileError> {
     let path = control.settings.data_dir.join("admin-token");
     // Its id is that of the first group: after a restore or a recovery the group has another.
     let ring = control.trust.ring();
-    let first = state.tokens().find_map(|token| {
-        let held = ring
+    let token_text = state.tokens().find_map(|token| {
+        let keys = ring
             .all()
-            .find(|held| *token == first_token(held, token.id));
-        held.map(|held| held.first_token_text(token.id))
+            .find(|keys| *token == first_token(keys, token.id));
+        keys.map(|keys| keys.first_token_text(token.id))
     });
-    let Some(first) = first.filter(|_| !path.exists()) else {
+    let Some(token_text) = token_text.filter(|_| !path.exists()) else {
         return Ok(());
     };
-    krakend_storage::write_atomic(&path, format!("{first}\n").as_bytes())?;
+    krakend_storage::write_atomic(&path, format!("{token_text}\n").as_bytes())?;
     tracing::info!("the admin token is in {}", path.display());
     Ok(())
 }
 
-fn hint(
-    control: &Control,
+fn gossip_hint(
+    control: &ControlLoopContext,
     state: &krakend_domain::ClusterState,
     term: u64,
     me: uuid::Uuid,

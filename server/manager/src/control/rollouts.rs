@@ -13,111 +13,122 @@ use krakend_domain::{
 };
 use tokio::task::JoinSet;
 
-use super::check_runner::CheckRunner;
+use super::check_runner::ExternalCheckRunner;
 use crate::{
     clock,
-    nodes::{NodePort, prepare},
-    propose::PROPOSE_WITHIN,
+    nodes::{NodeServiceContext, prepare},
+    propose::PROPOSE_TIMEOUT,
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const ACTIVE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// While no rollout needs the leader.
-const REST: Duration = Duration::from_secs(2);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Nodes that fetch and check a version at the same time.
-const PREPARING_AT_ONCE: usize = 64;
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const MAX_CONCURRENT_PREPARES: usize = 64;
+const PREPARE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Compares the documents of the serving version and the new one.
-pub type ReadImpact = fn(&VersionRecord, &VersionRecord, RolloutChange) -> ChangeImpact;
+pub type ChangeImpactFn = fn(&VersionRecord, &VersionRecord, RolloutChange) -> ChangeImpact;
 
 /// Runs until the manager stops.
-pub async fn drive_rollouts(port: Arc<NodePort>, read_impact: ReadImpact) -> anyhow::Result<()> {
-    let me = port.group.identity().manager_id;
-    let mut leadership = port.group.leadership();
-    let mut fleets = port.watch.receiver(WatchTopic::Fleets);
-    let mut term: Option<Term> = None;
+pub async fn drive_rollouts(
+    context: Arc<NodeServiceContext>,
+    compute_impact: ChangeImpactFn,
+) -> anyhow::Result<()> {
+    let me = context.group.identity().manager_id;
+    let mut leadership = context.group.leadership();
+    let mut fleets = context.watch.receiver(WatchTopic::Fleets);
+    let mut term: Option<LeaderTerm> = None;
     loop {
-        port.sessions.rollouts.documents.tidy();
-        let view = port.group.stale();
+        context.sessions.rollouts.documents.evict_idle();
+        let view = context.group.stale();
         // Cut off from its group, a leader sees nodes fall silent that do not.
-        let leads = view.leader == Some(me);
+        let is_leader = view.leader == Some(me);
         if term
-            .take_if(|it| !leads || it.number != view.term)
+            .take_if(|it| !is_leader || it.number != view.term)
             .is_some()
         {
-            port.sessions.rollouts.evidence().clear();
+            context.sessions.rollouts.evidence().clear();
         }
         let mut is_busy = false;
-        if leads {
-            let term = term.get_or_insert_with(|| Term {
+        if is_leader {
+            let term = term.get_or_insert_with(|| LeaderTerm {
                 number: view.term,
-                since_ms: clock::decide_ms(&view.state),
-                read_impact,
+                since_ms: clock::group_time_ms(&view.state),
+                compute_impact,
                 drivers: BTreeMap::new(),
             });
-            term.turn(&port, &view.state).await;
+            term.advance_rollouts(&context, &view.state).await;
             is_busy = !term.drivers.is_empty();
         }
         drop(view);
         tokio::select! {
-            () = tokio::time::sleep(if is_busy { LOOK_EVERY } else { REST }) => {}
+            () = tokio::time::sleep(if is_busy { ACTIVE_POLL_INTERVAL } else { IDLE_POLL_INTERVAL }) => {}
             Ok(()) = leadership.changed() => {}
-            Ok(()) = fleets.changed(), if leads => {}
-            () = port.stop.cancelled() => return Ok(()),
+            Ok(()) = fleets.changed(), if is_leader => {}
+            () = context.stop.cancelled() => return Ok(()),
         }
     }
 }
 
 /// What one leader remembers. The next one finds it all out again.
-struct Term {
+struct LeaderTerm {
     number: u64,
     since_ms: Millis,
-    read_impact: ReadImpact,
-    drivers: BTreeMap<(FleetName, u64), Driver>,
+    compute_impact: ChangeImpactFn,
+    drivers: BTreeMap<(FleetName, u64), RolloutDriver>,
 }
 
 /// One rollout.
 #[derive(Default)]
-struct Driver {
+struct RolloutDriver {
     prepared: BTreeMap<NodeId, Option<String>>,
-    asked: BTreeSet<NodeId>,
-    answers: JoinSet<(NodeId, Result<Option<String>, String>)>,
+    in_flight: BTreeSet<NodeId>,
+    responses: JoinSet<(NodeId, Result<Option<String>, String>)>,
     /// Nodes whose trouble with the preparation is in the log.
-    told: BTreeSet<NodeId>,
+    logged_errors: BTreeSet<NodeId>,
     impact: Option<ChangeImpact>,
     history: TrafficHistory,
-    checks: CheckRunner,
+    checks: ExternalCheckRunner,
     judgement: Option<RolloutJudgement>,
 }
 
-impl Term {
-    async fn turn(&mut self, port: &Arc<NodePort>, state: &ClusterState) {
+impl LeaderTerm {
+    async fn advance_rollouts(&mut self, context: &Arc<NodeServiceContext>, state: &ClusterState) {
         let latest = state
             .fleets()
             .filter_map(|it| state.latest_rollout(&it.name));
         let live: Vec<_> = latest
             .filter(|it| !it.is_finished() || it.is_watched())
             .collect();
-        let mut before = std::mem::take(&mut self.drivers);
-        port.sessions.rollouts.evidence().retain(|fleet, evidence| {
-            let rollout = state.latest_rollout(fleet);
-            rollout.is_some_and(|it| it.is_judged() && evidence.is_for(it))
-        });
+        let mut previous = std::mem::take(&mut self.drivers);
+        context
+            .sessions
+            .rollouts
+            .evidence()
+            .retain(|fleet, evidence| {
+                let rollout = state.latest_rollout(fleet);
+                rollout.is_some_and(|it| it.is_judged() && evidence.is_for(it))
+            });
         for rollout in live {
             let key = (rollout.fleet.clone(), rollout.id);
-            let mut driver = before.remove(&key).unwrap_or_default();
-            driver.prepare(port, state, rollout);
-            self.judge(&mut driver, port, state, rollout).await;
-            driver.checks.poll(state, rollout, clock::decide_ms(state));
-            let seen = Observations {
+            let mut driver = previous.remove(&key).unwrap_or_default();
+            driver.prepare(context, state, rollout);
+            self.judge(&mut driver, context, state, rollout).await;
+            driver
+                .checks
+                .poll(state, rollout, clock::group_time_ms(state));
+            let observations = Observations {
                 checks: driver.checks.results(),
                 prepared: &driver.prepared,
                 judgement: driver.judgement.as_ref(),
                 leading_since_ms: self.since_ms,
-                grace_ms: port.settings.grace_ms,
+                grace_ms: context.settings.grace_ms,
             };
-            if let Some(step) = next_step(rollout, state, &seen, clock::decide_ms(state)) {
-                self.take(port, rollout, step).await;
+            if let Some(step) =
+                next_step(rollout, state, &observations, clock::group_time_ms(state))
+            {
+                self.propose_step(context, rollout, step).await;
             }
             self.drivers.insert(key, driver);
         }
@@ -126,8 +137,8 @@ impl Term {
     /// Judges anew when all nodes have reported some more time.
     async fn judge(
         &self,
-        driver: &mut Driver,
-        port: &NodePort,
+        driver: &mut RolloutDriver,
+        context: &NodeServiceContext,
         state: &ClusterState,
         rollout: &Arc<Rollout>,
     ) {
@@ -136,12 +147,12 @@ impl Term {
             return;
         }
         let evidence = {
-            let mut all = port.sessions.rollouts.evidence();
+            let mut all = context.sessions.rollouts.evidence();
             let evidence = all.entry(rollout.fleet.clone()).or_insert_with(|| {
                 driver.judgement = None;
                 RolloutEvidence::new(state, rollout, self.since_ms)
             });
-            let now = clock::decide_ms(state);
+            let now = clock::group_time_ms(state);
             evidence.track_new_nodes(state, rollout, now);
             if !evidence.advance(state, now) {
                 return;
@@ -149,15 +160,15 @@ impl Term {
             evidence.clone()
         };
         let (state, rollout) = (state.clone(), rollout.clone());
-        let live = port.sessions.last_minutes.steps_of(&rollout.fleet);
+        let live = context.sessions.live_statistics.steps_of(&rollout.fleet);
         let (impact, mut history) = (driver.impact.take(), std::mem::take(&mut driver.history));
-        let read_impact = self.read_impact;
+        let compute_impact = self.compute_impact;
         let judged = tokio::task::spawn_blocking(move || {
             let impact = impact.unwrap_or_else(|| {
                 let version = |number| state.version(&rollout.fleet, number);
                 let both = version(rollout.from).zip(version(rollout.version));
                 both.map_or_else(ChangeImpact::default, |(old, new)| {
-                    read_impact(old, new, rollout.change)
+                    compute_impact(old, new, rollout.change)
                 })
             });
             history.update(&state, &rollout, live.as_ref());
@@ -174,7 +185,12 @@ impl Term {
         });
     }
 
-    async fn take(&self, port: &NodePort, rollout: &Rollout, step: RolloutStep) {
+    async fn propose_step(
+        &self,
+        context: &NodeServiceContext,
+        rollout: &Rollout,
+        step: RolloutStep,
+    ) {
         let failure = match step.without_details() {
             RolloutStep::Fail(reason, _) => Some(reason.to_string()),
             _ => None,
@@ -185,11 +201,12 @@ impl Term {
             revision: rollout.revision,
             step: Box::new(step),
         };
-        let until = Instant::now() + PROPOSE_WITHIN;
+        let deadline = Instant::now() + PROPOSE_TIMEOUT;
         let (subject, fleet) = (rollout.subject(), &rollout.fleet);
         match (
-            port.group
-                .propose_as_leader(self.number, command, until)
+            context
+                .group
+                .propose_as_leader(self.number, command, deadline)
                 .await,
             failure,
         ) {
@@ -202,17 +219,22 @@ impl Term {
     }
 }
 
-impl Driver {
+impl RolloutDriver {
     /// Collects the answers to the preparation, and asks whoever has given none.
-    fn prepare(&mut self, port: &Arc<NodePort>, state: &ClusterState, rollout: &Arc<Rollout>) {
+    fn prepare(
+        &mut self,
+        context: &Arc<NodeServiceContext>,
+        state: &ClusterState,
+        rollout: &Arc<Rollout>,
+    ) {
         if !rollout.is_in_progress() {
             return;
         }
-        while let Some(Ok((id, answer))) = self.answers.try_join_next() {
-            self.asked.remove(&id);
-            match answer {
+        while let Some(Ok((id, response))) = self.responses.try_join_next() {
+            self.in_flight.remove(&id);
+            match response {
                 Ok(refusal) => drop(self.prepared.insert(id, refusal)),
-                Err(problem) if self.told.insert(id) => {
+                Err(problem) if self.logged_errors.insert(id) => {
                     let name = state.node_name(id).unwrap_or_default();
                     tracing::info!("{name} is not prepared yet, asking again: {problem}");
                 }
@@ -224,20 +246,21 @@ impl Driver {
                 .node(id)
                 .is_some_and(|it| it.state == NodeState::Active)
         };
-        let needs_it = |member: &&BatchMember| {
+        let needs_preparation = |member: &&BatchMember| {
             rollout.phase == RolloutPhase::Preparing
                 || rollout.needs_late_preparation(state, member)
         };
-        for id in rollout.members().filter(needs_it).map(|it| it.id) {
+        for id in rollout.members().filter(needs_preparation).map(|it| it.id) {
             let is_due = !self.prepared.contains_key(&id) && is_active(id);
-            if is_due && self.asked.len() < PREPARING_AT_ONCE && self.asked.insert(id) {
-                let (port, rollout) = (port.clone(), rollout.clone());
-                self.answers.spawn(async move {
-                    let answer = prepare(&port, &rollout, id).await;
-                    if answer.is_err() {
-                        tokio::time::sleep(ASK_AGAIN).await;
+            if is_due && self.in_flight.len() < MAX_CONCURRENT_PREPARES && self.in_flight.insert(id)
+            {
+                let (context, rollout) = (context.clone(), rollout.clone());
+                self.responses.spawn(async move {
+                    let response = prepare(&context, &rollout, id).await;
+                    if response.is_err() {
+                        tokio::time::sleep(PREPARE_RETRY_DELAY).await;
                     }
-                    (id, answer)
+                    (id, response)
                 });
             }
         }

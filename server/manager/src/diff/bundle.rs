@@ -6,7 +6,7 @@ use krakend_api::{ChangeKind, ConfigurationChange};
 use krakend_bundle::{MANIFEST_KEY, TemplateRecord};
 use serde_json::Value;
 
-const PARTS: [(&str, &str); 4] = [
+const SECTIONS: [(&str, &str); 4] = [
     ("files", "file"),
     ("specs", "spec"),
     ("sources", "source"),
@@ -15,30 +15,30 @@ const PARTS: [(&str, &str); 4] = [
 
 pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     let mut changes = Vec::new();
-    for (part, word) in PARTS {
-        let (old, new) = (&old[MANIFEST_KEY][part], &new[MANIFEST_KEY][part]);
+    for (section, label) in SECTIONS {
+        let (old, new) = (&old[MANIFEST_KEY][section], &new[MANIFEST_KEY][section]);
         let names = [old, new].into_iter().filter_map(Value::as_object);
         for name in names
             .flat_map(|it| it.keys())
             .filter(|it| *it != TemplateRecord::FILE)
             .collect::<BTreeSet<_>>()
         {
-            let told = |it: &Value| match it.get("bytes") {
+            let describe = |it: &Value| match it.get("bytes") {
                 Some(bytes) => format!("{bytes} bytes"),
                 None => it.to_string(),
             };
             let (kind, detail) = match (old.get(name), new.get(name)) {
                 (Some(old), Some(new)) if old != new => (
                     ChangeKind::Changed,
-                    format!("{} → {}", told(old), told(new)),
+                    format!("{} → {}", describe(old), describe(new)),
                 ),
-                (None, Some(new)) => (ChangeKind::Added, format!("{} added", told(new))),
-                (Some(old), None) => (ChangeKind::Removed, format!("{} removed", told(old))),
+                (None, Some(new)) => (ChangeKind::Added, format!("{} added", describe(new))),
+                (Some(old), None) => (ChangeKind::Removed, format!("{} removed", describe(old))),
                 _ => continue,
             };
             changes.push(ConfigurationChange {
                 kind,
-                subject: format!("{word} {name}"),
+                subject: format!("{label} {name}"),
                 method: None,
                 endpoint: None,
                 details: vec![detail],

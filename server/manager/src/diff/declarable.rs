@@ -8,11 +8,11 @@ use krakend_domain::{EndpointPattern, ExpectedFinding};
 use serde_json::Value;
 
 use super::impact::{NormalizedDocument, backends};
-use super::routes::{EndpointKey, Predecessor, predecessors, renamed, successors};
+use super::routes::{EndpointKey, RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
 /// The options of `tls` that can lock clients out.
-const TLS_DEMANDS: [&str; 6] = [
+const TLS_REQUIREMENTS: [&str; 6] = [
     "min_version",
     "max_version",
     "cipher_suites",
@@ -51,26 +51,26 @@ const LIMITS: [(&str, &str, FindingKind, Option<FindingKind>); 5] = [
 ];
 
 pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
-    let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
+    let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
     let mut found = Vec::<DeclarableChange>::new();
-    let mut add = |endpoint: Option<EndpointPattern>, kind, what: String| {
+    let mut add = |endpoint: Option<EndpointPattern>, kind, summary: String| {
         let name = endpoint
             .as_ref()
             .map_or("the service".into(), ToString::to_string);
         let expect = ExpectedFinding { kind, endpoint }.to_string();
         match found.last_mut().filter(|it| it.expect == expect) {
-            Some(same) => same.description += &format!(" and {what}"),
+            Some(same) => same.description += &format!(" and {summary}"),
             None => found.push(DeclarableChange {
                 expect,
-                description: format!("{name} {what}"),
+                description: format!("{name} {summary}"),
             }),
         }
     };
-    for (kind, what) in differences(&old.root, &new.root) {
-        add(None, kind, what);
+    for (kind, summary) in differences(&old.root, &new.root) {
+        add(None, kind, summary);
     }
     let (old_tls, new_tls) = (&old.root["tls"], &new.root["tls"]);
-    for key in TLS_DEMANDS
+    for key in TLS_REQUIREMENTS
         .into_iter()
         .filter(|it| !equal(&old_tls[it], &new_tls[it]))
     {
@@ -82,9 +82,9 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
         add(Some(preflights), ClientErrors, format!("loses {CORS}"));
     }
     let mut add_all = |key: &EndpointKey, changes: Vec<(FindingKind, String)>| {
-        for (kind, what) in changes {
+        for (kind, summary) in changes {
             let (method, path) = (Some(key.1.clone()), key.0.clone());
-            add(Some(EndpointPattern { method, path }), kind, what);
+            add(Some(EndpointPattern { method, path }), kind, summary);
         }
     };
     let predecessors = predecessors(&old.endpoints, &new.endpoints);
@@ -92,7 +92,7 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
         let is_renamed = || {
             predecessors
                 .values()
-                .any(|it| *it == Predecessor::Renamed(key))
+                .any(|it| *it == RoutePredecessor::Renamed(key))
         };
         match new.endpoints.get(key) {
             Some(after) => add_all(key, differences(before, after)),
@@ -103,20 +103,21 @@ pub fn declarable(old: &Value, new: &Value) -> Vec<DeclarableChange> {
     for (key, predecessor) in &predecessors {
         let changes = |former| differences(&old.endpoints[former], &new.endpoints[*key]);
         match *predecessor {
-            Predecessor::Renamed(former) => add_all(key, changes(former)),
-            Predecessor::Shadowed(wider) => {
+            RoutePredecessor::Renamed(former) => add_all(key, changes(former)),
+            RoutePredecessor::Shadowed(wider) => {
                 let changes = changes(wider).into_iter();
-                let changes = changes.map(|(kind, what)| (kind, format!("{what} for {}", key.0)));
+                let changes =
+                    changes.map(|(kind, summary)| (kind, format!("{summary} for {}", key.0)));
                 add_all(renamed(&predecessors, wider), changes.collect());
             }
         }
     }
     for (removed, wider) in successors(&old.endpoints, &new.endpoints) {
         let changes = differences(&old.endpoints[removed], &new.endpoints[wider]).into_iter();
-        let changes = changes.map(|(kind, what)| {
+        let changes = changes.map(|(kind, summary)| {
             (
                 kind,
-                format!("{what} for {}, whose requests it now gets", removed.0),
+                format!("{summary} for {}, whose requests it now gets", removed.0),
             )
         });
         add_all(wider, changes.collect());
@@ -142,7 +143,7 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
         );
     }
     for (name, key, stricter, looser) in LIMITS {
-        let [before, after] = [old, new].map(|it| allowance(section(it, name), key));
+        let [before, after] = [old, new].map(|it| rate_and_burst(section(it, name), key));
         if after.0 < before.0 || after.1 < before.1 {
             found.push((stricter, format!("gets a stricter `{key}`")));
         }
@@ -150,7 +151,7 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
             found.extend(looser.map(|it| (it, format!("gets a looser `{key}`, or none"))));
         }
     }
-    if passes_statuses_on(new) && !passes_statuses_on(old) {
+    if forwards_backend_status(new) && !forwards_backend_status(old) {
         found.push((ClientErrors, "passes its backend's statuses on".into()));
     }
     found.sort_by_key(|it| it.0.name());
@@ -158,7 +159,7 @@ fn differences(old: &Value, new: &Value) -> Vec<(FindingKind, String)> {
 }
 
 /// Other endpoints respond with 500, or with a partial 200, to a backend's 4xx.
-fn passes_statuses_on(endpoint: &Value) -> bool {
+fn forwards_backend_status(endpoint: &Value) -> bool {
     let options = section(endpoint, "backend/http");
     endpoint["output_encoding"] == "no-op"
         || options.is_some_and(|it| it["return_error_code"] == true)
@@ -171,14 +172,14 @@ fn section<'v>(level: &'v Value, name: &str) -> Option<&'v Value> {
 }
 
 /// Requests a second, and in one burst; infinite without a limit.
-fn allowance(options: Option<&Value>, key: &str) -> (f64, f64) {
+fn rate_and_burst(options: Option<&Value>, key: &str) -> (f64, f64) {
     let positive = |key: &str| options?[key].as_f64().filter(|it| *it > 0.0);
     let Some(rate) = positive(key) else {
         return (f64::INFINITY, f64::INFINITY);
     };
-    let every = options.and_then(|it| it["every"].as_str());
-    let every = every.and_then(|it| krakend_settings::parse_duration(it).ok());
-    let rate = rate / Duration::from_secs(every.unwrap_or(1).max(1)).as_secs_f64();
+    let period = options.and_then(|it| it["every"].as_str());
+    let period = period.and_then(|it| krakend_settings::parse_duration(it).ok());
+    let rate = rate / Duration::from_secs(period.unwrap_or(1).max(1)).as_secs_f64();
     (
         rate,
         positive(&key.replace("max_rate", "capacity")).unwrap_or(rate),
@@ -200,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_stricter_endpoint_expects_rejections_and_a_looser_one_their_end() {
-        let limit = |rate: u32, every: &str| json!({"qos/ratelimit/router": {"client_max_rate": rate, "every": every}});
+        let limit = |rate: u32, period: &str| json!({"qos/ratelimit/router": {"client_max_rate": rate, "every": period}});
         let validator = json!({"github.com/devopsfaith/krakend-jose/validator": {"alg": "HS256"}});
         for (loose, strict) in [
             (json!({}), validator.clone()),

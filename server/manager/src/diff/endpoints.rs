@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use krakend_api::{ChangeKind, ConfigurationChange};
 use serde_json::Value;
 
-use super::values::{compare_fields, equal, short};
+use super::values::{compare_fields, equal, format_short};
 
 /// Path, method, and which one where a document has several of them.
-type Key = (String, String, usize);
+type EndpointIdentity = (String, String, usize);
 
 pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     let (old, new) = (by_key(old), by_key(new));
-    let mut keys: Vec<&Key> = old.keys().chain(new.keys()).collect();
+    let mut keys: Vec<&EndpointIdentity> = old.keys().chain(new.keys()).collect();
     keys.sort();
     keys.dedup();
     let mut changes = Vec::new();
@@ -40,10 +40,12 @@ pub fn compare(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     changes
 }
 
-fn by_key(document: &Value) -> BTreeMap<Key, &Value> {
+fn by_key(document: &Value) -> BTreeMap<EndpointIdentity, &Value> {
     let mut map = BTreeMap::new();
-    for endpoint in list(document, "endpoints") {
-        let path = text(endpoint, "endpoint").unwrap_or("(no path)").to_owned();
+    for endpoint in array_field(document, "endpoints") {
+        let path = string_field(endpoint, "endpoint")
+            .unwrap_or("(no path)")
+            .to_owned();
         let method = method(endpoint, "GET");
         let mut key = (path, method, 0);
         while map.contains_key(&key) {
@@ -54,54 +56,56 @@ fn by_key(document: &Value) -> BTreeMap<Key, &Value> {
     map
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+fn array_field<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     let items = value.get(key).and_then(Value::as_array);
     items.map_or(&[], Vec::as_slice)
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
+fn string_field<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
     value.get(key).and_then(Value::as_str)
 }
 
 fn method(value: &Value, default: &str) -> String {
-    let method = text(value, "method").filter(|method| !method.is_empty());
+    let method = string_field(value, "method").filter(|method| !method.is_empty());
     method.unwrap_or(default).to_ascii_uppercase()
 }
 
 /// What an endpoint that came or went calls.
-fn summary(endpoint: &Value, word: &str) -> Vec<String> {
+fn summary(endpoint: &Value, verb: &str) -> Vec<String> {
     let default = method(endpoint, "GET");
-    let backends = list(endpoint, "backend").iter();
+    let backends = array_field(endpoint, "backend").iter();
     backends
-        .map(|it| format!("{} {word}", Backend::of(it, &default).name()))
+        .map(|it| format!("{} {verb}", BackendDefinition::new(it, &default).name()))
         .collect()
 }
 
 fn details(old: &Value, new: &Value) -> Vec<String> {
     let fields = compare_fields(old, new, &["endpoint", "method", "backend"]);
-    let mut lines: Vec<String> = fields.iter().map(|leaf| leaf.line()).collect();
+    let mut lines: Vec<String> = fields.iter().map(|leaf| leaf.format_line()).collect();
     let default = method(old, "GET");
-    let read = |endpoint| -> Vec<Backend<'_>> {
-        let backends = list(endpoint, "backend").iter();
-        backends.map(|it| Backend::of(it, &default)).collect()
+    let read = |endpoint| -> Vec<BackendDefinition<'_>> {
+        let backends = array_field(endpoint, "backend").iter();
+        backends
+            .map(|it| BackendDefinition::new(it, &default))
+            .collect()
     };
     compare_backends(&read(old), &read(new), &mut lines);
     lines
 }
 
-struct Backend<'a> {
+struct BackendDefinition<'a> {
     method: String,
     path: &'a str,
     hosts: Vec<&'a str>,
     value: &'a Value,
 }
 
-impl<'a> Backend<'a> {
-    fn of(value: &'a Value, default: &str) -> Self {
+impl<'a> BackendDefinition<'a> {
+    fn new(value: &'a Value, default: &str) -> Self {
         Self {
             method: method(value, default),
-            path: text(value, "url_pattern").unwrap_or("(no url_pattern)"),
-            hosts: list(value, "host")
+            path: string_field(value, "url_pattern").unwrap_or("(no url_pattern)"),
+            hosts: array_field(value, "host")
                 .iter()
                 .filter_map(Value::as_str)
                 .collect(),
@@ -110,55 +114,65 @@ impl<'a> Backend<'a> {
     }
 
     fn name(&self) -> String {
-        let of = match self.hosts.is_empty() {
+        let hosts_suffix = match self.hosts.is_empty() {
             true => String::new(),
             false => format!(" of {}", self.hosts.join(", ")),
         };
-        format!("{}{of}", self.short())
+        format!("{}{hosts_suffix}", self.short_name())
     }
 
-    fn short(&self) -> String {
+    fn short_name(&self) -> String {
         format!("backend {} {}", self.method, self.path)
     }
 
-    fn is(&self, other: &Self, hosts_too: bool) -> bool {
+    fn matches(&self, other: &Self, compare_hosts: bool) -> bool {
         self.method == other.method
             && self.path == other.path
-            && (!hosts_too || self.hosts == other.hosts)
+            && (!compare_hosts || self.hosts == other.hosts)
     }
 }
 
-fn compare_backends(old: &[Backend<'_>], new: &[Backend<'_>], lines: &mut Vec<String>) {
+fn compare_backends(
+    old: &[BackendDefinition<'_>],
+    new: &[BackendDefinition<'_>],
+    lines: &mut Vec<String>,
+) {
     // For each new one the place of the old one that it was.
-    let mut was: Vec<Option<usize>> = vec![None; new.len()];
-    for hosts_too in [true, false] {
-        for (place, backend) in new.iter().enumerate() {
-            if was[place].is_none() {
-                was[place] = (0..old.len())
-                    .find(|at| !was.contains(&Some(*at)) && old[*at].is(backend, hosts_too));
+    let mut old_index: Vec<Option<usize>> = vec![None; new.len()];
+    for compare_hosts in [true, false] {
+        for (new_index, backend) in new.iter().enumerate() {
+            if old_index[new_index].is_none() {
+                old_index[new_index] = (0..old.len()).find(|index| {
+                    !old_index.contains(&Some(*index))
+                        && old[*index].matches(backend, compare_hosts)
+                });
             }
         }
     }
-    for (at, backend) in old.iter().enumerate() {
-        if !was.contains(&Some(at)) {
+    for (index, backend) in old.iter().enumerate() {
+        if !old_index.contains(&Some(index)) {
             lines.push(format!("{} removed", backend.name()));
         }
     }
-    for (backend, was) in new.iter().zip(&was) {
-        match was {
+    for (backend, old_index) in new.iter().zip(&old_index) {
+        match old_index {
             None => lines.push(format!("{} added", backend.name())),
-            Some(at) => {
+            Some(index) => {
                 let fields = ["url_pattern", "method"];
-                let leaves = compare_fields(old[*at].value, backend.value, &fields);
-                let name = backend.short();
-                lines.extend(leaves.iter().map(|leaf| format!("{name}: {}", leaf.line())));
+                let leaves = compare_fields(old[*index].value, backend.value, &fields);
+                let name = backend.short_name();
+                lines.extend(
+                    leaves
+                        .iter()
+                        .map(|leaf| format!("{name}: {}", leaf.format_line())),
+                );
             }
         }
     }
-    let kept: Vec<usize> = was.into_iter().flatten().collect();
-    if !kept.is_sorted() {
+    let matched: Vec<usize> = old_index.into_iter().flatten().collect();
+    if !matched.is_sorted() {
         let order = new.iter().map(|it| it.path.into()).collect();
-        let order = short(&serde_json::Value::Array(order));
+        let order = format_short(&serde_json::Value::Array(order));
         lines.push(format!("backends reordered: {order}"));
     }
 }

@@ -9,11 +9,11 @@ use krakend_domain::{ChangeImpact, EndpointImpact, RolloutChange};
 use krakend_gateway::{NO_ROUTE, coerce_like_krakend};
 use serde_json::{Map, Value, json};
 
-use super::routes::{Predecessor, predecessors, renamed, successors};
+use super::routes::{RoutePredecessor, predecessors, renamed, successors};
 use super::values::equal;
 
 /// Keys that change no response.
-const COSMETIC: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
+const COSMETIC_KEYS: [&str; 5] = ["@", "$schema", "name", "telemetry/", "documentation/"];
 /// The namespaces with which the gateway itself can respond with 401 or 403. Anything else that ends such responses, like a
 /// forwarded header, has repaired a call to a backend.
 const ACCESS_CHECKS: [&str; 6] = [
@@ -33,7 +33,7 @@ const BACKEND_CREDENTIALS: [&str; 4] = [
 ];
 /// Keys that cannot make a backend reject a request.
 const TIMING: [&str; 3] = ["timeout", "cache_ttl", "concurrent_calls"];
-const LIMITS: &str = "qos/ratelimit";
+const RATE_LIMIT_PREFIX: &str = "qos/ratelimit";
 /// JSON pointers to the settings that decide whether a request that matches no endpoint is served all the same.
 const ROUTING_SETTINGS: [&str; 12] = [
     "/debug_endpoint",
@@ -52,7 +52,7 @@ const ROUTING_SETTINGS: [&str; 12] = [
 /// JSON pointers to the settings that reject a client before its request is routed.
 const LISTENER_SETTINGS: [&str; 3] = ["/tls", "/max_header_bytes", "/use_h2c"];
 
-static NOTHING: Value = Value::Null;
+static NULL: Value = Value::Null;
 
 /// A document with short namespaces, and with the digests of its bundled files in place of their paths.
 pub(super) struct NormalizedDocument {
@@ -65,7 +65,7 @@ pub(super) struct NormalizedDocument {
 }
 
 impl NormalizedDocument {
-    pub fn of(document: &Value) -> Self {
+    pub fn new(document: &Value) -> Self {
         let mut root = coerce_like_krakend(document).into_owned();
         shorten_namespaces(&mut root);
         let manifest = &document[MANIFEST_KEY];
@@ -76,7 +76,7 @@ impl NormalizedDocument {
                 None => format!("${{FILE}}{path}"),
             };
         });
-        let mut root = without(&root, &COSMETIC);
+        let mut root = without_keys(&root, &COSMETIC_KEYS);
         let listed = root
             .as_object_mut()
             .and_then(|it| it.shift_remove("endpoints"));
@@ -105,7 +105,7 @@ impl NormalizedDocument {
 
 pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
     let has_other_variables = old[MANIFEST_KEY]["variables"] != new[MANIFEST_KEY]["variables"];
-    let (old, new) = (NormalizedDocument::of(old), NormalizedDocument::of(new));
+    let (old, new) = (NormalizedDocument::new(old), NormalizedDocument::new(new));
     // A restart reads secrets, files and the binary anew.
     let is_unknown = change != RolloutChange::Version || old.is_preview || new.is_preview;
     let differs = |old: &Value, new: &Value| !equal(old, new) || depends_on_node(new);
@@ -118,12 +118,15 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
         let (old, new) = (Value::from(old), Value::from(new));
         !equal(&old, &new) || may_be_lost || (has_other_variables && depends_on_node(&new))
     };
-    let of_root = EndpointImpact {
+    let root_impact = EndpointImpact {
         is_changed: is_unknown || differs(&old.root, &new.root),
         access_changed: is_unknown || access_differs(&old.root, &new.root),
         limit_changed: limits_differ(&old.root, &new.root),
         backends_changed: !equal(&old.root["host"], &new.root["host"]),
-        forwarding_changed: !equal(&without(&old.root, &TIMING), &without(&new.root, &TIMING)),
+        forwarding_changed: !equal(
+            &without_keys(&old.root, &TIMING),
+            &without_keys(&new.root, &TIMING),
+        ),
         ..EndpointImpact::default()
     };
     let between = |before, after| {
@@ -131,15 +134,18 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
         let former = old_patterns.iter().filter(|it| !new_patterns.contains(it));
         let added = new_patterns.iter().filter(|it| !old_patterns.contains(it));
         EndpointImpact {
-            is_changed: of_root.is_changed || differs(before, after),
+            is_changed: root_impact.is_changed || differs(before, after),
             is_added: before.is_null(),
             is_removed: after.is_null(),
-            access_changed: of_root.access_changed || access_differs(before, after),
-            limit_changed: of_root.limit_changed || limits_differ(before, after),
-            backends_changed: of_root.backends_changed
+            access_changed: root_impact.access_changed || access_differs(before, after),
+            limit_changed: root_impact.limit_changed || limits_differ(before, after),
+            backends_changed: root_impact.backends_changed
                 || !equal(&before["backend"], &after["backend"]),
-            forwarding_changed: of_root.forwarding_changed
-                || differs(&without(before, &TIMING), &without(after, &TIMING)),
+            forwarding_changed: root_impact.forwarding_changed
+                || differs(
+                    &without_keys(before, &TIMING),
+                    &without_keys(after, &TIMING),
+                ),
             has_cache: backends(after).any(|it| it["extra_config"].get("qos/http-cache").is_some()),
             mirrors_backend_status: mirrors_backend_status(after),
             former_backends: former.cloned().collect(),
@@ -150,12 +156,12 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
     };
     let mut impacts = BTreeMap::new();
     for key in old.endpoints.keys().chain(new.endpoints.keys()) {
-        let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NOTHING));
+        let [before, after] = [&old, &new].map(|it| it.endpoints.get(key).unwrap_or(&NULL));
         impacts.insert(key.clone(), between(before, after));
     }
     let predecessors = predecessors(&old.endpoints, &new.endpoints);
     for (&key, predecessor) in &predecessors {
-        if let Predecessor::Renamed(former) = *predecessor {
+        if let RoutePredecessor::Renamed(former) = *predecessor {
             let alias = EndpointImpact {
                 alias_path: Some(key.0.clone()),
                 ..EndpointImpact::default()
@@ -165,7 +171,7 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
         }
     }
     for (&key, predecessor) in &predecessors {
-        if let Predecessor::Shadowed(former) = *predecessor {
+        if let RoutePredecessor::Shadowed(former) = *predecessor {
             let change = between(&old.endpoints[former], &new.endpoints[key]);
             let wider = renamed(&predecessors, former);
             impacts.entry(key.clone()).or_default().alias_path = Some(wider.0.clone());
@@ -178,10 +184,10 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
     }
     for (removed, key) in successors(&old.endpoints, &new.endpoints) {
         let change = between(&old.endpoints[removed], &new.endpoints[key]);
-        let of_removed = impacts.entry(removed.clone()).or_default();
-        of_removed.alias_path = Some(key.0.clone());
-        of_removed.is_replaced = !old.endpoints.contains_key(key)
-            && !matches!(predecessors.get(key), Some(Predecessor::Renamed(_)));
+        let removed_impact = impacts.entry(removed.clone()).or_default();
+        removed_impact.alias_path = Some(key.0.clone());
+        removed_impact.is_replaced = !old.endpoints.contains_key(key)
+            && !matches!(predecessors.get(key), Some(RoutePredecessor::Renamed(_)));
         let wider = impacts.entry(key.clone()).or_default();
         (wider.is_changed, wider.is_shadowed, wider.is_added) = (true, true, false);
         wider.access_changed |= change.access_changed;
@@ -197,7 +203,7 @@ pub fn impact(old: &Value, new: &Value, change: RolloutChange) -> ChangeImpact {
 /// Scanners cause 404s and failed handshakes at any time, so these count only where a setting that could cause them has changed.
 fn unrouted_impact(old: &Value, new: &Value, has_other_variables: bool) -> EndpointImpact {
     let differs = |pointer: &&str| {
-        let [old, new] = [old, new].map(|it| it.pointer(pointer).unwrap_or(&NOTHING));
+        let [old, new] = [old, new].map(|it| it.pointer(pointer).unwrap_or(&NULL));
         !equal(old, new) || (has_other_variables && depends_on_node(new))
     };
     EndpointImpact {
@@ -237,7 +243,7 @@ fn sections(level: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 fn limits(level: &Value) -> Vec<Value> {
-    let limits = sections(level).filter(|(name, _)| name.starts_with(LIMITS));
+    let limits = sections(level).filter(|(name, _)| name.starts_with(RATE_LIMIT_PREFIX));
     limits.map(|(_, options)| options.clone()).collect()
 }
 
@@ -265,20 +271,23 @@ fn depends_on_node(value: &Value) -> bool {
 }
 
 /// Without the keys that begin like one of `prefixes`, at the root, in endpoints and backends, and in their `extra_config`.
-fn without(level: &Value, prefixes: &[&str]) -> Value {
+fn without_keys(level: &Value, prefixes: &[&str]) -> Value {
     match level {
-        Value::Array(levels) => levels.iter().map(|it| without(it, prefixes)).collect(),
+        Value::Array(levels) => levels.iter().map(|it| without_keys(it, prefixes)).collect(),
         Value::Object(members) => {
-            let kept = members
+            let retained = members
                 .iter()
                 .filter(|(key, _)| !prefixes.iter().any(|it| key.starts_with(it)));
-            let kept = kept.map(|(key, value)| match key.as_str() {
-                "endpoints" | "backend" | "extra_config" => (key.clone(), without(value, prefixes)),
+            let retained = retained.map(|(key, value)| match key.as_str() {
+                "endpoints" | "backend" | "extra_config" => {
+                    (key.clone(), without_keys(value, prefixes))
+                }
                 _ => (key.clone(), value.clone()),
             });
             let is_empty =
                 |it: &(String, Value)| it.0 == "extra_config" && it.1 == Value::from(Map::new());
-            kept.filter(|it| !is_empty(it))
+            retained
+                .filter(|it| !is_empty(it))
                 .collect::<Map<_, _>>()
                 .into()
         }
@@ -328,8 +337,8 @@ mod tests {
 
     #[test]
     fn each_edit_marks_only_what_it_can_affect() {
-        type Edit = fn(&mut Value);
-        let edits: [(Edit, [bool; 3]); 9] = [
+        type DocumentEdit = fn(&mut Value);
+        let edits: [(DocumentEdit, [bool; 3]); 9] = [
             (
                 |it| it["endpoints"][0]["input_headers"] = json!(["Authorization"]),
                 [true, false, false],

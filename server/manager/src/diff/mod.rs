@@ -4,8 +4,8 @@ mod bundle;
 mod declarable;
 mod endpoints;
 mod files;
-mod hider;
 mod impact;
+mod redaction;
 mod routes;
 mod text;
 mod values;
@@ -18,13 +18,13 @@ use serde_json::Value;
 
 pub use declarable::declarable;
 pub use files::{file_diffs, list_lines};
-pub use hider::hide;
 pub use impact::impact;
+pub use redaction::redact_secrets;
 pub use text::unified;
 
 /// A structural difference.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Difference {
+pub struct StructuralDiff {
     pub endpoints_added: u32,
     pub endpoints_changed: u32,
     pub endpoints_removed: u32,
@@ -34,22 +34,22 @@ pub struct Difference {
 
 /// By endpoint and backend, then what is outside of endpoints. Layout, the order of keys and the order of endpoints
 /// do not count; the order of an endpoint's backends does.
-pub fn structural(old: &Value, new: &Value) -> Difference {
+pub fn structural(old: &Value, new: &Value) -> StructuralDiff {
     let mut changes = endpoints::compare(old, new);
-    let counted = |kind| changes.iter().filter(|it| it.kind == kind).count() as u32;
-    let mut difference = Difference {
-        endpoints_added: counted(ChangeKind::Added),
-        endpoints_changed: counted(ChangeKind::Changed),
-        endpoints_removed: counted(ChangeKind::Removed),
+    let count_of = |kind| changes.iter().filter(|it| it.kind == kind).count() as u32;
+    let mut difference = StructuralDiff {
+        endpoints_added: count_of(ChangeKind::Added),
+        endpoints_changed: count_of(ChangeKind::Changed),
+        endpoints_removed: count_of(ChangeKind::Removed),
         changes: Vec::new(),
     };
-    changes.extend(outside(old, new));
+    changes.extend(service_level_changes(old, new));
     changes.extend(bundle::compare(old, new));
     difference.changes = changes;
     difference
 }
 
-fn outside(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
+fn service_level_changes(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
     let leaves = values::compare_fields(old, new, &["endpoints", krakend_bundle::MANIFEST_KEY]);
     leaves
         .into_iter()
@@ -58,7 +58,7 @@ fn outside(old: &Value, new: &Value) -> Vec<ConfigurationChange> {
             subject: leaf.pointer(),
             method: None,
             endpoint: None,
-            details: vec![leaf.values()],
+            details: vec![leaf.format_values()],
         })
         .collect()
 }

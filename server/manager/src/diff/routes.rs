@@ -14,7 +14,7 @@ const WILDCARD: &str = "*";
 
 /// The old endpoint whose requests a new one gets.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Predecessor<'k> {
+pub(super) enum RoutePredecessor<'k> {
     /// Only the names of its parameters differ.
     Renamed(&'k EndpointKey),
     /// The new one takes a part of its requests, as `/users/me` does from `/users/{id}`.
@@ -25,7 +25,7 @@ pub(super) enum Predecessor<'k> {
 pub(super) fn predecessors<'k>(
     old: &'k BTreeMap<EndpointKey, Value>,
     new: &'k BTreeMap<EndpointKey, Value>,
-) -> BTreeMap<&'k EndpointKey, Predecessor<'k>> {
+) -> BTreeMap<&'k EndpointKey, RoutePredecessor<'k>> {
     let wide = old
         .keys()
         .filter(|it| it.0.contains(['{', '*']) || it.0 == CATCH_ALL);
@@ -37,9 +37,9 @@ pub(super) fn predecessors<'k>(
         });
         let (found, route) = covering.min_by_key(|it| width(&it.1))?;
         Some(if *route == own && !new.contains_key(*found) {
-            (key, Predecessor::Renamed(found))
+            (key, RoutePredecessor::Renamed(found))
         } else {
-            (key, Predecessor::Shadowed(found))
+            (key, RoutePredecessor::Shadowed(found))
         })
     };
     let added = new.keys().filter(|it| !old.contains_key(*it));
@@ -48,12 +48,12 @@ pub(super) fn predecessors<'k>(
 
 /// The key that an old endpoint has in the new version, if only the names of its parameters differ.
 pub(super) fn renamed<'k>(
-    predecessors: &BTreeMap<&'k EndpointKey, Predecessor<'k>>,
+    predecessors: &BTreeMap<&'k EndpointKey, RoutePredecessor<'k>>,
     former: &'k EndpointKey,
 ) -> &'k EndpointKey {
     let found = predecessors
         .iter()
-        .find(|it| *it.1 == Predecessor::Renamed(former));
+        .find(|it| *it.1 == RoutePredecessor::Renamed(former));
     found.map_or(former, |it| it.0)
 }
 
@@ -64,8 +64,8 @@ pub(super) fn successors<'k>(
 ) -> impl Iterator<Item = (&'k EndpointKey, &'k EndpointKey)> {
     let reversed = predecessors(new, old).into_iter();
     reversed.filter_map(|(removed, found)| match found {
-        Predecessor::Shadowed(wider) => Some((removed, wider)),
-        Predecessor::Renamed(_) => None,
+        RoutePredecessor::Shadowed(wider) => Some((removed, wider)),
+        RoutePredecessor::Renamed(_) => None,
     })
 }
 

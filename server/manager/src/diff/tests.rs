@@ -1,7 +1,7 @@
 use krakend_api::ChangeKind;
 use serde_json::{Value, json};
 
-use super::{hide, structural, unified};
+use super::{redact_secrets, structural, unified};
 
 fn backend(path: &str, host: &str) -> Value {
     json!({"url_pattern": path, "host": [host]})
@@ -11,7 +11,7 @@ fn document(endpoints: Value) -> Value {
     json!({"version": 3, "timeout": "2s", "endpoints": endpoints})
 }
 
-fn lines(old: &Value, new: &Value) -> Vec<String> {
+fn diff_lines(old: &Value, new: &Value) -> Vec<String> {
     let changes = structural(old, new).changes.into_iter();
     changes
         .flat_map(|change| {
@@ -47,7 +47,7 @@ fn a_changed_field_of_an_endpoint_is_one_line_with_both_values() {
 }
 
 #[test]
-fn a_backend_is_known_by_method_path_and_host_and_where_the_host_moved_by_the_rest() {
+fn a_backend_is_matched_by_method_and_path_when_its_host_changed() {
     let with = |backends: Value| document(json!([{"endpoint": "/a", "backend": backends}]));
     let old = with(json!([
         backend("/x", "http://a"),
@@ -58,7 +58,7 @@ fn a_backend_is_known_by_method_path_and_host_and_where_the_host_moved_by_the_re
         backend("/z", "http://a")
     ]));
     assert_eq!(
-        lines(&old, &new),
+        diff_lines(&old, &new),
         [
             "endpoint GET /a: backend GET /y of http://a removed",
             "endpoint GET /a: backend GET /x: extra_config {\"qos/http-cache\":{\"shared\":true}} added",
@@ -75,10 +75,10 @@ fn the_order_of_backends_counts_and_that_of_endpoints_and_keys_does_not() {
     let other = json!({"endpoint": "/b", "method": "POST"});
     let old = document(json!([a(json!([x, y])), other]));
     let moved = json!({"endpoints": [other, a(json!([x, y]))], "timeout": "2s", "version": 3.0});
-    assert_eq!(lines(&old, &moved), Vec::<String>::new());
-    let turned = document(json!([a(json!([y, x])), other]));
+    assert_eq!(diff_lines(&old, &moved), Vec::<String>::new());
+    let reordered = document(json!([a(json!([y, x])), other]));
     assert_eq!(
-        lines(&old, &turned),
+        diff_lines(&old, &reordered),
         ["endpoint GET /a: backends reordered: [/y, /x]"]
     );
 }
@@ -88,7 +88,7 @@ fn what_is_outside_of_endpoints_is_named_by_its_pointer() {
     let old = json!({"version": 3, "timeout": "2s", "extra_config": {"telemetry/logging": {"level": "INFO", "old": 1}}});
     let new = json!({"version": 3, "timeout": "3s", "extra_config": {"telemetry/logging": {"level": "DEBUG"}}, "name": "n"});
     assert_eq!(
-        lines(&old, &new),
+        diff_lines(&old, &new),
         [
             "/extra_config/telemetry~1logging/level: INFO → DEBUG",
             "/extra_config/telemetry~1logging/old: 1 removed",
@@ -127,10 +127,10 @@ fn the_text_shows_the_whole_document_and_is_empty_where_nothing_differs() {
 fn a_hidden_secret_can_be_seen_to_differ_and_not_what_it_is() {
     let mut old = json!({"a": {"client_secret": "one"}, "b": {"password": "one"}});
     let mut new = json!({"a": {"client_secret": "two"}, "b": {"password": "one"}});
-    hide(&mut old, &mut new);
-    let lines = lines(&old, &new);
+    redact_secrets(&mut old, &mut new);
+    let diff_lines = diff_lines(&old, &new);
     assert_eq!(
-        lines,
+        diff_lines,
         ["/a/client_secret: (hidden secret 1) → (hidden secret 2)"]
     );
     assert_eq!(old["b"], new["b"]);
@@ -138,7 +138,7 @@ fn a_hidden_secret_can_be_seen_to_differ_and_not_what_it_is() {
 
 /// Applying every kind of change at random, in many seeded documents: a difference is found exactly when there is one.
 #[test]
-fn a_difference_is_told_exactly_when_the_documents_differ() {
+fn a_difference_is_reported_exactly_when_the_documents_differ() {
     use rand::{Rng, SeedableRng, rngs::StdRng};
     let random = |rng: &mut StdRng| {
         let endpoints: Vec<Value> = (0..rng.random_range(0..4))
@@ -154,8 +154,11 @@ fn a_difference_is_told_exactly_when_the_documents_differ() {
     for seed in 0..2_000 {
         let mut rng = StdRng::seed_from_u64(seed);
         let (old, new) = (random(&mut rng), random(&mut rng));
-        let told = !structural(&old, &new).changes.is_empty();
-        assert_eq!(told, old != new, "seed {seed}: {old} {new}");
-        assert_eq!(told, !unified(&old, &new, ("a", "b"), None).is_empty());
+        let is_reported = !structural(&old, &new).changes.is_empty();
+        assert_eq!(is_reported, old != new, "seed {seed}: {old} {new}");
+        assert_eq!(
+            is_reported,
+            !unified(&old, &new, ("a", "b"), None).is_empty()
+        );
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// Beyond so many bytes of both together only three lines around a change are given.
-const WHOLE_BYTES: usize = 2 << 20;
+const MAX_FULL_CONTEXT_BYTES: usize = 2 << 20;
 /// Where a difference is not found by then it becomes a coarser one.
-const WITHIN: Duration = Duration::from_secs(2);
+const DIFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Unified diff of the indented documents with sorted keys. Empty where nothing differs.
 pub fn unified(old: &Value, new: &Value, names: (&str, &str), context: Option<usize>) -> String {
@@ -23,14 +23,14 @@ pub(super) fn unified_text(
     if old == new {
         return String::new();
     }
-    let whole = match old.len() + new.len() {
-        0..=WHOLE_BYTES => old.lines().count().max(new.lines().count()),
+    let default_context = match old.len() + new.len() {
+        0..=MAX_FULL_CONTEXT_BYTES => old.lines().count().max(new.lines().count()),
         _ => 3,
     };
     let mut config = similar::TextDiff::configure();
-    let diff = config.timeout(WITHIN).diff_lines(old, new);
+    let diff = config.timeout(DIFF_TIMEOUT).diff_lines(old, new);
     let mut text = diff.unified_diff();
-    text.context_radius(context.unwrap_or(whole));
+    text.context_radius(context.unwrap_or(default_context));
     text.header(names.0, names.1).to_string()
 }
 

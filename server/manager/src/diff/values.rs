@@ -4,17 +4,17 @@ use krakend_api::ChangeKind;
 use serde_json::{Map, Value};
 
 /// Longest form of a value in a line, in characters.
-const MAX_SHOWN: usize = 120;
+const MAX_VALUE_CHARS: usize = 120;
 
 /// One place that differs: what was there, what is there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaf {
+pub struct ValueChange {
     path: Vec<String>,
     old: Option<Value>,
     new: Option<Value>,
 }
 
-impl Leaf {
+impl ValueChange {
     pub fn kind(&self) -> ChangeKind {
         match (&self.old, &self.new) {
             (None, _) => ChangeKind::Added,
@@ -30,40 +30,45 @@ impl Leaf {
     }
 
     /// `2s → 3s`, `3s added`, `2s removed`.
-    pub fn values(&self) -> String {
+    pub fn format_values(&self) -> String {
         match (&self.old, &self.new) {
-            (Some(old), Some(new)) => format!("{} → {}", short(old), short(new)),
-            (None, Some(new)) => format!("{} added", short(new)),
-            (Some(old), None) => format!("{} removed", short(old)),
+            (Some(old), Some(new)) => format!("{} → {}", format_short(old), format_short(new)),
+            (None, Some(new)) => format!("{} added", format_short(new)),
+            (Some(old), None) => format!("{} removed", format_short(old)),
             (None, None) => String::new(),
         }
     }
 
     /// `timeout 2s → 3s`; parts of the path are joined by dots.
-    pub fn line(&self) -> String {
-        format!("{} {}", self.path.join("."), self.values())
+    pub fn format_line(&self) -> String {
+        format!("{} {}", self.path.join("."), self.format_values())
     }
 }
 
 /// The fields of two objects that differ, deep, without those named; in the order of their keys.
-pub fn compare_fields(old: &Value, new: &Value, without: &[&str]) -> Vec<Leaf> {
+pub fn compare_fields(old: &Value, new: &Value, ignored: &[&str]) -> Vec<ValueChange> {
     let empty = Map::new();
     let old = old.as_object().unwrap_or(&empty);
     let new = new.as_object().unwrap_or(&empty);
     let mut keys: Vec<&String> = old.keys().chain(new.keys()).collect();
     keys.sort();
     keys.dedup();
-    let mut leaves = Vec::new();
+    let mut changes = Vec::new();
     for key in keys {
-        if !without.contains(&key.as_str()) {
+        if !ignored.contains(&key.as_str()) {
             let mut path = vec![key.clone()];
-            descend(&mut path, old.get(key), new.get(key), &mut leaves);
+            descend(&mut path, old.get(key), new.get(key), &mut changes);
         }
     }
-    leaves
+    changes
 }
 
-fn descend(path: &mut Vec<String>, old: Option<&Value>, new: Option<&Value>, out: &mut Vec<Leaf>) {
+fn descend(
+    path: &mut Vec<String>,
+    old: Option<&Value>,
+    new: Option<&Value>,
+    out: &mut Vec<ValueChange>,
+) {
     if let (Some(old), Some(new)) = (old, new)
         && equal(old, new)
     {
@@ -81,14 +86,16 @@ fn descend(path: &mut Vec<String>, old: Option<&Value>, new: Option<&Value>, out
             }
         }
         // Lists of parts are compared place by place; lists of words are shown whole.
-        (Some(Value::Array(a)), Some(Value::Array(b))) if nests(a) || nests(b) => {
-            for place in 0..a.len().max(b.len()) {
-                path.push(place.to_string());
-                descend(path, a.get(place), b.get(place), out);
+        (Some(Value::Array(a)), Some(Value::Array(b)))
+            if has_nested_values(a) || has_nested_values(b) =>
+        {
+            for index in 0..a.len().max(b.len()) {
+                path.push(index.to_string());
+                descend(path, a.get(index), b.get(index), out);
                 path.pop();
             }
         }
-        _ => out.push(Leaf {
+        _ => out.push(ValueChange {
             path: path.clone(),
             old: old.cloned(),
             new: new.cloned(),
@@ -96,7 +103,7 @@ fn descend(path: &mut Vec<String>, old: Option<&Value>, new: Option<&Value>, out
     }
 }
 
-fn nests(items: &[Value]) -> bool {
+fn has_nested_values(items: &[Value]) -> bool {
     items.iter().any(|it| it.is_object() || it.is_array())
 }
 
@@ -117,16 +124,16 @@ pub fn equal(a: &Value, b: &Value) -> bool {
 }
 
 /// A value in a line: words as they are, everything else as JSON, cut where it is long.
-pub fn short(value: &Value) -> String {
+pub fn format_short(value: &Value) -> String {
     let text = match value {
         Value::String(text) if !text.is_empty() && !text.contains(char::is_control) => text.clone(),
-        Value::Array(items) if !nests(items) => {
-            let items: Vec<String> = items.iter().map(short).collect();
+        Value::Array(items) if !has_nested_values(items) => {
+            let items: Vec<String> = items.iter().map(format_short).collect();
             format!("[{}]", items.join(", "))
         }
         other => other.to_string(),
     };
-    match text.char_indices().nth(MAX_SHOWN) {
+    match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }

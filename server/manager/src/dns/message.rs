@@ -11,15 +11,15 @@ use hickory_proto::{
 };
 
 /// Longest question that is read.
-pub const MAX_QUESTION: usize = 1_232;
+pub const MAX_QUERY_BYTES: usize = 1_232;
 /// The question's name follows the header.
-const HEADER: usize = 12;
+const HEADER_BYTES: usize = 12;
 /// A pointer to an earlier name has 14 bits.
-const POINTER_REACH: usize = 0x4000;
+const POINTER_OFFSET_LIMIT: usize = 0x4000;
 
 /// One question.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct DnsRequest {
     metadata: Metadata,
     query: Query,
     /// Lower-case labels.
@@ -33,7 +33,7 @@ pub struct Question {
 
 /// One record of an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum DnsRecord {
     Address(IpAddr),
     /// A port on a host, and the host's address beside it.
     Service {
@@ -42,30 +42,30 @@ pub enum Record {
         address: IpAddr,
     },
     /// The zone itself.
-    Zone(Zone),
+    Zone(DnsZone),
 }
 
 /// What is said of the zone (RFC 1035, 3.3.13), also where there is no answer: for so long that may be kept (RFC 2308).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Zone {
+pub struct DnsZone {
     pub name: Vec<String>,
     pub serial: u32,
 }
 
 /// An answer to one question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct DnsResponse {
     pub code: Code,
-    pub records: Vec<Record>,
+    pub records: Vec<DnsRecord>,
     /// Absent where the name is of no zone here.
-    pub zone: Option<Zone>,
+    pub zone: Option<DnsZone>,
     /// Seconds for which it may be kept.
     pub ttl_s: u32,
 }
 
-impl Question {
+impl DnsRequest {
     /// `None` for anything but one query in the Internet class.
-    pub fn read(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         let message = Message::from_vec(bytes).ok()?;
         let ([query], metadata) = (&message.queries[..], message.metadata) else {
             return None;
@@ -88,37 +88,37 @@ impl Question {
 }
 
 /// Tells the sender of something unreadable so; nothing when not even that is possible.
-pub fn malformed(bytes: &[u8]) -> Option<Vec<u8>> {
-    let asked = Header::from_bytes(bytes).ok()?.metadata;
-    let code = match (asked.message_type, asked.op_code) {
+pub fn error_response(bytes: &[u8]) -> Option<Vec<u8>> {
+    let request = Header::from_bytes(bytes).ok()?.metadata;
+    let code = match (request.message_type, request.op_code) {
         // An answer to an answer could go on for ever.
         (MessageType::Response, _) => return None,
         (_, OpCode::Query) => Code::FormErr,
         _ => Code::NotImp,
     };
-    Message::error_msg(asked.id, asked.op_code, code)
+    Message::error_msg(request.id, request.op_code, code)
         .to_vec()
         .ok()
 }
 
-impl Answer {
+impl DnsResponse {
     /// The message. Where `limit` has no room for all records, some are left out and the answer is marked as cut, so that the asker
     /// comes again over TCP; addresses beside them are left out without a word (RFC 2181, 9): they can be asked for.
-    pub fn write(&self, question: &Question, limit: usize) -> Result<Vec<u8>, ProtoError> {
-        let mut metadata = Metadata::response_from_request(&question.metadata);
+    pub fn encode(&self, request: &DnsRequest, limit: usize) -> Result<Vec<u8>, ProtoError> {
+        let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.authoritative = self.zone.is_some();
         metadata.response_code = self.code;
-        let options = match question.edns {
-            Some(_) => self.options()?,
+        let options = match request.edns {
+            Some(_) => self.encode_edns()?,
             None => Vec::new(),
         };
         let mut counts = HeaderCounts {
             queries: 1,
             answers: 0,
             authorities: 0,
-            additionals: question.edns.is_some().into(),
+            additionals: request.edns.is_some().into(),
         };
-        let mut out = [vec![0; HEADER], question.query.to_bytes()?].concat();
+        let mut out = [vec![0; HEADER_BYTES], request.query.to_bytes()?].concat();
         // Where the record ends, if it fits.
         let mut add = |record: Vec<u8>| {
             (out.len() + record.len() + options.len() <= limit).then(|| {
@@ -128,12 +128,13 @@ impl Answer {
         };
         let mut hosts = Vec::new();
         for record in &self.records {
-            let Some(end) = add(self.named_at(HEADER, self.data(record)?)?) else {
+            let Some(end) = add(self.encode_with_pointer(HEADER_BYTES, self.record_data(record)?)?)
+            else {
                 metadata.truncation = true;
                 break;
             };
             counts.answers += 1;
-            if let Record::Service {
+            if let DnsRecord::Service {
                 target, address, ..
             } = record
             {
@@ -143,13 +144,13 @@ impl Answer {
             }
         }
         if let Some(zone) = self.zone.as_ref().filter(|_| counts.answers == 0) {
-            let record = self.named(name(&zone.name)?, self.authority(zone)?)?;
+            let record = self.encode_record(name(&zone.name)?, self.soa_data(zone)?)?;
             counts.authorities = add(record).is_some().into();
         }
-        for (place, host, address) in hosts {
-            let record = match place < POINTER_REACH {
-                true => self.named_at(place, address)?,
-                false => self.named(host, address)?,
+        for (offset, host, address) in hosts {
+            let record = match offset < POINTER_OFFSET_LIMIT {
+                true => self.encode_with_pointer(offset, address)?,
+                false => self.encode_record(host, address)?,
             };
             if add(record).is_none() {
                 break;
@@ -157,36 +158,36 @@ impl Answer {
             counts.additionals += 1;
         }
         out.extend(options);
-        out[..HEADER].copy_from_slice(&Header { metadata, counts }.to_bytes()?);
+        out[..HEADER_BYTES].copy_from_slice(&Header { metadata, counts }.to_bytes()?);
         Ok(out)
     }
 
-    fn options(&self) -> Result<Vec<u8>, ProtoError> {
+    fn encode_edns(&self) -> Result<Vec<u8>, ProtoError> {
         let mut edns = Edns::new();
-        edns.set_max_payload(MAX_QUESTION as u16);
+        edns.set_max_payload(MAX_QUERY_BYTES as u16);
         edns.set_rcode_high(self.code.high());
         rr::Record::from(&edns).to_bytes()
     }
 
-    fn data(&self, record: &Record) -> Result<RData, ProtoError> {
+    fn record_data(&self, record: &DnsRecord) -> Result<RData, ProtoError> {
         Ok(match record {
-            Record::Address(address) => RData::from(*address),
+            DnsRecord::Address(address) => RData::from(*address),
             // All nodes have the same priority and weight.
-            Record::Service { port, target, .. } => {
+            DnsRecord::Service { port, target, .. } => {
                 RData::SRV(rdata::SRV::new(1, 10, *port, name(target)?))
             }
-            Record::Zone(zone) => self.authority(zone)?,
+            DnsRecord::Zone(zone) => self.soa_data(zone)?,
         })
     }
 
-    fn authority(&self, zone: &Zone) -> Result<RData, ProtoError> {
+    fn soa_data(&self, zone: &DnsZone) -> Result<RData, ProtoError> {
         let name = name(&zone.name)?;
         // Refresh, retry and expire are for secondary servers, of which there are none.
         let soa = rdata::SOA::new(name.clone(), name, zone.serial, 60, 60, 86_400, self.ttl_s);
         Ok(RData::SOA(soa))
     }
 
-    fn named(&self, name: Name, data: RData) -> Result<Vec<u8>, ProtoError> {
+    fn encode_record(&self, name: Name, data: RData) -> Result<Vec<u8>, ProtoError> {
         let mut bytes = Vec::new();
         let mut encoder = BinEncoder::new(&mut bytes);
         encoder.set_name_encoding(NameEncoding::Uncompressed);
@@ -196,10 +197,10 @@ impl Answer {
 
     /// A record whose name stands earlier in the message. Hickory compresses only the first 120 names, which would leave nodes
     /// of a large fleet out of the answer.
-    fn named_at(&self, place: usize, data: RData) -> Result<Vec<u8>, ProtoError> {
-        let pointer = (0xC000 | place as u16).to_be_bytes();
+    fn encode_with_pointer(&self, offset: usize, data: RData) -> Result<Vec<u8>, ProtoError> {
+        let pointer = (0xC000 | offset as u16).to_be_bytes();
         // The root's name is one byte.
-        Ok([&pointer, &self.named(Name::root(), data)?[1..]].concat())
+        Ok([&pointer, &self.encode_record(Name::root(), data)?[1..]].concat())
     }
 }
 
@@ -213,7 +214,7 @@ mod tests {
 
     const PLAIN_BYTES: usize = 512;
 
-    fn asked(labels: &[&str], kind: RecordType, edns: Option<u16>) -> Vec<u8> {
+    fn encode_query(labels: &[&str], kind: RecordType, edns: Option<u16>) -> Vec<u8> {
         let mut message = Message::new(0xABCD, MessageType::Query, OpCode::Query);
         message.metadata.recursion_desired = true;
         message.add_query(Query::query(name(labels).expect("a name"), kind));
@@ -221,26 +222,26 @@ mod tests {
         message.to_vec().expect("written")
     }
 
-    fn written(answer: &Answer, question: &Question, limit: usize) -> Vec<u8> {
-        let bytes = answer.write(question, limit).expect("written");
+    fn encode_checked(response: &DnsResponse, request: &DnsRequest, limit: usize) -> Vec<u8> {
+        let bytes = response.encode(request, limit).expect("written");
         Message::from_vec(&bytes).expect("a message");
         bytes
     }
 
-    fn zone() -> Zone {
-        Zone {
+    fn zone() -> DnsZone {
+        DnsZone {
             name: vec!["nodes".into()],
             serial: 7,
         }
     }
 
-    fn services(count: u8) -> Answer {
-        let record = |number| Record::Service {
+    fn services(count: u8) -> DnsResponse {
+        let record = |number| DnsRecord::Service {
             port: 8080,
             target: vec![format!("node-{number}"), "nodes".into()],
             address: IpAddr::from([10, 0, 0, number]),
         };
-        Answer {
+        DnsResponse {
             code: Code::NoError,
             records: (0..count).map(record).collect(),
             zone: Some(zone()),
@@ -250,11 +251,11 @@ mod tests {
 
     #[test]
     fn a_question_is_read_and_its_answer_repeats_it() {
-        let bytes = asked(&["_Gateway", "_tcp", "default"], SRV, Some(8_192));
-        let question = Question::read(&bytes).expect("a question");
-        assert_eq!(question.labels, ["_gateway", "_tcp", "default"]);
-        assert_eq!((question.kind, question.max_bytes), (SRV, 8_192));
-        let out = written(&services(2), &question, question.max_bytes);
+        let bytes = encode_query(&["_Gateway", "_tcp", "default"], SRV, Some(8_192));
+        let request = DnsRequest::parse(&bytes).expect("a question");
+        assert_eq!(request.labels, ["_gateway", "_tcp", "default"]);
+        assert_eq!((request.kind, request.max_bytes), (SRV, 8_192));
+        let out = encode_checked(&services(2), &request, request.max_bytes);
         assert_eq!(&out[..4], [0xAB, 0xCD, 0x85, 0]);
         assert_eq!(&out[4..12], [0, 1, 0, 2, 0, 0, 0, 3]);
         assert!(out[12..].starts_with(&bytes[12..bytes.len() - 11]));
@@ -265,45 +266,50 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_left_out_and_said_so() {
-        let bytes = asked(&["a"], SRV, None);
-        let question = Question::read(&bytes).expect("a question");
-        assert_eq!(question.max_bytes, PLAIN_BYTES);
-        let out = written(&services(100), &question, question.max_bytes);
+    fn records_that_do_not_fit_are_omitted_and_the_response_is_marked_truncated() {
+        let bytes = encode_query(&["a"], SRV, None);
+        let request = DnsRequest::parse(&bytes).expect("a question");
+        assert_eq!(request.max_bytes, PLAIN_BYTES);
+        let out = encode_checked(&services(100), &request, request.max_bytes);
         assert!(out.len() <= PLAIN_BYTES);
         assert_eq!(out[2] & 0x02, 0x02, "cut");
-        let whole = written(&services(100), &question, usize::from(u16::MAX));
+        let whole = encode_checked(&services(100), &request, usize::from(u16::MAX));
         assert_eq!(whole[2] & 0x02, 0);
         assert_eq!(&whole[6..8], [0, 100]);
     }
 
     #[test]
-    fn an_answer_without_records_says_of_which_zone_and_for_how_long() {
-        let bytes = asked(&["a", "nodes"], SRV, None);
-        let question = Question::read(&bytes).expect("a question");
-        let answer = Answer {
+    fn an_empty_response_has_the_zone_s_soa_and_ttl() {
+        let bytes = encode_query(&["a", "nodes"], SRV, None);
+        let request = DnsRequest::parse(&bytes).expect("a question");
+        let response = DnsResponse {
             code: Code::NXDomain,
             records: Vec::new(),
             ..services(0)
         };
-        let out = written(&answer, &question, question.max_bytes);
+        let out = encode_checked(&response, &request, request.max_bytes);
         assert_eq!(&out[2..12], [0x85, 3, 0, 1, 0, 0, 0, 1, 0, 0]);
         assert!(out.ends_with(&[0, 0, 0, 1]), "the time for which it holds");
-        let elsewhere = Answer {
+        let elsewhere = DnsResponse {
             zone: None,
             code: Code::Refused,
-            ..answer
+            ..response
         };
-        let out = written(&elsewhere, &question, question.max_bytes);
+        let out = encode_checked(&elsewhere, &request, request.max_bytes);
         assert_eq!(&out[2..12], [0x81, 5, 0, 1, 0, 0, 0, 0, 0, 0]);
     }
 
     #[test]
     fn no_name_is_repeated_in_the_answer_for_a_large_fleet() {
-        let question = Question::read(&asked(&["fleet"], SRV, None)).expect("a question");
-        let bytes = written(&services(250), &question, 65_535);
-        let times = |word: &[u8]| bytes.windows(word.len()).filter(|it| *it == word).count();
-        assert_eq!((times(b"fleet"), times(b"node-249")), (1, 1));
+        let request = DnsRequest::parse(&encode_query(&["fleet"], SRV, None)).expect("a question");
+        let bytes = encode_checked(&services(250), &request, 65_535);
+        let occurrences = |needle: &[u8]| {
+            bytes
+                .windows(needle.len())
+                .filter(|it| *it == needle)
+                .count()
+        };
+        assert_eq!((occurrences(b"fleet"), occurrences(b"node-249")), (1, 1));
         let message = Message::from_vec(&bytes).expect("a message");
         assert_eq!(
             message.additionals[249].to_string(),
@@ -313,34 +319,34 @@ mod tests {
 
     #[test]
     fn addresses_are_left_out_before_services_are() {
-        let question = Question::read(&asked(&["a"], SRV, None)).expect("a question");
-        let whole = written(&services(10), &question, 10_000);
-        let fewer = written(&services(10), &question, whole.len() - 20);
+        let request = DnsRequest::parse(&encode_query(&["a"], SRV, None)).expect("a question");
+        let whole = encode_checked(&services(10), &request, 10_000);
+        let fewer = encode_checked(&services(10), &request, whole.len() - 20);
         assert_eq!(whole[6..8], fewer[6..8]);
         assert_eq!((whole[11], fewer[11], fewer[2] & 0x02), (10, 8, 0));
     }
 
     #[test]
     fn no_prefix_and_no_flipped_byte_of_a_question_does_harm() {
-        let bytes = asked(&["_gateway", "_tcp", "default"], SRV, Some(1_232));
+        let bytes = encode_query(&["_gateway", "_tcp", "default"], SRV, Some(1_232));
         let many = services(200);
         for length in 0..bytes.len() {
-            let _ = Question::read(&bytes[..length]);
-            let _ = malformed(&bytes[..length]);
+            let _ = DnsRequest::parse(&bytes[..length]);
+            let _ = error_response(&bytes[..length]);
         }
-        for at in 0..bytes.len() {
+        for index in 0..bytes.len() {
             for flip in 1..=255 {
                 let mut bytes = bytes.clone();
-                bytes[at] ^= flip;
-                if let Some(question) = Question::read(&bytes) {
-                    let limit = question.max_bytes;
-                    assert!(many.write(&question, limit).expect("written").len() <= limit.max(600));
+                bytes[index] ^= flip;
+                if let Some(request) = DnsRequest::parse(&bytes) {
+                    let limit = request.max_bytes;
+                    assert!(many.encode(&request, limit).expect("written").len() <= limit.max(600));
                 }
             }
         }
-        let mut answer = bytes;
-        answer[2] |= 0x80;
-        assert!(Question::read(&answer).is_none());
-        assert_eq!(malformed(&answer), None, "no answer to an answer");
+        let mut response = bytes;
+        response[2] |= 0x80;
+        assert!(DnsRequest::parse(&response).is_none());
+        assert_eq!(error_response(&response), None, "no answer to an answer");
     }
 }

@@ -23,46 +23,46 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use message::{MAX_QUESTION, Question, malformed};
+use message::{DnsRequest, MAX_QUERY_BYTES, error_response};
 
 /// TCP connections at a time.
 const MAX_CONNECTIONS: usize = 64;
 /// A connection without a question for so long is closed.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// An answer over TCP; over UDP the asker says less.
-const MAX_ANSWER: usize = 65_535;
+const MAX_TCP_RESPONSE_BYTES: usize = 65_535;
 /// Beyond this, packets would be cut on the way.
-const MAX_UDP: usize = 8_192;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const MAX_UDP_RESPONSE_BYTES: usize = 8_192;
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The open ports.
-pub struct Listeners {
+pub struct DnsListeners {
     udp: UdpSocket,
     tcp: TcpListener,
 }
 
 /// Opens the same port for UDP and TCP.
-pub async fn bind(listen: &str) -> std::io::Result<Listeners> {
+pub async fn bind(listen: &str) -> std::io::Result<DnsListeners> {
     let udp = UdpSocket::bind(listen).await?;
     let tcp = TcpListener::bind(udp.local_addr()?).await?;
-    Ok(Listeners { udp, tcp })
+    Ok(DnsListeners { udp, tcp })
 }
 
 /// Answers until the manager stops.
 pub async fn serve(
     group: GroupHandle,
-    listeners: Listeners,
+    listeners: DnsListeners,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let turns = Arc::new(AtomicUsize::new(0));
+    let query_count = Arc::new(AtomicUsize::new(0));
     let serving = async {
         tokio::select! {
-            ended = serve_udp(&group, &listeners.udp, &turns) => ended,
-            ended = serve_tcp(&group, &listeners.tcp, &turns, &stop) => ended,
+            result = serve_udp(&group, &listeners.udp, &query_count) => result,
+            result = serve_tcp(&group, &listeners.tcp, &query_count, &stop) => result,
         }
     };
     tokio::select! {
-        ended = serving => ended,
+        result = serving => result,
         () = stop.cancelled() => Ok(()),
     }
 }
@@ -70,21 +70,26 @@ pub async fn serve(
 async fn serve_udp(
     group: &GroupHandle,
     socket: &UdpSocket,
-    turns: &AtomicUsize,
+    query_count: &AtomicUsize,
 ) -> anyhow::Result<()> {
-    let mut buffer = [0; MAX_QUESTION];
+    let mut buffer = [0; MAX_QUERY_BYTES];
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((length, from)) => {
-                if let Some(answer) = answer(group, &buffer[..length], turns, MAX_UDP) {
+                if let Some(response) = dns_response(
+                    group,
+                    &buffer[..length],
+                    query_count,
+                    MAX_UDP_RESPONSE_BYTES,
+                ) {
                     // One that is lost is asked for again.
-                    let _ = socket.send_to(&answer, from).await;
+                    let _ = socket.send_to(&response, from).await;
                 }
             }
             // Such as: an earlier answer met a closed port.
             Err(error) => {
                 tracing::debug!("a question by DNS was not read: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
@@ -93,76 +98,87 @@ async fn serve_udp(
 async fn serve_tcp(
     group: &GroupHandle,
     listener: &TcpListener,
-    turns: &Arc<AtomicUsize>,
+    query_count: &Arc<AtomicUsize>,
     stop: &CancellationToken,
 ) -> anyhow::Result<()> {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        let place = places
+        let permit = permits
             .clone()
             .acquire_owned()
             .await
             .context("DNS over TCP")?;
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (group, turns, stop) = (group.clone(), turns.clone(), stop.clone());
+                let (group, query_count, stop) = (group.clone(), query_count.clone(), stop.clone());
                 tokio::spawn(async move {
-                    if let Err(error) = converse(&group, stream, &turns, &stop).await {
+                    if let Err(error) = serve_connection(&group, stream, &query_count, &stop).await
+                    {
                         tracing::debug!("a connection for DNS ended: {error}");
                     }
-                    drop(place);
+                    drop(permit);
                 });
             }
             Err(error) => {
                 tracing::debug!("a connection for DNS was not accepted: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
 }
 
 /// Questions one after the other, each with its length before it (RFC 7766).
-async fn converse(
+async fn serve_connection(
     group: &GroupHandle,
     mut stream: TcpStream,
-    turns: &AtomicUsize,
+    query_count: &AtomicUsize,
     stop: &CancellationToken,
 ) -> std::io::Result<()> {
-    let mut buffer = [0; MAX_QUESTION];
+    let mut buffer = [0; MAX_QUERY_BYTES];
     loop {
         let reading = async {
             let length = usize::from(stream.read_u16().await?);
-            let place = buffer.get_mut(..length);
-            let place = place.ok_or_else(|| std::io::Error::other("the question is too long"))?;
-            stream.read_exact(place).await.map(|_| length)
+            let slice = buffer.get_mut(..length);
+            let slice = slice.ok_or_else(|| std::io::Error::other("the question is too long"))?;
+            stream.read_exact(slice).await.map(|_| length)
         };
         let length = tokio::select! {
-            length = tokio::time::timeout(IDLE, reading) => length??,
+            length = tokio::time::timeout(IDLE_TIMEOUT, reading) => length??,
             () = stop.cancelled() => return Ok(()),
         };
-        let Some(answer) = answer(group, &buffer[..length], turns, MAX_ANSWER) else {
+        let Some(response) = dns_response(
+            group,
+            &buffer[..length],
+            query_count,
+            MAX_TCP_RESPONSE_BYTES,
+        ) else {
             return Ok(());
         };
-        let mut out = (answer.len() as u16).to_be_bytes().to_vec();
-        out.extend(answer);
-        tokio::time::timeout(IDLE, stream.write_all(&out)).await??;
+        let mut out = (response.len() as u16).to_be_bytes().to_vec();
+        out.extend(response);
+        tokio::time::timeout(IDLE_TIMEOUT, stream.write_all(&out)).await??;
     }
 }
 
-fn answer(group: &GroupHandle, bytes: &[u8], turns: &AtomicUsize, most: usize) -> Option<Vec<u8>> {
-    let Some(question) = Question::read(bytes) else {
-        return malformed(bytes);
+fn dns_response(
+    group: &GroupHandle,
+    bytes: &[u8],
+    query_count: &AtomicUsize,
+    max_bytes: usize,
+) -> Option<Vec<u8>> {
+    let Some(query) = DnsRequest::parse(bytes) else {
+        return error_response(bytes);
     };
-    let turn = turns.fetch_add(1, Ordering::Relaxed);
+    let rotation = query_count.fetch_add(1, Ordering::Relaxed);
     let view = group.stale();
     // It wraps round, as serials do (RFC 1982).
-    let answer = zone::answer(&view.state, view.applied_index as u32, &question, turn);
-    let limit = match most {
-        MAX_ANSWER => MAX_ANSWER,
-        udp => question.max_bytes.min(udp),
+    let dns_response = zone::respond(&view.state, view.applied_index as u32, &query, rotation);
+    let limit = match max_bytes {
+        MAX_TCP_RESPONSE_BYTES => MAX_TCP_RESPONSE_BYTES,
+        udp => query.max_bytes.min(udp),
     };
-    let written = answer.write(&question, limit);
-    written
+    let encoded = dns_response.encode(&query, limit);
+    encoded
         .inspect_err(|error| tracing::warn!("cannot encode a DNS answer: {error}"))
         .ok()
 }

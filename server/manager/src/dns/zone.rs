@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, SOA, SRV};
 use krakend_domain::{ClusterState, FleetName, NodeRecord, NodeState};
 
-use super::message::{Answer, Code, Question, Record, Zone};
+use super::message::{Code, DnsRecord, DnsRequest, DnsResponse, DnsZone};
 
 const ZONE: [&str; 2] = ["nodes", "krakend"];
 const SERVICE: [&str; 2] = ["_gateway", "_tcp"];
@@ -16,78 +16,85 @@ const SERVICE: [&str; 2] = ["_gateway", "_tcp"];
 const TTL_S: u32 = 1;
 
 /// The answer to a question; `turn` says which node is named first, `serial` how new the state is.
-pub fn answer(state: &ClusterState, serial: u32, question: &Question, turn: usize) -> Answer {
+pub fn respond(
+    state: &ClusterState,
+    serial: u32,
+    request: &DnsRequest,
+    rotation: usize,
+) -> DnsResponse {
     let name = ZONE.map(str::to_owned).to_vec();
-    let zone = Zone { name, serial };
-    let answer = |code, records| Answer {
+    let zone = DnsZone { name, serial };
+    let respond = |code, records| DnsResponse {
         code,
         records,
         zone: Some(zone.clone()),
         ttl_s: TTL_S,
     };
-    let labels: Vec<_> = question.labels.iter().map(String::as_str).collect();
-    let Some(below) = labels.strip_suffix(&ZONE) else {
-        return Answer {
+    let labels: Vec<_> = request.labels.iter().map(String::as_str).collect();
+    let Some(subdomain) = labels.strip_suffix(&ZONE) else {
+        return DnsResponse {
             zone: None,
-            ..answer(Code::Refused, Vec::new())
+            ..respond(Code::Refused, Vec::new())
         };
     };
-    if question.edns.is_some_and(|version| version > 0) {
-        return answer(Code::BADVERS, Vec::new());
+    if request.edns.is_some_and(|version| version > 0) {
+        return respond(Code::BADVERS, Vec::new());
     }
-    match records(state, below, question, turn) {
-        Some(records) => answer(Code::NoError, records),
-        None if below.is_empty() => {
-            let own = wants(question, SOA).then(|| Record::Zone(zone.clone()));
-            answer(Code::NoError, own.into_iter().collect())
+    match records(state, subdomain, request, rotation) {
+        Some(records) => respond(Code::NoError, records),
+        None if subdomain.is_empty() => {
+            let soa = matches_type(request, SOA).then(|| DnsRecord::Zone(zone.clone()));
+            respond(Code::NoError, soa.into_iter().collect())
         }
-        None => answer(Code::NXDomain, Vec::new()),
+        None => respond(Code::NXDomain, Vec::new()),
     }
 }
 
 /// What is below the zone; `None` where there is no such name.
 fn records(
     state: &ClusterState,
-    below: &[&str],
-    question: &Question,
-    turn: usize,
-) -> Option<Vec<Record>> {
-    let (fleet, asked) = match below {
-        [service, protocol, fleet] if [*service, *protocol] == SERVICE => (fleet, Asked::Services),
+    subdomain: &[&str],
+    request: &DnsRequest,
+    rotation: usize,
+) -> Option<Vec<DnsRecord>> {
+    let (fleet, query_target) = match subdomain {
+        [service, protocol, fleet] if [*service, *protocol] == SERVICE => {
+            (fleet, QueryTarget::Services)
+        }
         // There is something below it, so it is there (RFC 8020).
-        [protocol, fleet] if *protocol == SERVICE[1] => (fleet, Asked::Nothing),
-        [id, fleet] => (fleet, Asked::Node(id)),
-        [fleet] => (fleet, Asked::Addresses),
+        [protocol, fleet] if *protocol == SERVICE[1] => (fleet, QueryTarget::EmptyNonTerminal),
+        [id, fleet] => (fleet, QueryTarget::Node(id)),
+        [fleet] => (fleet, QueryTarget::Addresses),
         _ => return None,
     };
     let fleet = fleet.parse::<FleetName>().ok();
     let fleet = fleet.filter(|name| state.fleet(name).is_some())?;
-    let nodes = serving(state, &fleet);
+    let nodes = serving_nodes(state, &fleet);
     let address = |address: &SocketAddr| {
         let kind = if address.is_ipv4() { A } else { AAAA };
-        wants(question, kind).then(|| Record::Address(address.ip()))
+        matches_type(request, kind).then(|| DnsRecord::Address(address.ip()))
     };
-    let mut records: Vec<_> = match asked {
-        Asked::Nothing => Vec::new(),
-        Asked::Node(id) => {
+    let mut records: Vec<_> = match query_target {
+        QueryTarget::EmptyNonTerminal => Vec::new(),
+        QueryTarget::Node(id) => {
             let (_, found) = nodes.iter().find(|(node, _)| label(node) == id)?;
             address(found).into_iter().collect()
         }
-        Asked::Addresses => nodes.iter().filter_map(|(_, it)| address(it)).collect(),
-        Asked::Services if !wants(question, SRV) => Vec::new(),
+        QueryTarget::Addresses => nodes.iter().filter_map(|(_, it)| address(it)).collect(),
+        QueryTarget::Services if !matches_type(request, SRV) => Vec::new(),
         // Always in one order: where an answer has no room for all, it is the same that are left out.
-        Asked::Services => return Some(services(&nodes, &fleet)),
+        QueryTarget::Services => return Some(services(&nodes, &fleet)),
     };
     // Who takes the first of them should not always meet the same node.
     if !records.is_empty() {
-        let first = turn % records.len();
+        let first = rotation % records.len();
         records.rotate_left(first);
     }
     Some(records)
 }
 
-fn services(nodes: &[(&NodeRecord, SocketAddr)], fleet: &FleetName) -> Vec<Record> {
-    let service = |(node, address): &(&NodeRecord, SocketAddr)| Record::Service {
+fn services(nodes: &[(&NodeRecord, SocketAddr)], fleet: &FleetName) -> Vec<DnsRecord> {
+    let service = |(node, address): &(&NodeRecord, SocketAddr)| DnsRecord::Service {
         port: address.port(),
         target: target(node, fleet),
         address: address.ip(),
@@ -95,22 +102,25 @@ fn services(nodes: &[(&NodeRecord, SocketAddr)], fleet: &FleetName) -> Vec<Recor
     nodes.iter().map(service).collect()
 }
 
-enum Asked<'a> {
+enum QueryTarget<'a> {
     Services,
     Addresses,
     Node(&'a str),
-    Nothing,
+    EmptyNonTerminal,
 }
 
-fn wants(question: &Question, kind: RecordType) -> bool {
-    question.kind == kind || question.kind == ANY
+fn matches_type(request: &DnsRequest, kind: RecordType) -> bool {
+    request.kind == kind || request.kind == ANY
 }
 
 /// Nodes that take traffic. One that is unreachable for the managers may well serve: who sends it traffic checks it.
-fn serving<'a>(state: &'a ClusterState, fleet: &FleetName) -> Vec<(&'a NodeRecord, SocketAddr)> {
+fn serving_nodes<'a>(
+    state: &'a ClusterState,
+    fleet: &FleetName,
+) -> Vec<(&'a NodeRecord, SocketAddr)> {
     let nodes = state.nodes_of(fleet).filter(|node| {
-        let runs = matches!(node.state, NodeState::Active | NodeState::Unreachable);
-        runs && state.draining(node.id).is_none()
+        let is_running = matches!(node.state, NodeState::Active | NodeState::Unreachable);
+        is_running && state.draining(node.id).is_none()
     });
     let found = nodes.filter_map(|node| Some((node, node.gateway_address.parse().ok()?)));
     found.collect()
@@ -131,9 +141,9 @@ mod tests {
     use krakend_domain::GatewayKind;
 
     use super::*;
-    use crate::{dns::message::MAX_QUESTION, tested::Group};
+    use crate::{dns::message::MAX_QUERY_BYTES, test_support::TestGroup};
 
-    fn ask(labels: &str, kind: RecordType) -> Question {
+    fn query(labels: &str, kind: RecordType) -> DnsRequest {
         let mut bytes = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
         for label in labels.split('.') {
             bytes.push(label.len() as u8);
@@ -141,21 +151,21 @@ mod tests {
         }
         bytes.push(0);
         bytes.extend([u16::from(kind).to_be_bytes(), 1u16.to_be_bytes()].concat());
-        assert!(bytes.len() < MAX_QUESTION);
-        Question::read(&bytes).expect("a question")
+        assert!(bytes.len() < MAX_QUERY_BYTES);
+        DnsRequest::parse(&bytes).expect("a question")
     }
 
     #[test]
     fn a_name_is_there_when_something_is_below_it() {
-        let group = Group::begun(GatewayKind::Embedded);
-        let code = |name: &str| answer(&group.state, 1, &ask(name, SRV), 0).code;
-        for there in [
+        let group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let code = |name: &str| respond(&group.state, 1, &query(name, SRV), 0).code;
+        for existing in [
             "nodes.krakend",
             "default.nodes.krakend",
             "_tcp.default.nodes.krakend",
             "_gateway._tcp.default.nodes.krakend",
         ] {
-            assert_eq!(code(there), Code::NoError, "{there}");
+            assert_eq!(code(existing), Code::NoError, "{existing}");
         }
         for missing in [
             "nope.nodes.krakend",
@@ -169,9 +179,9 @@ mod tests {
     }
 
     #[test]
-    fn the_zone_is_told_where_it_is_asked_for() {
-        let group = Group::begun(GatewayKind::Embedded);
-        let asked = answer(&group.state, 9, &ask("nodes.krakend", SOA), 0);
-        assert!(matches!(&asked.records[..], [Record::Zone(zone)] if zone.serial == 9));
+    fn an_soa_query_returns_the_zone() {
+        let group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let response = respond(&group.state, 9, &query("nodes.krakend", SOA), 0);
+        assert!(matches!(&response.records[..], [DnsRecord::Zone(zone)] if zone.serial == 9));
     }
 }

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 pub use validation::validate;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Of a result's text, which is stored and shown.
 const MAX_TEXT_CHARS: usize = 300;
@@ -47,7 +47,7 @@ struct WebhookResponse {
 }
 
 impl CheckContext {
-    pub fn of(name: &str, rollout: &Rollout, now: Millis) -> Self {
+    pub fn new(name: &str, rollout: &Rollout, now: Millis) -> Self {
         let names = |is_new: bool| {
             let members = rollout
                 .members()
@@ -78,20 +78,21 @@ pub fn is_premature(check: &ExternalCheck, context: &CheckContext) -> bool {
 }
 
 /// The outcome, and its value or cause for people.
-pub async fn ask(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome, String) {
-    let (outcome, mut text) = match tokio::time::timeout(TIMEOUT, send(check, context)).await {
-        Err(_) => (
-            CheckOutcome::Unreachable,
-            format!("no response within {} s", TIMEOUT.as_secs()),
-        ),
-        Ok(Err(error)) => (CheckOutcome::Unreachable, format!("{error:#}")),
-        Ok(Ok((status, body))) => match &check.kind {
-            CheckKind::Prometheus { min, max, .. } => {
-                prometheus::evaluate(status, &body, *min, *max)
-            }
-            CheckKind::Webhook => evaluate_webhook(status, &body),
-        },
-    };
+pub async fn run(check: &ExternalCheck, context: &CheckContext) -> (CheckOutcome, String) {
+    let (outcome, mut text) =
+        match tokio::time::timeout(REQUEST_TIMEOUT, send(check, context)).await {
+            Err(_) => (
+                CheckOutcome::Unreachable,
+                format!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
+            ),
+            Ok(Err(error)) => (CheckOutcome::Unreachable, format!("{error:#}")),
+            Ok(Ok((status, body))) => match &check.kind {
+                CheckKind::Prometheus { min, max, .. } => {
+                    prometheus::evaluate(status, &body, *min, *max)
+                }
+                CheckKind::Webhook => evaluate_webhook(status, &body),
+            },
+        };
     // An error page may quote the request.
     let credential = check
         .authorization
@@ -115,7 +116,7 @@ async fn send(
         CheckKind::Prometheus { query, .. } => (
             format!("{}/api/v1/query", check.url),
             "application/x-www-form-urlencoded",
-            prometheus::form(query, context).into_bytes(),
+            prometheus::form_body(query, context).into_bytes(),
         ),
         CheckKind::Webhook => (
             check.url.clone(),
@@ -153,16 +154,16 @@ fn evaluate_webhook(status: StatusCode, body: &[u8]) -> (CheckOutcome, String) {
             "\"pass\" in its response is neither true nor false".into(),
         );
     }
-    let says_no = pass == Some(Some(false));
+    let reports_failure = pass == Some(Some(false));
     let outcome = match status.as_u16() {
-        200..300 if says_no => CheckOutcome::Failed,
+        200..300 if reports_failure => CheckOutcome::Failed,
         200..300 => CheckOutcome::Passed,
         ..=399 | 401 | 403..=405 | 407 | 408 | 429 | 501..=504 => CheckOutcome::Unreachable,
         _ => CheckOutcome::Failed,
     };
     let text = match response.message.as_ref().and_then(Value::as_str) {
         Some(message) => format!("{message} (status {})", status.as_u16()),
-        None if says_no => "it responded with \"pass\": false".into(),
+        None if reports_failure => "it responded with \"pass\": false".into(),
         None => format!("it responded with status {status}"),
     };
     (outcome, text)

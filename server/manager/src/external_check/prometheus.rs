@@ -15,20 +15,20 @@ pub(super) fn is_premature(query: &str, context: &CheckContext) -> bool {
 }
 
 /// The query with the values of its placeholders.
-pub(super) fn fill(query: &str, context: &CheckContext) -> String {
+pub(super) fn fill_placeholders(query: &str, context: &CheckContext) -> String {
     let values = [
         ("${fleet}", context.fleet.clone()),
         ("${version}", context.version.to_string()),
         ("${window}", format!("{}s", context.window_s)),
-        ("${new_nodes}", alternatives(&context.new_nodes)),
-        ("${old_nodes}", alternatives(&context.old_nodes)),
+        ("${new_nodes}", names_regex(&context.new_nodes)),
+        ("${old_nodes}", names_regex(&context.old_nodes)),
     ];
     let fill_one = |query: String, (name, value): &(&str, String)| query.replace(name, value);
     values.iter().fold(query.to_owned(), fill_one)
 }
 
 /// A regular expression for exactly these names, for use between double quotes. Nodes choose their names, so all else is escaped.
-fn alternatives(names: &[String]) -> String {
+fn names_regex(names: &[String]) -> String {
     let escape = |it: char| {
         if it.is_ascii_alphanumeric() || "-_".contains(it) {
             it.to_string()
@@ -42,8 +42,8 @@ fn alternatives(names: &[String]) -> String {
     names.collect::<Vec<_>>().join("|")
 }
 
-pub(super) fn form(query: &str, context: &CheckContext) -> String {
-    let query = fill(query, context);
+pub(super) fn form_body(query: &str, context: &CheckContext) -> String {
+    let query = fill_placeholders(query, context);
     form_urlencoded::Serializer::new(String::new())
         .append_pair("query", &query)
         .finish()
@@ -130,7 +130,7 @@ mod tests {
             ..CheckContext::default()
         };
         assert_eq!(
-            fill(r#"up{node=~"${new_nodes}"}[${window}]"#, &context),
+            fill_placeholders(r#"up{node=~"${new_nodes}"}[${window}]"#, &context),
             r#"up{node=~"gw-1|a\\x{2e}\\x{22}\\x{7d}"}[60s]"#
         );
     }

@@ -56,7 +56,7 @@ pub fn validate(request: ExternalCheckRequest) -> Result<ExternalCheck, InvalidC
             if url.contains('?') {
                 return Err(InvalidCheckError::QueryInUrl);
             }
-            if prometheus::fill(&query, &CheckContext::default()).contains("${") {
+            if prometheus::fill_placeholders(&query, &CheckContext::default()).contains("${") {
                 return Err(InvalidCheckError::Placeholder);
             }
             let server = url

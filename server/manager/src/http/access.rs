@@ -15,16 +15,17 @@ use sha2::Digest as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    Api, cookie, deadline, forwarded, problem::Failure, read, signed_out::SessionName, stall::Peer,
+    ApiContext, cookie, deadline, forwarded, listener::PeerInfo, problem::ApiError, read,
+    signed_out::BrowserSessionId,
 };
-use crate::{clock, trust::Ended};
+use crate::{clock, trust::InvalidTokenReason};
 
 /// To whom a token is said to open nothing.
-const UNKNOWN: u16 = StatusCode::UNAUTHORIZED.as_u16();
+const INVALID_TOKEN_STATUS: u16 = StatusCode::UNAUTHORIZED.as_u16();
 
 /// The bearer of a valid token or of a browser's session.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct ApiCaller {
     /// Of the token; what belongs to a caller is found by it.
     pub id: TokenId,
     /// Name of the token.
@@ -32,20 +33,20 @@ pub struct Caller {
     pub role: TokenRole,
     pub expires_ms: Option<u64>,
     /// For the audit trail.
-    pub origin: Origin,
+    pub origin: RequestOrigin,
     /// What narrows the role.
     pub scope: Option<TokenScope>,
     /// Whether the group keeps an audit trail.
     pub audited: bool,
     /// The browser's.
-    pub session: Option<SessionName>,
+    pub session: Option<BrowserSessionId>,
     /// Held until the request ends.
-    pub place: Option<Arc<OwnedSemaphorePermit>>,
+    pub permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 /// Where a request came from, and what it was.
 #[derive(Clone, Debug, Default)]
-pub struct Origin {
+pub struct RequestOrigin {
     /// The client's, as far as it is known: behind proxies that are not trusted the last one's.
     pub address: Option<IpAddr>,
     /// A browser's session, as opposed to a token.
@@ -55,62 +56,65 @@ pub struct Origin {
     /// What is done, where the command alone does not say it.
     pub action: Option<&'static str>,
     /// The place of the connection, which whoever has a token keeps.
-    pub guest: Option<Arc<ConnectionSlot>>,
+    pub connection: Option<Arc<ConnectionSlot>>,
 }
 
-impl FromRequestParts<Arc<Api>> for Origin {
+impl FromRequestParts<Arc<ApiContext>> for RequestOrigin {
     type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Infallible> {
-        let peer = parts.extensions.get::<ConnectInfo<Peer>>();
-        let guest = peer.and_then(|peer| peer.0.guest.clone());
+    async fn from_request_parts(
+        parts: &mut Parts,
+        api: &Arc<ApiContext>,
+    ) -> Result<Self, Infallible> {
+        let peer = parts.extensions.get::<ConnectInfo<PeerInfo>>();
+        let connection = peer.and_then(|peer| peer.0.slot.clone());
         let peer = peer.map(|peer| peer.0.address.ip());
         let trusted = &api.settings.trusted_proxies;
         Ok(Self {
-            address: peer.map(|peer| forwarded::client(peer, &parts.headers, trusted)),
+            address: peer.map(|peer| forwarded::client_ip(peer, &parts.headers, trusted)),
             web: false,
             request: format!("{} {}", parts.method, parts.uri.path()),
             action: None,
-            guest,
+            connection,
         })
     }
 }
 
 /// A caller who may at least read.
-pub struct Viewer(pub Caller);
+pub struct RequireViewer(pub ApiCaller);
 /// A caller who may publish and manage nodes.
-pub struct Operator(pub Caller);
+pub struct RequireOperator(pub ApiCaller);
 /// A caller who may manage tokens and the licence.
-pub struct Admin(pub Caller);
+pub struct RequireAdmin(pub ApiCaller);
 
-impl Caller {
-    pub async fn of(
-        api: &Api,
+impl ApiCaller {
+    pub async fn authenticate(
+        api: &ApiContext,
         headers: &HeaderMap,
         method: &Method,
-        origin: Origin,
-    ) -> Result<Self, Failure> {
-        let until = deadline::before_all_steps(headers);
-        if let Some(token) = bearer(headers) {
+        origin: RequestOrigin,
+    ) -> Result<Self, ApiError> {
+        let deadline = deadline::for_authentication(headers);
+        if let Some(token) = bearer_token(headers) {
             // What is compared is a digest, so timing tells nothing of the token.
             let sha256 = Digest(sha2::Sha256::digest(token.trim().as_bytes()).into());
-            return Self::of_digest(api, &sha256, origin, until)
+            return Self::from_token_digest(api, &sha256, origin, deadline)
                 .await?
-                .begin(api);
+                .begin_request(api);
         }
-        if let Some(session) = cookie::shown(api, headers) {
-            let caller = Self::of_session(api, &session, origin, until).await?;
+        if let Some(session) = cookie::session_from_headers(api, headers) {
+            let caller = Self::from_session(api, &session, origin, deadline).await?;
             // Another site can make a browser send the cookie, but not this header.
             if !method.is_safe() && !headers.contains_key("x-requested-with") {
-                return Err(Failure::new(
+                return Err(ApiError::new(
                     StatusCode::FORBIDDEN,
                     "cross-site",
                     "a write with the browser's session needs the header X-Requested-With",
                 ));
             }
-            return caller.begin(api);
+            return caller.begin_request(api);
         }
-        Err(Failure::new(
+        Err(ApiError::new(
             StatusCode::UNAUTHORIZED,
             "unauthenticated",
             "send `Authorization: Bearer TOKEN`; the first token is in `admin_token_file`, or else in <data_dir>/admin-token of every manager",
@@ -119,50 +123,50 @@ impl Caller {
 
     /// Who shows the token with this SHA-256. One that this manager does not know is judged by the group's newest state: it may
     /// have been made a moment ago, by another manager.
-    pub async fn of_digest(
-        api: &Api,
+    pub async fn from_token_digest(
+        api: &ApiContext,
         sha256: &Digest,
-        origin: Origin,
-        until: Instant,
-    ) -> Result<Self, Failure> {
-        let limits = &api.shared.limits;
-        if let Some(caller) = Self::known(api, sha256, &origin)? {
-            limits.look(origin.address, Some(caller.id), Instant::now())?;
+        origin: RequestOrigin,
+        deadline: Instant,
+    ) -> Result<Self, ApiError> {
+        let limits = &api.shared.rate_limiter;
+        if let Some(caller) = Self::from_local_state(api, sha256, &origin)? {
+            limits.check_guess(origin.address, Some(caller.id), Instant::now())?;
             return Ok(caller);
         }
         // Before anybody is asked: strangers are not to make the leader work.
-        limits.look(origin.address, None, Instant::now())?;
-        let judged = Self::newest(api, sha256, &origin, until).await;
-        let was_guess = matches!(&judged, Err(failure) if failure.0.status == UNKNOWN);
+        limits.check_guess(origin.address, None, Instant::now())?;
+        let result = Self::from_latest_state(api, sha256, &origin, deadline).await;
+        let was_guess = matches!(&result, Err(error) if error.0.status == INVALID_TOKEN_STATUS);
         if !was_guess {
-            let id = judged.as_ref().ok().map(|caller| caller.id);
-            limits.take_back(origin.address, id, Instant::now());
+            let id = result.as_ref().ok().map(|caller| caller.id);
+            limits.refund_guess(origin.address, id, Instant::now());
         }
-        judged
+        result
     }
 
     /// Who shows a browser's session, which only a manager of the group can have made.
-    pub async fn of_session(
-        api: &Api,
-        session: &cookie::Shown,
-        origin: Origin,
-        until: Instant,
-    ) -> Result<Self, Failure> {
-        let origin = Origin {
+    pub async fn from_session(
+        api: &ApiContext,
+        session: &cookie::SessionCookie,
+        origin: RequestOrigin,
+        deadline: Instant,
+    ) -> Result<Self, ApiError> {
+        let origin = RequestOrigin {
             web: true,
             ..origin
         };
         let sha256 = &session.sha256;
-        let name = session.name();
+        let name = session.session_id();
         if api
             .group
-            .inspect(|state| api.shared.signed_out.has(state, &name))
+            .inspect(|state| api.shared.signed_out.contains(state, &name))
         {
-            return Err(signed_out());
+            return Err(signed_out_error());
         }
-        let caller = match Self::known(api, sha256, &origin)? {
+        let caller = match Self::from_local_state(api, sha256, &origin)? {
             Some(caller) => caller,
-            None => Self::newest(api, sha256, &origin, until).await?,
+            None => Self::from_latest_state(api, sha256, &origin, deadline).await?,
         };
         Ok(Self {
             expires_ms: Some(session.expires_s * 1000),
@@ -172,16 +176,20 @@ impl Caller {
     }
 
     /// As far as this manager knows the token.
-    fn known(api: &Api, sha256: &Digest, origin: &Origin) -> Result<Option<Self>, Failure> {
+    fn from_local_state(
+        api: &ApiContext,
+        sha256: &Digest,
+        origin: &RequestOrigin,
+    ) -> Result<Option<Self>, ApiError> {
         api.group.inspect(|state| {
-            let found = state.authenticate(sha256, clock::decide_ms(state));
+            let found = state.authenticate(sha256, clock::group_time_ms(state));
             if found.is_none() && state.meta().group_id.is_none() {
-                let why = api.group.waiting_reason();
-                let why = why.map_or(String::new(), |why| format!(": {why}"));
-                return Err(Failure::new(
+                let reason = api.group.waiting_reason();
+                let reason = reason.map_or(String::new(), |reason| format!(": {reason}"));
+                return Err(ApiError::new(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "not-formed",
-                    format!("the group has not formed yet, so no token is known{why}"),
+                    format!("the group has not formed yet, so no token is known{reason}"),
                 ));
             }
             Ok(found.map(|found| {
@@ -193,29 +201,33 @@ impl Caller {
 
     /// Who shows a token that this manager does not know, as the group knows it now. Whoever comes while the group is being
     /// asked shares the next question, so however many ask, the leader hears of one at a time.
-    async fn newest(
-        api: &Api,
+    async fn from_latest_state(
+        api: &ApiContext,
         sha256: &Digest,
-        origin: &Origin,
-        until: Instant,
-    ) -> Result<Self, Failure> {
-        let ended = || Ended::of(&api.group.stale().state, &api.trust.ring(), sha256);
-        let known = ended();
-        if known != Ended::Unknown {
-            return Err(refused(known));
+        origin: &RequestOrigin,
+        deadline: Instant,
+    ) -> Result<Self, ApiError> {
+        let invalid_reason = || {
+            InvalidTokenReason::for_api_token(&api.group.stale().state, &api.trust.ring(), sha256)
+        };
+        let reason = invalid_reason();
+        if reason != InvalidTokenReason::Unknown {
+            return Err(invalid_token_error(reason));
         }
-        let place = api.shared.judging.enter();
-        let _place = place.ok_or_else(|| unjudged("too many requests are waiting"))?;
-        let asked = read::linearizable(api, until).await;
-        asked.map_err(|failure| unjudged(&failure.0.detail))?;
-        Self::known(api, sha256, origin)?.ok_or_else(|| refused(ended()))
+        let permit = api.shared.token_lookups.try_acquire();
+        let _permit =
+            permit.ok_or_else(|| unverifiable_token_error("too many requests are waiting"))?;
+        let result = read::linearizable(api, deadline).await;
+        result.map_err(|error| unverifiable_token_error(&error.0.detail))?;
+        Self::from_local_state(api, sha256, origin)?
+            .ok_or_else(|| invalid_token_error(invalid_reason()))
     }
 
     pub fn new(
         state: &ClusterState,
         (token, role): (&TokenRecord, TokenRole),
         expires_ms: Option<u64>,
-        origin: Origin,
+        origin: RequestOrigin,
     ) -> Self {
         Self {
             id: token.id,
@@ -226,23 +238,30 @@ impl Caller {
             scope: state.token_scope(token.id).cloned(),
             audited: !state.is_forming(),
             session: None,
-            place: None,
+            permit: None,
         }
     }
 
     /// Its request begins, unless its token has reached a limit.
-    fn begin(mut self, api: &Api) -> Result<Self, Failure> {
-        if let Some(guest) = &self.origin.guest {
-            guest.exempt_from_limit();
+    fn begin_request(mut self, api: &ApiContext) -> Result<Self, ApiError> {
+        if let Some(connection) = &self.origin.connection {
+            connection.exempt_from_limit();
         }
         if let Some(scope) = &self.scope {
-            self.place = api.shared.limits.begin(self.id, scope, Instant::now())?;
+            self.permit = api
+                .shared
+                .rate_limiter
+                .acquire(self.id, scope, Instant::now())?;
         }
         Ok(self)
     }
 
     /// Whether a token that is bound to fleets may do this.
-    pub fn may(&self, state: &ClusterState, command: &Command) -> Result<(), Failure> {
+    pub fn authorize_command(
+        &self,
+        state: &ClusterState,
+        command: &Command,
+    ) -> Result<(), ApiError> {
         let Some(scope) = self.scope.as_ref().filter(|it| !it.fleets.is_empty()) else {
             return Ok(());
         };
@@ -270,39 +289,49 @@ impl Caller {
             }
             command => command.publication().map(|it| &it.fleet),
         };
-        self.within(scope, fleet)
+        self.require_in_scope(scope, fleet)
     }
 
     /// Refuses what is asked of a node outside of the token's fleets, for requests that are no command.
-    pub fn may_change_node(&self, state: &ClusterState, node_id: NodeId) -> Result<(), Failure> {
+    pub fn authorize_node_change(
+        &self,
+        state: &ClusterState,
+        node_id: NodeId,
+    ) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
             None => Ok(()),
-            Some(scope) => self.within(scope, state.node(node_id).map(|node| &node.fleet)),
+            Some(scope) => {
+                self.require_in_scope(scope, state.node(node_id).map(|node| &node.fleet))
+            }
         }
     }
 
     /// The same for a fleet.
-    pub fn may_change_fleet(&self, fleet: &FleetName) -> Result<(), Failure> {
+    pub fn authorize_fleet_change(&self, fleet: &FleetName) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
             None => Ok(()),
-            Some(scope) => self.within(scope, Some(fleet)),
+            Some(scope) => self.require_in_scope(scope, Some(fleet)),
         }
     }
 
     /// The same for what is asked of a manager, which belongs to no fleet.
-    pub fn may_change_managers(&self) -> Result<(), Failure> {
+    pub fn authorize_manager_change(&self) -> Result<(), ApiError> {
         match self.scope.as_ref().filter(|it| !it.fleets.is_empty()) {
             None => Ok(()),
-            Some(scope) => self.within(scope, None),
+            Some(scope) => self.require_in_scope(scope, None),
         }
     }
 
-    fn within(&self, scope: &TokenScope, fleet: Option<&FleetName>) -> Result<(), Failure> {
+    fn require_in_scope(
+        &self,
+        scope: &TokenScope,
+        fleet: Option<&FleetName>,
+    ) -> Result<(), ApiError> {
         if fleet.is_some_and(|fleet| scope.fleets.contains(fleet)) {
             return Ok(());
         }
         let names: Vec<_> = scope.fleets.iter().map(FleetName::as_str).collect();
-        Err(Failure::new(
+        Err(ApiError::new(
             StatusCode::FORBIDDEN,
             "outside-scope",
             format!(
@@ -314,13 +343,13 @@ impl Caller {
     }
 
     /// Says what is done, where the command alone does not.
-    pub fn doing(mut self, action: &'static str) -> Self {
+    pub fn with_action(mut self, action: &'static str) -> Self {
         self.origin.action = Some(action);
         self
     }
 
     /// Who it is, for the audit trail.
-    pub fn actor(&self) -> AuditActor {
+    pub fn audit_actor(&self) -> AuditActor {
         let origin = &self.origin;
         AuditActor {
             token_id: Some(self.id),
@@ -337,46 +366,48 @@ impl Caller {
     }
 
     /// Whether the token still stands, and the browser's session.
-    pub fn is_valid(&self, api: &Api, state: &ClusterState) -> bool {
-        let now_ms = clock::decide_ms(state);
+    pub fn is_valid(&self, api: &ApiContext, state: &ClusterState) -> bool {
+        let now_ms = clock::group_time_ms(state);
         let expired = self.expires_ms.is_some_and(|expires| now_ms >= expires);
-        let is_over = |session| api.shared.signed_out.has(state, session);
-        state.token(self.id).is_some() && !expired && !self.session.as_ref().is_some_and(is_over)
+        let is_signed_out = |session| api.shared.signed_out.contains(state, session);
+        state.token(self.id).is_some()
+            && !expired
+            && !self.session.as_ref().is_some_and(is_signed_out)
     }
 
-    fn at_least(self, role: TokenRole) -> Result<Self, Failure> {
+    fn require_role(self, role: TokenRole) -> Result<Self, ApiError> {
         if self.role >= role {
             return Ok(self);
         }
-        let word = |role: TokenRole| format!("{role:?}").to_lowercase();
-        Err(Failure::new(
+        let role_name = |role: TokenRole| format!("{role:?}").to_lowercase();
+        Err(ApiError::new(
             StatusCode::FORBIDDEN,
             "forbidden",
             format!(
                 "the token {} has the role {}; this needs the role {}",
                 self.name,
-                word(self.role),
-                word(role)
+                role_name(self.role),
+                role_name(role)
             ),
         ))
     }
 }
 
 /// Of a token or a session by which nobody is let in.
-fn refused(ended: Ended) -> Failure {
-    let help = match ended {
-        Ended::Unknown => {
+fn invalid_token_error(reason: InvalidTokenReason) -> ApiError {
+    let help = match reason {
+        InvalidTokenReason::Unknown => {
             "the first token is in `admin_token_file`, or else in <data_dir>/admin-token of every manager"
         }
         _ => "an admin can create another with `krakend-cluster-manager token create`",
     };
-    let detail = format!("{ended}; {help}");
-    Failure::new(StatusCode::UNAUTHORIZED, "bad-token", detail)
+    let detail = format!("{reason}; {help}");
+    ApiError::new(StatusCode::UNAUTHORIZED, "bad-token", detail)
 }
 
 /// Of a browser whose session was ended, here or under another host name.
-pub fn signed_out() -> Failure {
-    Failure::new(
+pub fn signed_out_error() -> ApiError {
+    ApiError::new(
         StatusCode::UNAUTHORIZED,
         "unauthenticated",
         "this session has ended: sign in again",
@@ -384,17 +415,17 @@ pub fn signed_out() -> Failure {
 }
 
 /// Neither right nor wrong, as far as anybody knows.
-pub fn unjudged(why: &str) -> Failure {
-    Failure::new(
+pub fn unverifiable_token_error(reason: &str) -> ApiError {
+    ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "no-leader",
         format!(
-            "this manager does not know the token, and cannot ask the group whether it was just created: {why}"
+            "this manager does not know the token, and cannot ask the group whether it was just created: {reason}"
         ),
     )
 }
 
-fn bearer(headers: &HeaderMap) -> Option<&str> {
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token)
@@ -402,23 +433,23 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
 
 macro_rules! extractor {
     ($name:ident, $role:expr) => {
-        impl FromRequestParts<Arc<Api>> for $name {
-            type Rejection = Failure;
+        impl FromRequestParts<Arc<ApiContext>> for $name {
+            type Rejection = ApiError;
 
             async fn from_request_parts(
                 parts: &mut Parts,
-                api: &Arc<Api>,
-            ) -> Result<Self, Failure> {
-                let Ok(origin) = Origin::from_request_parts(parts, api).await;
-                Caller::of(api, &parts.headers, &parts.method, origin)
+                api: &Arc<ApiContext>,
+            ) -> Result<Self, ApiError> {
+                let Ok(origin) = RequestOrigin::from_request_parts(parts, api).await;
+                ApiCaller::authenticate(api, &parts.headers, &parts.method, origin)
                     .await?
-                    .at_least($role)
+                    .require_role($role)
                     .map($name)
             }
         }
     };
 }
 
-extractor!(Viewer, TokenRole::Viewer);
-extractor!(Operator, TokenRole::Operator);
-extractor!(Admin, TokenRole::Admin);
+extractor!(RequireViewer, TokenRole::Viewer);
+extractor!(RequireOperator, TokenRole::Operator);
+extractor!(RequireAdmin, TokenRole::Admin);

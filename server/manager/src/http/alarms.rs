@@ -7,21 +7,21 @@ use krakend_domain::{ClusterState, NodeId, NodeState, plural};
 use krakend_raft::AlarmKind;
 use uuid::Uuid;
 
-use super::Api;
-use crate::{clock, measure};
+use super::ApiContext;
+use crate::{clock, group_metrics};
 
 /// One of those whose alarms are told.
-struct Manager {
+struct ManagerInfo {
     name: String,
     id: Uuid,
     voter: bool,
 }
 
 /// What each manager says is wrong with it, whoever of them is asked.
-pub fn of_managers(api: &Api) -> Vec<api::Alarm> {
+pub fn manager_alarms(api: &ApiContext) -> Vec<api::Alarm> {
     let members = api.group.status().members.into_iter();
     let mut managers: Vec<_> = members
-        .map(|it| Manager {
+        .map(|it| ManagerInfo {
             name: it.node.name,
             id: it.id,
             voter: it.voter,
@@ -30,18 +30,18 @@ pub fn of_managers(api: &Api) -> Vec<api::Alarm> {
     let me = api.group.identity().manager_id;
     // One that waits for its place is no member yet, and says so here.
     if !managers.iter().any(|it| it.id == me) {
-        managers.push(Manager {
+        managers.push(ManagerInfo {
             name: api.settings.name.clone(),
             id: me,
             voter: false,
         });
     }
     managers.sort_by(|a, b| a.name.cmp(&b.name));
-    named(&managers, &measure::alarms(&api.measure))
+    with_manager_names(&managers, &group_metrics::alarms(&api.metrics))
 }
 
 /// Managers whose `advertise` does not lead to them.
-pub fn of_addresses(api: &Api) -> impl Iterator<Item = api::Alarm> {
+pub fn wrong_address_alarms(api: &ApiContext) -> impl Iterator<Item = api::Alarm> {
     let members = api.group.status().members.into_iter();
     members.filter_map(|member| {
         let wrong = member.wrong_address?;
@@ -61,15 +61,18 @@ pub fn of_addresses(api: &Api) -> impl Iterator<Item = api::Alarm> {
 }
 
 /// By the managers' names, unless it is about nodes. Who is none of them is not told of.
-fn named(managers: &[Manager], said: &measure::alarm::Alarms) -> Vec<api::Alarm> {
+fn with_manager_names(
+    managers: &[ManagerInfo],
+    reported: &group_metrics::alarm::AlarmsByManager,
+) -> Vec<api::Alarm> {
     let mut alarms = Vec::new();
-    let mut low = Vec::new();
+    let mut low_disks = Vec::new();
     for manager in managers {
-        for alarm in said.get(&manager.id).into_iter().flatten() {
+        for alarm in reported.get(&manager.id).into_iter().flatten() {
             if manager.voter && alarm.kind == AlarmKind::DiskLow.as_str() {
-                low.push((alarm.since_ms, manager.name.as_str()));
+                low_disks.push((alarm.since_ms, manager.name.as_str()));
             }
-            let message = match alarm.kind == measure::alarm::NO_SEAT {
+            let message = match alarm.kind == group_metrics::alarm::NO_SEAT {
                 true => alarm.message.clone(),
                 false => format!("{}: {}", manager.name, alarm.message),
             };
@@ -82,46 +85,46 @@ fn named(managers: &[Manager], said: &measure::alarm::Alarms) -> Vec<api::Alarm>
         }
     }
     let voters = managers.iter().filter(|it| it.voter).count();
-    alarms.extend(no_majority_has_room(voters, low));
+    alarms.extend(disk_low_majority_alarm(voters, low_disks));
     alarms
 }
 
 /// Then any leader refuses ordinary writes, also one whose own disk has room. `low`: since when, and who.
-fn no_majority_has_room(voters: usize, mut low: Vec<(u64, &str)>) -> Option<api::Alarm> {
-    let too_many = voters - voters / 2;
+fn disk_low_majority_alarm(voters: usize, mut low_disks: Vec<(u64, &str)>) -> Option<api::Alarm> {
+    let threshold = voters - voters / 2;
     // Of a single manager its own alarm says it.
-    if voters < 2 || low.len() < too_many {
+    if voters < 2 || low_disks.len() < threshold {
         return None;
     }
-    let names: Vec<_> = low.iter().map(|(_, name)| *name).collect();
+    let names: Vec<_> = low_disks.iter().map(|(_, name)| *name).collect();
     let message = format!(
         "the group refuses ordinary writes: the disks of {} are nearly full, and the others are not a majority; free some space",
         names.join(", ")
     );
-    low.sort_unstable();
+    low_disks.sort_unstable();
     Some(api::Alarm {
         kind: "disk-low-majority".into(),
         message,
-        since: clock::rfc3339(low[too_many - 1].0),
+        since: clock::rfc3339(low_disks[threshold - 1].0),
         fleet: None,
     })
 }
 
 /// Nodes that have a session and no gossip, in one alarm.
-pub fn of_gossip(state: &ClusterState) -> Option<api::Alarm> {
-    let noted = state.nodes().filter_map(|node| {
+pub fn gossip_blocked_alarm(state: &ClusterState) -> Option<api::Alarm> {
+    let blocked = state.nodes().filter_map(|node| {
         let note = state.gossip_blockage(node.id)?;
         Some((note.gossip_blocked_since_ms, node.name.as_str()))
     });
-    let noted: Vec<_> = noted.collect();
-    let since_ms = noted.iter().map(|(since_ms, _)| *since_ms).min()?;
-    let names: Vec<_> = noted.iter().take(5).map(|(_, name)| *name).collect();
-    let more = if noted.len() > 5 { " and others" } else { "" };
+    let blocked: Vec<_> = blocked.collect();
+    let since_ms = blocked.iter().map(|(since_ms, _)| *since_ms).min()?;
+    let names: Vec<_> = blocked.iter().take(5).map(|(_, name)| *name).collect();
+    let more = if blocked.len() > 5 { " and others" } else { "" };
     Some(api::Alarm {
         kind: "gossip-blocked".into(),
         message: format!(
             "gossip does not reach {} with a working session ({}{more}): open UDP port 7000 between managers and nodes, in both directions",
-            plural(noted.len(), "node"),
+            plural(blocked.len(), "node"),
             names.join(", ")
         ),
         since: clock::rfc3339(since_ms),
@@ -130,7 +133,7 @@ pub fn of_gossip(state: &ClusterState) -> Option<api::Alarm> {
 }
 
 /// Running nodes whose gateway's file somebody else has changed, in one alarm.
-pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
+pub fn drift_alarm(state: &ClusterState) -> Option<api::Alarm> {
     let running = state
         .nodes()
         .filter(|node| matches!(node.state, NodeState::Active | NodeState::Unreachable));
@@ -144,7 +147,7 @@ pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
     let names: Vec<_> = names.collect();
     // Of several fleets it is about none alone.
     let fleet = &drifted[0].1.fleet;
-    let alone = drifted.iter().all(|(_, node)| node.fleet == *fleet);
+    let is_single_fleet = drifted.iter().all(|(_, node)| node.fleet == *fleet);
     let more = if drifted.len() > 5 { " and others" } else { "" };
     Some(api::Alarm {
         kind: "drift".into(),
@@ -154,12 +157,12 @@ pub fn of_drift(state: &ClusterState) -> Option<api::Alarm> {
             names.join(", ")
         ),
         since: clock::rfc3339(since_ms),
-        fleet: alone.then(|| fleet.to_string()),
+        fleet: is_single_fleet.then(|| fleet.to_string()),
     })
 }
 
 /// Active nodes that refuse their version and have no other to serve, one alarm for each fleet.
-pub fn of_nodes_not_serving(
+pub fn not_serving_alarms(
     state: &ClusterState,
     is_not_ready: impl Fn(NodeId) -> bool,
 ) -> Vec<api::Alarm> {
@@ -192,7 +195,7 @@ pub fn of_nodes_not_serving(
 }
 
 /// Why this manager must not be asked at the moment, if so.
-pub fn not_ready(api: &Api) -> Option<String> {
+pub fn not_ready_reason(api: &ApiContext) -> Option<String> {
     let mut alarms = api.group.alarms().into_iter();
     alarms
         .find(|alarm| {
@@ -210,53 +213,61 @@ mod tests {
 
     use super::*;
     use crate::{
-        measure::alarm::OwnAlarm,
-        tested::{Group, NODE},
+        group_metrics::alarm::ManagerAlarm,
+        test_support::{NODE, TestGroup},
     };
 
     /// Managers of whom some say that their disks are nearly full; the last one has no vote.
-    fn told(low: &[u128]) -> Vec<(String, String)> {
-        let managers = [1, 2, 3, 4].map(|n| Manager {
+    fn alarms_for(low_disks: &[u128]) -> Vec<(String, String)> {
+        let managers = [1, 2, 3, 4].map(|n| ManagerInfo {
             name: format!("m{n}"),
             id: Uuid::from_u128(n),
             voter: n < 4,
         });
-        let disk_low = |n: u128| OwnAlarm {
+        let disk_low = |n: u128| ManagerAlarm {
             kind: "disk-low".into(),
             message: "make room".into(),
             since_ms: n as u64 * 1_000,
         };
-        let said = low
+        let reported = low_disks
             .iter()
             .map(|n| (Uuid::from_u128(*n), vec![disk_low(*n)]));
-        let alarms = named(&managers, &said.collect()).into_iter();
+        let alarms = with_manager_names(&managers, &reported.collect()).into_iter();
         alarms.map(|it| (it.kind, it.message)).collect()
     }
 
     #[test]
-    fn each_manager_s_alarms_are_told_once_with_its_name_and_none_of_who_has_left() {
+    fn alarms_are_listed_once_with_the_manager_name_and_only_for_current_members() {
         let alarm = |name: &str| ("disk-low".to_owned(), format!("{name}: make room"));
-        assert_eq!(told(&[]), []);
-        assert_eq!(told(&[9, 3]), [alarm("m3")]);
-        assert_eq!(told(&[4, 1]), [alarm("m1"), alarm("m4")], "one has no vote");
+        assert_eq!(alarms_for(&[]), []);
+        assert_eq!(alarms_for(&[9, 3]), [alarm("m3")]);
+        assert_eq!(
+            alarms_for(&[4, 1]),
+            [alarm("m1"), alarm("m4")],
+            "one has no vote"
+        );
     }
 
     #[test]
-    fn that_no_majority_has_room_is_an_alarm_of_its_own() {
-        let all = told(&[3, 2]);
+    fn lacking_a_majority_with_disk_space_raises_a_separate_alarm() {
+        let all = alarms_for(&[3, 2]);
         assert_eq!(all.len(), 3, "{all:?}");
         let (kind, message) = &all[2];
         assert_eq!(kind, "disk-low-majority");
         assert!(message.contains("the disks of m2, m3 are"), "{message}");
-        let since = no_majority_has_room(3, vec![(9, "a"), (1, "b"), (5, "c")]);
+        let since = disk_low_majority_alarm(3, vec![(9, "a"), (1, "b"), (5, "c")]);
         assert_eq!(since.map(|it| it.since), Some(clock::rfc3339(5)));
-        assert_eq!(no_majority_has_room(1, vec![(1, "a")]), None, "it says so");
-        assert!(no_majority_has_room(2, vec![(1, "a")]).is_some());
+        assert_eq!(
+            disk_low_majority_alarm(1, vec![(1, "a")]),
+            None,
+            "it says so"
+        );
+        assert!(disk_low_majority_alarm(2, vec![(1, "a")]).is_some());
     }
 
     #[test]
     fn a_node_that_was_stopped_has_no_drift_to_mend() {
-        let mut group = Group::begun(GatewayKind::Embedded);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         group.apply(Command::ReportDrift {
             node_id: NODE,
             drift: Some(FileDrift {
@@ -267,18 +278,18 @@ mod tests {
                 reason: "deleted by hand".into(),
             }),
         });
-        let alarm = of_drift(&group.state).expect("it is told");
+        let alarm = drift_alarm(&group.state).expect("it is told");
         assert_eq!(alarm.fleet.as_deref(), Some("default"));
         group.apply(Command::LeaveNode {
             node_id: NODE,
             hold_seat: true,
         });
-        assert_eq!(of_drift(&group.state), None);
+        assert_eq!(drift_alarm(&group.state), None);
     }
 
     #[test]
     fn a_node_that_refuses_its_version_is_an_alarm_only_while_it_serves_no_other() {
-        let mut group = Group::begun(GatewayKind::Embedded);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         let digest = Digest([1; 32]);
         group.apply(Command::Publish(VersionPublication {
             fleet: "default".parse().expect("a name"),
@@ -289,7 +300,7 @@ mod tests {
             author: "admin".into(),
             message: String::new(),
         }));
-        assert_eq!(of_nodes_not_serving(&group.state, |_| true), []);
+        assert_eq!(not_serving_alarms(&group.state, |_| true), []);
         let meta = group.state.meta();
         group.apply(Command::AcknowledgeVersion {
             node_id: NODE,
@@ -300,8 +311,8 @@ mod tests {
             rendered: digest,
             refusal: Some("a secret is missing".into()),
         });
-        assert_eq!(of_nodes_not_serving(&group.state, |_| false), []);
-        let alarms = of_nodes_not_serving(&group.state, |_| true);
+        assert_eq!(not_serving_alarms(&group.state, |_| false), []);
+        let alarms = not_serving_alarms(&group.state, |_| true);
         let messages: Vec<_> = alarms.iter().map(|it| &it.message).collect();
         assert_eq!(
             messages,

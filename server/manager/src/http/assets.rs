@@ -9,19 +9,19 @@ use axum::{
 };
 use rust_embed::RustEmbed;
 
-use super::{Api, SECURITY_POLICY, compression::accepts_gzip, problem::Failure};
+use super::{ApiContext, CONTENT_SECURITY_POLICY, compression::accepts_gzip, problem::ApiError};
 
 #[derive(RustEmbed)]
 #[folder = "$DASHBOARD_DIR"]
 #[allow_missing = true]
-struct Dashboard;
+struct DashboardAssets;
 
-const NOT_BUILT: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
+const NOT_BUILT_MESSAGE: &str = "This manager was built without the dashboard (`--no-default-features`). The API is under /v1.\n";
 
-pub async fn serve(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap) -> Response {
-    let mut response = file(&uri, &headers);
+pub async fn serve(State(api): State<Arc<ApiContext>>, uri: Uri, headers: HeaderMap) -> Response {
+    let mut response = serve_file(&uri, &headers);
     if !uri.path().contains('.')
-        && let Some(policy) = policy(&api)
+        && let Some(policy) = dashboard_csp(&api)
     {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
@@ -30,45 +30,45 @@ pub async fn serve(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap) ->
 }
 
 /// The page may ask the group's other managers whether they are there, and follows to one when its own is gone.
-fn policy(api: &Api) -> Option<HeaderValue> {
-    let scheme = match api.settings.https.is_on() {
+fn dashboard_csp(api: &ApiContext) -> Option<HeaderValue> {
+    let scheme = match api.settings.https.is_enabled() {
         true => "https",
         false => "http",
     };
     let members = api.group.status().members.into_iter();
-    let sources = members.filter_map(|member| source(scheme, &member.node.http_address));
+    let sources = members.filter_map(|member| csp_source(scheme, &member.node.http_address));
     let sources: BTreeSet<_> = sources.collect();
     let sources: String = sources.into_iter().collect();
-    let own = "connect-src 'self'";
-    let policy = SECURITY_POLICY.replace(own, &format!("{own}{sources}"));
+    let directive = "connect-src 'self'";
+    let policy = CONTENT_SECURITY_POLICY.replace(directive, &format!("{directive}{sources}"));
     HeaderValue::from_str(&policy).ok()
 }
 
 /// A policy has no way to name an IPv6 address: then every host with that port.
-fn source(scheme: &str, address: &str) -> Option<String> {
+fn csp_source(scheme: &str, address: &str) -> Option<String> {
     let host = match address.rsplit_once(':') {
         Some((host, port)) if host.starts_with('[') => format!("*:{port}"),
         _ => address.to_owned(),
     };
-    is_source(address).then(|| format!(" {scheme}://{host}"))
+    is_safe_csp_source(address).then(|| format!(" {scheme}://{host}"))
 }
 
 /// `host:port` with nothing in it that means something in a policy.
-fn is_source(address: &str) -> bool {
-    let plain = |c: char| c.is_ascii_alphanumeric() || ".-:[]".contains(c);
-    !address.is_empty() && address.chars().all(plain)
+fn is_safe_csp_source(address: &str) -> bool {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || ".-:[]".contains(c);
+    !address.is_empty() && address.chars().all(is_safe)
 }
 
-fn file(uri: &Uri, headers: &HeaderMap) -> Response {
+fn serve_file(uri: &Uri, headers: &HeaderMap) -> Response {
     let path = uri.path().trim_start_matches('/');
     if path.starts_with("v1/") {
-        return Failure::not_found("there is no such path: /v1/openapi.json lists them")
+        return ApiError::not_found("there is no such path: /v1/openapi.json lists them")
             .into_response();
     }
-    let asset = path.contains('.');
-    let name = if asset { path } else { "index.html" };
+    let is_asset = path.contains('.');
+    let name = if is_asset { path } else { "index.html" };
     if accepts_gzip(headers)
-        && let Some(file) = Dashboard::get(&format!("{name}.gz"))
+        && let Some(file) = DashboardAssets::get(&format!("{name}.gz"))
     {
         let mut response = file_response(name, file.data.into_owned());
         let encoding = header::HeaderValue::from_static("gzip");
@@ -77,15 +77,15 @@ fn file(uri: &Uri, headers: &HeaderMap) -> Response {
             .insert(header::CONTENT_ENCODING, encoding);
         return response;
     }
-    match Dashboard::get(name) {
+    match DashboardAssets::get(name) {
         Some(file) => file_response(name, file.data.into_owned()),
-        None if asset => Failure::not_found("there is no such file").into_response(),
-        None => (StatusCode::OK, NOT_BUILT).into_response(),
+        None if is_asset => ApiError::not_found("there is no such file").into_response(),
+        None => (StatusCode::OK, NOT_BUILT_MESSAGE).into_response(),
     }
 }
 
 fn file_response(name: &str, data: Vec<u8>) -> Response {
-    let kind = match name.rsplit_once('.').map(|(_, extension)| extension) {
+    let content_type = match name.rsplit_once('.').map(|(_, extension)| extension) {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
@@ -102,7 +102,7 @@ fn file_response(name: &str, data: Vec<u8>) -> Response {
     };
     (
         [
-            (header::CONTENT_TYPE, kind),
+            (header::CONTENT_TYPE, content_type),
             (header::CACHE_CONTROL, cache),
             (header::VARY, "Accept-Encoding"),
         ],
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn an_address_cannot_add_to_the_policy() {
-        assert!(is_source("manager-1.example.org:9897"));
-        assert!(is_source("[fd00::1]:9897"));
+        assert!(is_safe_csp_source("manager-1.example.org:9897"));
+        assert!(is_safe_csp_source("[fd00::1]:9897"));
         for address in [
             "",
             "a:1; script-src *",
@@ -126,21 +126,24 @@ mod tests {
             "'unsafe-inline'",
             "a:1,b:2",
         ] {
-            assert!(!is_source(address), "{address:?}");
+            assert!(!is_safe_csp_source(address), "{address:?}");
         }
     }
 
     #[test]
     fn a_manager_at_an_ipv6_address_may_be_asked() {
-        let named = |address| source("http", address);
-        assert_eq!(named("a:1").as_deref(), Some(" http://a:1"));
-        assert_eq!(named("[fd00::1]:9897").as_deref(), Some(" http://*:9897"));
-        assert_eq!(named("[fd00::1]:1 *"), None);
+        let source_for = |address| csp_source("http", address);
+        assert_eq!(source_for("a:1").as_deref(), Some(" http://a:1"));
+        assert_eq!(
+            source_for("[fd00::1]:9897").as_deref(),
+            Some(" http://*:9897")
+        );
+        assert_eq!(source_for("[fd00::1]:1 *"), None);
     }
 
     #[test]
-    fn the_policy_has_the_place_where_managers_go() {
-        assert!(SECURITY_POLICY.contains("connect-src 'self';"));
+    fn the_policy_has_the_directive_that_manager_addresses_are_added_to() {
+        assert!(CONTENT_SECURITY_POLICY.contains("connect-src 'self';"));
     }
 
     #[test]

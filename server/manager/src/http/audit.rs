@@ -15,20 +15,20 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::Operator,
+    ApiContext,
+    access::RequireOperator,
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, view},
-    threads::blocking,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    to_api,
+    workers::run_blocking,
 };
 use crate::clock::{self, parse_rfc3339, rfc3339};
 
-const MAX_PAGE: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 /// Records that go out in one piece of an export.
-const TOGETHER: usize = 500;
+const EXPORT_CHUNK_RECORDS: usize = 500;
 
 /// Which records.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -54,7 +54,7 @@ pub struct AuditQuery {
     cursor: Option<u64>,
 }
 
-struct Filter {
+struct AuditFilter {
     fleet: Option<String>,
     actor: Option<String>,
     action: Option<String>,
@@ -65,12 +65,12 @@ struct Filter {
     index: Option<u64>,
 }
 
-impl Filter {
-    fn of(query: &AuditQuery) -> Result<Self, Failure> {
+impl AuditFilter {
+    fn from_query(query: &AuditQuery) -> Result<Self, ApiError> {
         let time = |name: &str, text: &Option<String>| match text {
             None => Ok(None),
             Some(text) => parse_rfc3339(text).map(Some).ok_or_else(|| {
-                Failure::bad_request(
+                ApiError::bad_request(
                     "bad-time",
                     format!("{name} is {text:?}: expected a time like 2026-11-21T10:00:00Z"),
                 )
@@ -87,26 +87,30 @@ impl Filter {
         })
     }
 
-    fn takes(&self, record: &AuditRecord) -> bool {
-        let is = |wanted: &Option<String>, has: &str| wanted.as_ref().is_none_or(|it| it == has);
+    fn matches(&self, record: &AuditRecord) -> bool {
+        let field_matches =
+            |wanted: &Option<String>, actual: &str| wanted.as_ref().is_none_or(|it| it == actual);
         let actor = |wanted: &String| {
             let id = record.actor.token_id.map(|id| id.to_string());
             *wanted == record.actor.name || Some(wanted) == id.as_ref()
         };
-        is(&self.action, &record.action)
+        field_matches(&self.action, &record.action)
             && self.actor.as_ref().is_none_or(actor)
             && match (&self.fleet, &record.fleet) {
                 (None, _) => true,
-                (Some(wanted), Some(has)) => wanted == has.as_str(),
+                (Some(wanted), Some(actual)) => wanted == actual.as_str(),
                 (Some(_), None) => false,
             }
             && (self.from_ms..self.to_ms).contains(&record.time_ms)
             && (self.index == Some(record.index)
-                || self.text.as_ref().is_none_or(|text| has(record, text)))
+                || self
+                    .text
+                    .as_ref()
+                    .is_none_or(|text| contains_text(record, text)))
     }
 }
 
-fn has(record: &AuditRecord, text: &str) -> bool {
+fn contains_text(record: &AuditRecord, text: &str) -> bool {
     let texts = [
         Some(&record.action),
         Some(&record.subject),
@@ -133,23 +137,27 @@ fn has(record: &AuditRecord, text: &str) -> bool {
     security(("bearer" = ["operator"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Query(query): Query<AuditQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let filter = Filter::of(&query)?;
-    let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE);
-    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let filter = AuditFilter::from_query(&query)?;
+    let limit = query.limit.unwrap_or(100).clamp(1, MAX_PAGE_SIZE);
+    let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = &view.state;
     let before = query.cursor.unwrap_or(u64::MAX);
     let searched = state.clone();
     let search = move || {
-        let wanted = searched.audit_before(before).filter(|it| filter.takes(it));
-        let found = wanted.take(limit + 1).map(|it| shown(&searched, it));
+        let matching = searched
+            .audit_before(before)
+            .filter(|it| filter.matches(it));
+        let found = matching
+            .take(limit + 1)
+            .map(|it| to_api_record(&searched, it));
         found.collect::<Vec<_>>()
     };
-    let mut records = blocking(search).await?;
+    let mut records = run_blocking(search).await?;
     let more = records.len() > limit;
     records.truncate(limit);
     let body = api::AuditList {
@@ -161,7 +169,7 @@ pub async fn list(
         oldest_index: state.audit().next().map(|it| it.index),
         records,
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// The audit trail as JSON lines, oldest first
@@ -180,13 +188,13 @@ pub async fn list(
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Query(query): Query<AuditQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let filter = Filter::of(&query)?;
-    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let filter = AuditFilter::from_query(&query)?;
+    let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state;
     let after = query.cursor.map_or(0, |cursor| cursor.saturating_add(1));
     let filter = Arc::new(filter);
@@ -194,12 +202,12 @@ pub async fn export(
         let mut next = after;
         loop {
             let (state, filter) = (state.clone(), filter.clone());
-            let Ok((piece, last)) = blocking(move || piece(&state, &filter, next)).await else {
+            let Ok((chunk, last)) = run_blocking(move || export_chunk(&state, &filter, next)).await else {
                 break;
             };
             let Some(last) = last else { break };
             next = last + 1;
-            yield Ok::<_, std::convert::Infallible>(Bytes::from(piece));
+            yield Ok::<_, std::convert::Infallible>(Bytes::from(chunk));
         }
     };
     let mut response = Body::from_stream(stream).into_response();
@@ -214,16 +222,17 @@ pub async fn export(
 }
 
 /// Lines of the next records, and the last record that was looked at.
-fn piece(state: &ClusterState, filter: &Filter, from: u64) -> (Vec<u8>, Option<u64>) {
+fn export_chunk(state: &ClusterState, filter: &AuditFilter, from: u64) -> (Vec<u8>, Option<u64>) {
     let (mut lines, mut last) = (Vec::new(), None);
     let mut previous = None;
-    for record in state.audit_from(from).take(TOGETHER) {
+    for record in state.audit_from(from).take(EXPORT_CHUNK_RECORDS) {
         last = Some(record.index);
         let before = previous.unwrap_or_else(|| state.audit_hash_before(record.index));
         previous = Some(record.hash);
-        if filter.takes(record) {
+        if filter.matches(record) {
             // These types always serialise.
-            let line = serde_json::to_vec(&with_previous(record, before)).unwrap_or_default();
+            let line = serde_json::to_vec(&to_api_record_with_previous_hash(record, before))
+                .unwrap_or_default();
             lines.extend(line);
             lines.push(b'\n');
         }
@@ -241,13 +250,13 @@ fn piece(state: &ClusterState, filter: &Filter, from: u64) -> (Vec<u8>, Option<u
     security(("bearer" = ["operator"])),
 )]
 pub async fn verify(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Audit]).await?;
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Audit]).await?;
     let state = view.state.clone();
-    let verified = blocking(move || state.audit_verify()).await?;
+    let verified = run_blocking(move || state.audit_verify()).await?;
     let state = &view.state;
     let records = state.audit_len() as u64;
     let body = api::AuditVerification {
@@ -259,14 +268,14 @@ pub async fn verify(
         verified_at: rfc3339(clock::now_ms()),
         problem: verified.err().map(|broken| broken.to_string()),
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
-fn shown(state: &ClusterState, record: &AuditRecord) -> api::AuditRecord {
-    with_previous(record, state.audit_hash_before(record.index))
+fn to_api_record(state: &ClusterState, record: &AuditRecord) -> api::AuditRecord {
+    to_api_record_with_previous_hash(record, state.audit_hash_before(record.index))
 }
 
-fn with_previous(record: &AuditRecord, previous: Digest) -> api::AuditRecord {
+fn to_api_record_with_previous_hash(record: &AuditRecord, previous: Digest) -> api::AuditRecord {
     let actor = &record.actor;
     api::AuditRecord {
         index: record.index,
@@ -277,7 +286,7 @@ fn with_previous(record: &AuditRecord, previous: Digest) -> api::AuditRecord {
         actor: api::AuditActor {
             token_id: actor.token_id.map(|id| id.to_string()),
             name: actor.name.clone(),
-            role: actor.role.map(present::role),
+            role: actor.role.map(to_api::role),
             address: actor.address.clone(),
             via: actor.via.as_str().into(),
         },

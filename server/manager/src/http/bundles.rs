@@ -18,35 +18,35 @@ use krakend_proto::node::{Render, question::Question};
 use sha2::Digest as _;
 
 use super::{
-    Api,
-    access::Operator,
-    configuration::{existing, fleet_name},
-    deadline::deadline,
+    ApiContext,
+    access::RequireOperator,
+    configuration::{parse_fleet_name, require_fleet},
+    deadline::request_deadline,
     document::compress,
-    large,
     openapi::common,
-    problem::Failure,
+    problem::ApiError,
     read::linearizable,
-    threads::blocking,
-    tokens::parse,
+    tokens::parse_json,
+    upload,
+    workers::run_blocking,
     write,
 };
-use crate::{clock, nodes::ask_node};
+use crate::{clock, nodes::call_node};
 
 /// A session's messages hold 4 MiB.
 const MAX_TEMPLATE_BYTES: usize = 3 << 20;
-const RENDER_WITHIN: Duration = Duration::from_secs(25);
-const MAX_ASKED: usize = 3;
+const RENDER_TIMEOUT: Duration = Duration::from_secs(25);
+const MAX_RENDER_ATTEMPTS: usize = 3;
 
 /// `None` for a plain document.
-pub fn manifest(document: &[u8]) -> Result<Option<BundleManifest>, Failure> {
-    let read = BundleManifest::from_document(document);
-    read.map_err(|why| Failure::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", why))
+pub fn parse_manifest(document: &[u8]) -> Result<Option<BundleManifest>, ApiError> {
+    let parsed = BundleManifest::from_document(document);
+    parsed.map_err(|reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "malformed", reason))
 }
 
 /// The contents that a document names; `None` for a plain one.
-pub fn files(document: &[u8]) -> Result<Option<Vec<Digest>>, Failure> {
-    Ok(manifest(document)?.map(|manifest| {
+pub fn file_digests(document: &[u8]) -> Result<Option<Vec<Digest>>, ApiError> {
+    Ok(parse_manifest(document)?.map(|manifest| {
         let all = manifest
             .all_files()
             .filter_map(|(_, it)| it.sha256.parse().ok());
@@ -57,9 +57,9 @@ pub fn files(document: &[u8]) -> Result<Option<Vec<Digest>>, Failure> {
     }))
 }
 
-fn digest(text: &str) -> Result<Digest, Failure> {
-    let read = text.parse::<Digest>();
-    read.map_err(|error| Failure::bad_request("bad-id", format!("{text:?}: {error}")))
+fn parse_digest(text: &str) -> Result<Digest, ApiError> {
+    let parsed = text.parse::<Digest>();
+    parsed.map_err(|error| ApiError::bad_request("bad-id", format!("{text:?}: {error}")))
 }
 
 /// Store a file for a bundle
@@ -76,30 +76,30 @@ fn digest(text: &str) -> Result<Digest, Failure> {
     security(("bearer" = ["operator"])),
 )]
 pub async fn store(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path((fleet, sha256)): Path<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let (fleet, sha256) = (fleet_name(&fleet)?, digest(&sha256)?);
-    caller.may_change_fleet(&fleet)?;
+) -> Result<Response, ApiError> {
+    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    caller.authorize_fleet_change(&fleet)?;
     if body.len() as u64 > MAX_BUNDLE_BYTES {
         let text = format!(
             "the file has {} bytes; the limit is {MAX_BUNDLE_BYTES}",
             body.len()
         );
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "too-large",
             text,
         ));
     }
-    let state = linearizable(&api, deadline(&headers)?).await?.state;
-    existing(&state, &fleet)?;
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
     let stored_ms = state.file(&fleet, &sha256).map(|it| it.stored_ms);
-    let packed = blocking(move || match Digest(sha2::Sha256::digest(&body).into()) {
-        found if found != sha256 => Err(Failure::new(
+    let compressed = run_blocking(move || match Digest(sha2::Sha256::digest(&body).into()) {
+        found if found != sha256 => Err(ApiError::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "malformed",
             format!("the body's SHA-256 is {found}, not {sha256}"),
@@ -107,14 +107,14 @@ pub async fn store(
         _ if stored_ms.is_some() => Ok(Vec::new()),
         _ => compress(&body),
     });
-    let mut body = Bytes::from(packed.await??);
-    if stored_ms
-        .is_some_and(|at| clock::decide_ms(&state) < at + StoredBundleFile::UNREFERENCED_TTL_MS / 2)
-    {
+    let mut body = Bytes::from(compressed.await??);
+    if stored_ms.is_some_and(|at| {
+        clock::group_time_ms(&state) < at + StoredBundleFile::UNREFERENCED_TTL_MS / 2
+    }) {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let upload = match body.len() > UploadChunk::MAX_BYTES {
-        true => Some(large::stage(&api, std::mem::take(&mut body)).await?),
+        true => Some(upload::upload_chunks(&api, std::mem::take(&mut body)).await?),
         false => None,
     };
     // The audit trail has the publication; a file alone changes nothing.
@@ -124,8 +124,12 @@ pub async fn store(
         body,
         upload,
     };
-    if let Err(error) = api.group.propose(command, deadline(&headers)?).await {
-        large::discard(&api, upload).await;
+    if let Err(error) = api
+        .group
+        .propose(command, request_deadline(&headers)?)
+        .await
+    {
+        upload::discard(&api, upload).await;
         return Err(error.into());
     }
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -141,17 +145,17 @@ pub async fn store(
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path((fleet, sha256)): Path<(String, String)>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let (fleet, sha256) = (fleet_name(&fleet)?, digest(&sha256)?);
-    let state = linearizable(&api, deadline(&headers)?).await?.state;
-    existing(&state, &fleet)?;
+) -> Result<Response, ApiError> {
+    let (fleet, sha256) = (parse_fleet_name(&fleet)?, parse_digest(&sha256)?);
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
     let file = state.file(&fleet, &sha256);
     let file =
-        file.ok_or_else(|| Failure::not_found(CommandError::NoSuchFile(sha256).to_string()))?;
+        file.ok_or_else(|| ApiError::not_found(CommandError::NoSuchFile(sha256).to_string()))?;
     let body = api
         .nodes
         .sessions
@@ -159,8 +163,9 @@ pub async fn export(
         .documents
         .file(sha256, file)
         .await;
-    let broken = |why| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged-version", why);
-    Ok(body.map_err(broken)?.body.into_response())
+    let damaged_error =
+        |reason| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "damaged-version", reason);
+    Ok(body.map_err(damaged_error)?.body.into_response())
 }
 
 /// Have a node's KrakenD render a template
@@ -176,63 +181,63 @@ pub async fn export(
     security(("bearer" = ["operator"])),
 )]
 pub async fn render(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     mut headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    caller.may_change_fleet(&fleet)?;
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    caller.authorize_fleet_change(&fleet)?;
     if body.len() > MAX_TEMPLATE_BYTES {
         let text = format!(
             "a node renders templates of up to {MAX_TEMPLATE_BYTES} bytes: install KrakenD where you publish"
         );
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "too-large",
             text,
         ));
     }
-    let template: api::Template = parse(&body, "{\"main\", \"files\": {path: text}, …}")?;
-    let state = linearizable(&api, deadline(&headers)?).await?.state;
-    existing(&state, &fleet)?;
+    let template: api::Template = parse_json(&body, "{\"main\", \"files\": {path: text}, …}")?;
+    let state = linearizable(&api, request_deadline(&headers)?).await?.state;
+    require_fleet(&state, &fleet)?;
     let nodes = state.nodes_of(&fleet);
     let nodes =
         nodes.filter(|it| it.gateway == GatewayKind::Krakend && it.state == NodeState::Active);
-    let mut why = "none runs one".to_owned();
+    let mut reason = "none runs one".to_owned();
     headers.remove("idempotency-key");
-    for node in nodes.take(MAX_ASKED) {
+    for node in nodes.take(MAX_RENDER_ATTEMPTS) {
         // A template runs on the node, and can read what KrakenD can.
-        let done = (
+        let audit_entry = (
             "render-template",
             node.name.clone(),
             Some(template.main.clone()),
         );
-        write::note(&api, &caller, &headers, done).await?;
-        let question = Question::Render(Render {
+        write::audit_action(&api, &caller, &headers, audit_entry).await?;
+        let request = Question::Render(Render {
             template: body.clone(),
         });
         let by = format!("KrakenD {} on {}", node.gateway_version, node.name);
-        why = match ask_node(&api.nodes, node.id, question, RENDER_WITHIN).await {
-            Ok(answer) if !answer.refusal.is_empty() => {
-                let text = format!("{by} cannot render the template: {}", answer.refusal);
-                return Err(Failure::new(
+        reason = match call_node(&api.nodes, node.id, request, RENDER_TIMEOUT).await {
+            Ok(response) if !response.refusal.is_empty() => {
+                let text = format!("{by} cannot render the template: {}", response.refusal);
+                return Err(ApiError::new(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     "invalid-configuration",
                     text,
                 ));
             }
-            Ok(answer) if answer.problem.is_empty() => {
-                let text = String::from_utf8_lossy(&answer.document).into_owned();
+            Ok(response) if response.problem.is_empty() => {
+                let text = String::from_utf8_lossy(&response.document).into_owned();
                 return Ok(Json(api::Rendered { text, by }).into_response());
             }
-            Ok(answer) => format!("{}: {}", node.name, answer.problem),
+            Ok(response) => format!("{}: {}", node.name, response.problem),
             Err(error) => format!("{}: {error}", node.name),
         };
     }
     let text = format!(
-        "no node of fleet {fleet} can render a template with KrakenD ({why}): install KrakenD where you publish"
+        "no node of fleet {fleet} can render a template with KrakenD ({reason}): install KrakenD where you publish"
     );
-    Err(Failure::new(StatusCode::CONFLICT, "no-krakend", text))
+    Err(ApiError::new(StatusCode::CONFLICT, "no-krakend", text))
 }

@@ -15,18 +15,18 @@ use krakend_domain::{
 use krakend_raft::StateView;
 
 use super::{
-    Api,
-    access::{Admin, Caller, Viewer},
-    known::{Known, known},
+    ApiContext,
+    access::{ApiCaller, RequireAdmin, RequireViewer},
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
+    peer_status::{PeerStatus, fetch_peer_status},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
     write,
 };
 use crate::clock::{self, rfc3339};
 
 /// A clock that is behind the state's time by more is told of: nothing runs out before it has caught up.
-const BEHIND_MS: u64 = 60_000;
+const MAX_CLOCK_LAG_MS: u64 = 60_000;
 
 /// The group's time, a jump that is held, and how far the managers' clocks are apart
 #[utoipa::path(
@@ -38,21 +38,21 @@ const BEHIND_MS: u64 = 60_000;
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Clock, WatchTopic::Managers];
-    let view = view(&api, &read, &topics).await?;
-    let body = clocks(&api, &view, &known(&api).await);
-    Ok(answer(&view, body))
+    let view = read_state(&api, &read, &topics).await?;
+    let body = clock_status(&api, &view, &fetch_peer_status(&api).await);
+    Ok(json_response(&view, body))
 }
 
-fn clocks(api: &Api, view: &StateView, known: &Known) -> api::Clock {
+fn clock_status(api: &ApiContext, view: &StateView, peers: &PeerStatus) -> api::Clock {
     let status = api.group.clocks();
     let me = api.group.identity().manager_id;
     let manager = |id: ManagerId, name: &str| {
-        let reading = known.clocks.get(&id);
+        let reading = peers.clocks.get(&id);
         api::ManagerClock {
             id: id.to_string(),
             name: name.into(),
@@ -78,13 +78,13 @@ fn clocks(api: &Api, view: &StateView, known: &Known) -> api::Clock {
             to: rfc3339(hold.to_ms),
             index: hold.index,
             manager_id: hold.by.map(|id| id.to_string()),
-            manager_name: hold.by.map(|id| name(&view.state, id)),
+            manager_name: hold.by.map(|id| manager_name(&view.state, id)),
         }),
         managers,
     }
 }
 
-fn name(state: &ClusterState, id: ManagerId) -> String {
+fn manager_name(state: &ClusterState, id: ManagerId) -> String {
     let record = state.manager(id);
     record.map_or_else(|| id.to_string(), |record| record.name.clone())
 }
@@ -99,13 +99,13 @@ fn name(state: &ClusterState, id: ManagerId) -> String {
     security(("bearer" = ["admin"])),
 )]
 pub async fn confirm(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let by = caller.name.clone();
     let command = Command::ConfirmClock { by };
-    set(&api, &caller, &headers, b"POST clock confirm", command).await
+    propose_clock_change(&api, &caller, &headers, b"POST clock confirm", command).await
 }
 
 /// Set the group's time to the leader's clock, also back
@@ -118,30 +118,30 @@ pub async fn confirm(
     security(("bearer" = ["admin"])),
 )]
 pub async fn reset(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let by = caller.name.clone();
     let command = Command::ResetClock { by };
-    set(&api, &caller, &headers, b"POST clock reset", command).await
+    propose_clock_change(&api, &caller, &headers, b"POST clock reset", command).await
 }
 
-async fn set(
-    api: &Api,
-    caller: &Caller,
+async fn propose_clock_change(
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
     request: &[u8],
     command: Command,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let written = write::propose(api, caller, headers, &[request], command).await?;
-    match written.applied {
+    match written.output {
         CommandOutput::ClockSet { from_ms, to_ms } => {
             let (from, to) = (rfc3339(from_ms), rfc3339(to_ms));
             let body = api::ClockSet { from, to };
-            Ok(written.label((StatusCode::OK, Json(body)).into_response()))
+            Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
         }
-        _ => Err(Failure::new(
+        _ => Err(ApiError::new(
             StatusCode::CONFLICT,
             "clock-not-held",
             "there is no clock jump to confirm; `clock reset` sets the time to the leader's clock",
@@ -150,7 +150,7 @@ async fn set(
 }
 
 /// What of the clocks wants an operator.
-pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
+pub fn alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
     let alarm = |kind: &str, since_ms: u64, message: String| api::Alarm {
         kind: kind.into(),
         message,
@@ -161,30 +161,32 @@ pub fn alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
     let time_ms = state.meta().time_ms;
     let mut alarms = Vec::new();
     if let Some(hold) = state.clock_hold() {
-        let who = hold.by.map_or("a leader".into(), |id| name(state, id));
+        let leader_name = hold
+            .by
+            .map_or("a leader".into(), |id| manager_name(state, id));
         alarms.push(alarm(
             "clock-held",
             hold.from_ms,
             format!(
-                "the clock of {who} jumped ahead by {}: lease, licence and reap decisions are held until `clock confirm` or `clock reset`",
+                "the clock of {leader_name} jumped ahead by {}: lease, licence and reap decisions are held until `clock confirm` or `clock reset`",
                 format_duration(hold.to_ms.saturating_sub(hold.from_ms))
             ),
         ));
     }
     for (id, ahead_ms) in state.skewed_clocks() {
-        let way = if *ahead_ms > 0 { "ahead of" } else { "behind" };
+        let direction = if *ahead_ms > 0 { "ahead of" } else { "behind" };
         alarms.push(alarm(
             "clock-off",
             time_ms,
             format!(
-                "the clock of {} is {} {way} the others': it cannot write as leader; check NTP",
-                name(state, *id),
+                "the clock of {} is {} {direction} the others': it cannot write as leader; check NTP",
+                manager_name(state, *id),
                 format_duration(ahead_ms.unsigned_abs())
             ),
         ));
     }
     let behind_ms = time_ms.saturating_sub(clock::now_ms());
-    if behind_ms > BEHIND_MS {
+    if behind_ms > MAX_CLOCK_LAG_MS {
         let me = &api.settings.name;
         alarms.push(alarm(
             "clock-behind",

@@ -14,19 +14,19 @@ use axum::{
 };
 use flate2::{Compression, write::GzEncoder};
 
-use super::problem::Failure;
+use super::problem::ApiError;
 
 /// A connection may send as much at once, so that less would arrive no sooner.
-const MIN_BYTES: u64 = 8 << 10;
+const MIN_COMPRESS_BYTES: u64 = 8 << 10;
 /// Takes so long that other connections of the thread would notice.
-const LARGE_BYTES: usize = 64 << 10;
+const MIN_OFFLOAD_BYTES: usize = 64 << 10;
 
 /// Compresses the answer to a read where that is of use and the reader takes it.
 pub async fn compress(request: Request, next: Next) -> Response {
-    let reads = request.method() == Method::GET;
+    let is_get = request.method() == Method::GET;
     let accepted = accepts_gzip(request.headers());
     let mut response = next.run(request).await;
-    if !reads || !is_text(response.headers()) {
+    if !is_get || !is_text(response.headers()) {
         return response;
     }
     if response.status() == StatusCode::NOT_MODIFIED && accepted {
@@ -36,11 +36,11 @@ pub async fn compress(request: Request, next: Next) -> Response {
     if response.headers().contains_key(header::CONTENT_ENCODING) || !is_large(&response) {
         return response;
     }
-    let varies = HeaderValue::from_static("accept-encoding");
-    let told = response.headers_mut().entry(header::VARY);
-    told.or_insert(varies);
+    let vary = HeaderValue::from_static("accept-encoding");
+    let entry = response.headers_mut().entry(header::VARY);
+    entry.or_insert(vary);
     match accepted {
-        true => compressed(response).await,
+        true => compress_response(response).await,
         false => response,
     }
 }
@@ -59,52 +59,54 @@ pub fn accepts_gzip(headers: &HeaderMap) -> bool {
 }
 
 fn is_text(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE);
-    let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let content_type = headers.get(header::CONTENT_TYPE);
+    let content_type = content_type
+        .and_then(|content_type| content_type.to_str().ok())
+        .unwrap_or_default();
     ["text/", "application/json", "application/openmetrics-text"]
         .iter()
-        .any(|text| kind.starts_with(text))
+        .any(|text| content_type.starts_with(text))
 }
 
 /// A stream does not know its length, and is not large by that.
 fn is_large(response: &Response) -> bool {
     let length = response.body().size_hint().exact();
-    length.is_some_and(|length| length >= MIN_BYTES)
+    length.is_some_and(|length| length >= MIN_COMPRESS_BYTES)
 }
 
-async fn compressed(response: Response) -> Response {
+async fn compress_response(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
     // It is there in one piece, which is not copied.
     let plain = match to_bytes(body, usize::MAX).await {
         Ok(plain) => plain,
         Err(error) => {
             let status = StatusCode::INTERNAL_SERVER_ERROR;
-            return Failure::new(status, "unexpected", error.to_string()).into_response();
+            return ApiError::new(status, "unexpected", error.to_string()).into_response();
         }
     };
-    let Some(packed) = gzip(&plain).await else {
+    let Some(gzipped) = gzip(&plain).await else {
         return Response::from_parts(parts, plain.into());
     };
     let headers = &mut parts.headers;
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    headers.insert(header::CONTENT_LENGTH, HeaderValue::from(packed.len()));
+    headers.insert(header::CONTENT_LENGTH, HeaderValue::from(gzipped.len()));
     weaken_etag(headers);
-    Response::from_parts(parts, packed.into())
+    Response::from_parts(parts, gzipped.into())
 }
 
 async fn gzip(plain: &Bytes) -> Option<Vec<u8>> {
-    let pack = |plain: &[u8]| {
-        let room = Vec::with_capacity(plain.len() / 8);
-        let mut encoder = GzEncoder::new(room, Compression::fast());
+    let encode = |plain: &[u8]| {
+        let buffer = Vec::with_capacity(plain.len() / 8);
+        let mut encoder = GzEncoder::new(buffer, Compression::fast());
         encoder.write_all(plain).ok()?;
         encoder.finish().ok()
     };
-    if plain.len() < LARGE_BYTES {
-        return pack(plain);
+    if plain.len() < MIN_OFFLOAD_BYTES {
+        return encode(plain);
     }
     let plain = plain.clone();
-    let packing = tokio::task::spawn_blocking(move || pack(&plain));
-    packing.await.ok().flatten()
+    let task = tokio::task::spawn_blocking(move || encode(&plain));
+    task.await.ok().flatten()
 }
 
 /// A strong tag promises the same bytes, and there are two forms now. `If-Match` and `If-None-Match` are understood with both
@@ -129,13 +131,13 @@ mod tests {
     use super::*;
 
     /// As long as what it is called by says, in bytes.
-    fn nodes(bytes: usize) -> Json<String> {
+    fn json_body(bytes: usize) -> Json<String> {
         Json("node ".repeat(bytes / 5))
     }
 
     fn router() -> Router {
-        let tagged = || async { ([(header::ETAG, "\"v1\"")], nodes(200_000)) };
-        let known = || async {
+        let tagged = || async { ([(header::ETAG, "\"v1\"")], json_body(200_000)) };
+        let not_modified = || async {
             let headers = [
                 (header::ETAG, "\"v1\""),
                 (header::CONTENT_TYPE, "application/json"),
@@ -143,33 +145,33 @@ mod tests {
             (StatusCode::NOT_MODIFIED, headers)
         };
         let stream = || async {
-            let pieces =
+            let chunks =
                 futures::stream::iter([Ok::<_, std::io::Error>("data: {}\n\n".repeat(9_000))]);
-            let kind = [(header::CONTENT_TYPE, "text/event-stream")];
-            (kind, Body::from_stream(pieces))
+            let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
+            (content_type, Body::from_stream(chunks))
         };
-        let packed = || async { ([(header::CONTENT_ENCODING, "gzip")], nodes(20_000)) };
+        let gzipped = || async { ([(header::CONTENT_ENCODING, "gzip")], json_body(20_000)) };
         let backup = || async { vec![0_u8; 20_000] };
         Router::new()
             .route("/tagged", get(tagged))
-            .route("/known", get(known))
+            .route("/known", get(not_modified))
             .route(
                 "/list",
-                get(|| async { nodes(20_000) }).post(|| async { nodes(20_000) }),
+                get(|| async { json_body(20_000) }).post(|| async { json_body(20_000) }),
             )
-            .route("/small", get(|| async { nodes(1_000) }))
+            .route("/small", get(|| async { json_body(1_000) }))
             .route("/stream", get(stream))
-            .route("/packed", get(packed))
+            .route("/packed", get(gzipped))
             .route("/backup", get(backup))
             .layer(middleware::from_fn(compress))
     }
 
-    async fn ask(method: Method, path: &str, accepted: &str) -> (HeaderMap, Bytes) {
+    async fn send(method: Method, path: &str, accepted: &str) -> (HeaderMap, Bytes) {
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::ACCEPT_ENCODING, accepted);
         let request = request.body(Body::empty()).expect("a request");
-        let answer = router().oneshot(request).await.expect("an answer");
-        let (parts, body) = answer.into_parts();
+        let response = router().oneshot(request).await.expect("an answer");
+        let (parts, body) = response.into_parts();
         let body = to_bytes(body, usize::MAX).await.expect("a body");
         (parts.headers, body)
     }
@@ -180,32 +182,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_is_compressed_for_who_takes_it_and_its_tag_is_weak_then() {
+    async fn a_large_response_is_gzipped_if_accepted_and_gets_a_weak_etag() {
         for path in ["/list", "/tagged"] {
-            let (headers, packed) = ask(Method::GET, path, "br, gzip;q=0.8").await;
-            let (plain_headers, plain) = ask(Method::GET, path, "identity").await;
-            assert!(packed.len() * 10 < plain.len(), "{path}: {}", packed.len());
+            let (headers, gzipped) = send(Method::GET, path, "br, gzip;q=0.8").await;
+            let (plain_headers, plain) = send(Method::GET, path, "identity").await;
+            assert!(
+                gzipped.len() * 10 < plain.len(),
+                "{path}: {}",
+                gzipped.len()
+            );
             assert_eq!(value(&headers, "content-encoding"), "gzip");
-            assert_eq!(value(&headers, "content-length"), packed.len().to_string());
+            assert_eq!(value(&headers, "content-length"), gzipped.len().to_string());
             for headers in [&headers, &plain_headers] {
                 assert_eq!(value(headers, "vary"), "accept-encoding");
             }
             let mut text = Vec::new();
-            let mut decoder = GzDecoder::new(&packed[..]);
+            let mut decoder = GzDecoder::new(&gzipped[..]);
             decoder.read_to_end(&mut text).expect("gzip");
             assert_eq!(text, plain, "{path}");
         }
-        let (headers, _) = ask(Method::GET, "/tagged", "gzip").await;
+        let (headers, _) = send(Method::GET, "/tagged", "gzip").await;
         assert_eq!(value(&headers, "etag"), "W/\"v1\"");
-        let (headers, _) = ask(Method::GET, "/known", "gzip").await;
+        let (headers, _) = send(Method::GET, "/known", "gzip").await;
         assert_eq!(value(&headers, "etag"), "W/\"v1\"");
-        let (headers, _) = ask(Method::GET, "/tagged", "").await;
+        let (headers, _) = send(Method::GET, "/tagged", "").await;
         assert_eq!(value(&headers, "etag"), "\"v1\"");
     }
 
     #[tokio::test]
     async fn writes_streams_backups_and_what_is_short_or_compressed_stay_as_they_are() {
-        let left = [
+        let cases = [
             (Method::POST, "/list", "gzip"),
             (Method::GET, "/list", "gzip;q=0, br"),
             (Method::GET, "/small", "gzip"),
@@ -213,9 +219,9 @@ mod tests {
             (Method::GET, "/backup", "gzip"),
             (Method::GET, "/packed", "gzip"),
         ];
-        for (method, path, accepted) in left {
-            let (_, plain) = ask(method.clone(), path, "").await;
-            let (headers, body) = ask(method, path, accepted).await;
+        for (method, path, accepted) in cases {
+            let (_, plain) = send(method.clone(), path, "").await;
+            let (headers, body) = send(method, path, accepted).await;
             assert_eq!(body, plain, "{path}");
             let encoded = headers.contains_key(header::CONTENT_ENCODING);
             assert_eq!(encoded, path == "/packed", "{path}");

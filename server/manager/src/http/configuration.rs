@@ -1,7 +1,7 @@
 mod admission;
-mod judge;
 mod precondition;
 mod unchanged;
+mod validation;
 
 use std::sync::Arc;
 
@@ -21,36 +21,36 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::{Caller, Operator, Viewer},
+    ApiContext,
+    access::{ApiCaller, RequireOperator, RequireViewer},
     bundles, conditional,
-    document::{compress, document, without_secrets},
-    findings, large,
+    document::{compress, parse_document, redacted_document},
+    findings,
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, view},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
     rollout,
     staged::{
-        how::{self, HowQuery},
-        judge::JudgeQuery,
+        judge::JudgeOptionsQuery,
+        options::{self, RolloutOptionsQuery},
     },
-    threads::blocking,
-    write::{self, Refused, Written},
+    to_api, upload,
+    workers::run_blocking,
+    write::{self, CommittedWrite, WriteError},
 };
 use crate::diff;
 
 use admission::AdmissionQuery;
-pub(super) use judge::judged;
-pub(super) use precondition::if_match;
-use precondition::precondition;
+pub(super) use precondition::parse_if_match;
+use precondition::parse_precondition;
+pub(super) use validation::validate_document;
 
 /// Largest body that is read; `max_document_bytes` is what is taken, and somewhat less.
 pub const MAX_BODY_BYTES: usize = 17 << 20;
 
 /// What is done to longer documents takes long, and other requests must not wait for it.
-pub(super) const LARGE_BYTES: usize = 256 << 10;
-pub(super) const MAX_TEXT: usize = 500;
+pub(super) const LARGE_DOCUMENT_BYTES: usize = 256 << 10;
+pub(super) const MAX_MESSAGE_CHARS: usize = 500;
 
 /// Changes that a 409 lists.
 const MAX_CHANGES: usize = 200;
@@ -72,14 +72,14 @@ pub struct PublishQuery {
 /// Query of the lists of versions and of rollouts.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct ListQuery {
+pub struct NewestFirstQuery {
     /// `next_cursor` of the page before
     cursor: Option<u64>,
     #[param(ignore)]
     limit: Option<usize>,
 }
 
-impl ListQuery {
+impl NewestFirstQuery {
     /// One page of records that come with the highest number first, and the cursor of the next.
     pub fn page<R>(
         &self,
@@ -107,7 +107,7 @@ impl ListQuery {
     get,
     path = "/v1/fleets/{fleet}/versions",
     operation_id = "get_fleets_fleet_versions",
-    params(common::Fleet, ListQuery, common::Limit, common::Read),
+    params(common::Fleet, NewestFirstQuery, common::Limit, common::Read),
     responses(
         (
             status = 200, body = api::VersionList,
@@ -117,19 +117,19 @@ impl ListQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
-    Query(query): Query<ListQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[WatchTopic::Versions, WatchTopic::Fleets]).await?;
-    existing(&view.state, &fleet)?;
+    Query(query): Query<NewestFirstQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Versions, WatchTopic::Fleets]).await?;
+    require_fleet(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.versions(&fleet), |it| it.number);
     let versions = page
         .iter()
-        .map(|it| present::version(&view.state, it))
+        .map(|it| to_api::version(&view.state, it))
         .collect();
     let newest = view.state.newest_version(&fleet);
     let newest = newest.map(|version| version.digest);
@@ -138,7 +138,10 @@ pub async fn list(
         versions,
         next_cursor,
     };
-    Ok(conditional::with_version(answer(&view, body), newest))
+    Ok(conditional::with_version_etag(
+        json_response(&view, body),
+        newest,
+    ))
 }
 
 /// One version with its document
@@ -158,13 +161,13 @@ pub async fn list(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(caller): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
     Path((fleet, number)): Path<(String, u64)>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(
         &api,
         &read,
         &[WatchTopic::Versions, WatchTopic::Nodes, WatchTopic::Fleets],
@@ -173,18 +176,21 @@ pub async fn show(
     let version = view
         .state
         .version(&fleet, number)
-        .ok_or_else(|| Failure::not_found(format!("fleet {fleet} has no version {number}")))?;
+        .ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))?;
     let document = match caller.role {
-        TokenRole::Viewer => without_secrets(version).await?,
-        TokenRole::Operator | TokenRole::Admin => document(version)?,
+        TokenRole::Viewer => redacted_document(version).await?,
+        TokenRole::Operator | TokenRole::Admin => parse_document(version)?,
     };
     let body = api::Version {
-        summary: present::version(&view.state, version),
+        summary: to_api::version(&view.state, version),
         document,
         rollout: rollout::progress(&view.state, version),
     };
     let digest = Some(version.digest);
-    Ok(conditional::with_version(answer(&view, body), digest))
+    Ok(conditional::with_version_etag(
+        json_response(&view, body),
+        digest,
+    ))
 }
 
 /// Check without publishing
@@ -193,7 +199,7 @@ pub async fn show(
     path = "/v1/fleets/{fleet}/check",
     operation_id = "post_fleets_fleet_check",
     params(common::Fleet, findings::CheckQuery, AdmissionQuery),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
+    request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses(
         (status = 200, body = inline(findings::Answer), description = "It would be taken; warnings, if any"),
         (status = 409),
@@ -203,20 +209,20 @@ pub async fn show(
     security(("bearer" = ["operator"])),
 )]
 pub async fn check(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path(fleet): Path<String>,
     Query(query): Query<findings::CheckQuery>,
     Query(admission): Query<AdmissionQuery>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    within_limit(&api, &body)?;
-    let expected = super::staged::judge::expectations(query.expect.as_deref())?;
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    check_document_size(&api, &body)?;
+    let expected = super::staged::judge::parse_expectations(query.expect.as_deref())?;
     let (mut report, digest) = admission.admit(&api, &fleet, &headers, &body).await?;
     findings::warn_of_failed_content(&api, &fleet, digest, &expected, &mut report);
-    Ok(findings::answer(&report, &query))
+    Ok(findings::check_response(&report, &query))
 }
 
 /// Publish the next version
@@ -234,53 +240,63 @@ pub async fn check(
         common::Fleet,
         PublishQuery,
         AdmissionQuery,
-        HowQuery,
-        JudgeQuery,
+        RolloutOptionsQuery,
+        JudgeOptionsQuery,
         common::IfMatch,
         common::IfNoneMatchAny,
         common::Write,
     ),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
+    request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 201, body = api::Published), (status = 428), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn publish(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     (Query(query), Query(admission)): (Query<PublishQuery>, Query<AdmissionQuery>),
-    (Query(how), Query(options)): (Query<HowQuery>, Query<JudgeQuery>),
+    (Query(rollout_options), Query(judge_options)): (
+        Query<RolloutOptionsQuery>,
+        Query<JudgeOptionsQuery>,
+    ),
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let parent = precondition(&headers)?;
-    let (how, options) = (how.read(&caller)?, options.read()?);
-    within_limit(&api, &body)?;
-    if query.message.chars().count() > MAX_TEXT {
-        return Err(Failure::bad_request(
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let parent = parse_precondition(&headers)?;
+    let (rollout_options, judge_options) = (
+        rollout_options.into_options(&caller)?,
+        judge_options.into_options()?,
+    );
+    check_document_size(&api, &body)?;
+    if query.message.chars().count() > MAX_MESSAGE_CHARS {
+        return Err(ApiError::bad_request(
             "message-too-long",
-            format!("the message is longer than {MAX_TEXT} characters"),
+            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
         ));
     }
     let parent_text = parent.map(|parent| parent.to_string()).unwrap_or_default();
-    let special = how::in_request(&how, &options);
-    let request: [&[u8]; 6] = [
+    let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
+    let fingerprint: [&[u8]; 6] = [
         b"POST version",
         fleet.as_str().as_bytes(),
         parent_text.as_bytes(),
         query.message.as_bytes(),
         &body,
-        &special,
+        &options_fingerprint,
     ];
-    let request = &request[..if special.is_empty() { 5 } else { 6 }];
+    let fingerprint = &fingerprint[..if options_fingerprint.is_empty() { 5 } else { 6 }];
     let (report, digest) = match admission.admit(&api, &fleet, &headers, &body).await {
-        Ok(judged) => judged,
+        Ok(validated) => validated,
         // The fleet may have become stricter since the first attempt of this request.
-        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, request)).await {
-            Some(first) => return published(&fleet, &first?, api::Checked::default()),
-            None => return Err(failure),
-        },
+        Err(error) => {
+            match Box::pin(write::previous_result(&api, &caller, &headers, fingerprint)).await {
+                Some(replayed) => {
+                    return published_response(&fleet, &replayed?, api::Checked::default());
+                }
+                None => return Err(error),
+            }
+        }
     };
     let publication = VersionPublication {
         fleet: fleet.clone(),
@@ -291,23 +307,23 @@ pub async fn publish(
         author: caller.name.clone(),
         message: query.message.clone(),
     };
-    let asked = (&caller, &headers, request);
-    let submission = Submission {
+    let context = (&caller, &headers, fingerprint);
+    let submission = ValidatedPublication {
         publication,
-        how,
-        options,
-        files: bundles::files(&body)?,
-        warnings: findings::told(&report),
+        rollout_options,
+        judge_options,
+        files: bundles::file_digests(&body)?,
+        warnings: findings::to_api_report(&report),
         even_if_unchanged: query.even_if_unchanged,
     };
-    submit(&api, asked, submission).await
+    submit(&api, context, submission).await
 }
 
 /// A publication that has passed its checks.
-pub(super) struct Submission {
+pub(super) struct ValidatedPublication {
     pub publication: VersionPublication,
-    pub how: RolloutOptions,
-    pub options: JudgeOptions,
+    pub rollout_options: RolloutOptions,
+    pub judge_options: JudgeOptions,
     pub files: Option<Vec<Digest>>,
     pub warnings: api::Checked,
     pub even_if_unchanged: bool,
@@ -315,10 +331,10 @@ pub(super) struct Submission {
 
 /// Proposes a publication, in pieces where it is large.
 pub(super) async fn submit(
-    api: &Api,
-    (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    submission: Submission,
-) -> Result<Response, Failure> {
+    api: &ApiContext,
+    (caller, headers, fingerprint): (&ApiCaller, &HeaderMap, &[&[u8]]),
+    submission: ValidatedPublication,
+) -> Result<Response, ApiError> {
     let publication = &submission.publication;
     let (fleet, parent) = (publication.fleet.clone(), publication.parent);
     let digest = publication.digest;
@@ -327,54 +343,56 @@ pub(super) async fn submit(
         newest.is_some_and(|newest| newest.digest == digest)
     };
     if !submission.even_if_unchanged && (parent == Some(digest) || api.group.inspect(is_newest)) {
-        let asked = (caller, headers, request);
-        if let Some(answer) = Box::pin(unchanged::answer(api, asked, &submission)).await? {
-            return Ok(answer);
+        let context = (caller, headers, fingerprint);
+        if let Some(response) =
+            Box::pin(unchanged::respond_if_unchanged(api, context, &submission)).await?
+        {
+            return Ok(response);
         }
     }
-    let Submission {
+    let ValidatedPublication {
         publication,
-        how,
-        options,
+        rollout_options,
+        judge_options,
         files,
         warnings,
         ..
     } = submission;
-    let prepared = large::prepare(api, publication)
+    let prepared = upload::prepare(api, publication)
         .await?
-        .with(api, how, files);
+        .with_rollout_options(api, rollout_options, files);
     let upload = prepared.upload();
-    let command = prepared.command.with_judge_options(options);
-    let written = write::submit(api, caller, headers, request, command).await;
+    let command = prepared.command.with_judge_options(judge_options);
+    let written = write::submit(api, caller, headers, fingerprint, command).await;
     // Also after a success: a repeated request is answered without using its pieces.
-    large::discard(api, upload).await;
+    upload::discard(api, upload).await;
     match written {
-        Ok(written) => published(&fleet, &written, warnings),
+        Ok(written) => published_response(&fleet, &written, warnings),
         // Somebody published the same at the same time.
-        Err(Refused::Rejected(CommandError::StaleParent {
+        Err(WriteError::Rejected(CommandError::StaleParent {
             current: Some((number, newest)),
-        })) if newest == digest => Ok(unchanged::told(
+        })) if newest == digest => Ok(unchanged::unchanged_response(
             &fleet,
             (number, digest),
             &api.group.stale(),
             warnings,
         )),
-        Err(Refused::Rejected(rejected)) => {
+        Err(WriteError::Rejected(rejection)) => {
             let state = api.group.stale().state;
             // Two large documents are compared.
-            let explain = move || explain_stale(&state, &fleet, parent, rejected);
-            Err(blocking(explain).await?)
+            let explain = move || explain_stale_parent(&state, &fleet, parent, rejection);
+            Err(run_blocking(explain).await?)
         }
-        Err(refused) => Err(refused.into()),
+        Err(error) => Err(error.into()),
     }
 }
 
-pub(super) fn published(
+pub(super) fn published_response(
     fleet: &FleetName,
-    written: &Written,
+    written: &CommittedWrite,
     warnings: api::Checked,
-) -> Result<Response, Failure> {
-    let (number, digest, rollout) = match written.applied {
+) -> Result<Response, ApiError> {
+    let (number, digest, rollout) = match written.output {
         CommandOutput::Published { number, digest, .. } => (number, digest, None),
         CommandOutput::RollingOut {
             number,
@@ -382,7 +400,7 @@ pub(super) fn published(
             rollout,
         } => (number, digest, Some(rollout)),
         _ => {
-            return Err(Failure::new(
+            return Err(ApiError::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "unexpected",
                 "unexpected result of a publication",
@@ -398,25 +416,25 @@ pub(super) fn published(
         unchanged: false,
         rollout,
     };
-    Ok(written.label(created(fleet, &digest, body)))
+    Ok(written.with_headers(created_response(fleet, &digest, body)))
 }
 
-fn created(fleet: &FleetName, digest: &Digest, body: api::Published) -> Response {
+fn created_response(fleet: &FleetName, digest: &Digest, body: api::Published) -> Response {
     let location = format!("/v1/fleets/{fleet}/versions/{}", body.number);
     let location = [(header::LOCATION, location)];
     let mut response = (StatusCode::CREATED, location, Json(body)).into_response();
-    conditional::set_etag(&mut response, &conditional::tag_of(digest));
+    conditional::set_etag(&mut response, &conditional::etag_for_digest(digest));
     response
 }
 
-pub fn fleet_name(text: &str) -> Result<FleetName, Failure> {
+pub fn parse_fleet_name(text: &str) -> Result<FleetName, ApiError> {
     text.parse()
         .map_err(|error: krakend_domain::FleetNameError| {
-            Failure::bad_request("bad-fleet-name", error.to_string())
+            ApiError::bad_request("bad-fleet-name", error.to_string())
         })
 }
 
-pub(super) fn existing(state: &ClusterState, fleet: &FleetName) -> Result<(), Failure> {
+pub(super) fn require_fleet(state: &ClusterState, fleet: &FleetName) -> Result<(), ApiError> {
     match state.fleet(fleet) {
         Some(_) => Ok(()),
         None if state.meta().group_id.is_none() => Err(CommandError::NotBootstrapped.into()),
@@ -424,12 +442,12 @@ pub(super) fn existing(state: &ClusterState, fleet: &FleetName) -> Result<(), Fa
     }
 }
 
-pub(super) fn within_limit(api: &Api, body: &[u8]) -> Result<(), Failure> {
+pub(super) fn check_document_size(api: &ApiContext, body: &[u8]) -> Result<(), ApiError> {
     let limit = api.settings.max_document_bytes;
     if body.len() <= limit {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(ApiError::new(
         StatusCode::PAYLOAD_TOO_LARGE,
         "document-too-large",
         format!(
@@ -441,38 +459,40 @@ pub(super) fn within_limit(api: &Api, body: &[u8]) -> Result<(), Failure> {
 
 /// Adds to a 409 who published the newer version, and what it changed: the version that was the newest when the
 /// request was decided, so that a retry gets the same answer.
-fn explain_stale(
+fn explain_stale_parent(
     state: &ClusterState,
     fleet: &FleetName,
     parent: Option<Digest>,
-    rejected: CommandError,
-) -> Failure {
-    let newest = match &rejected {
+    rejection: CommandError,
+) -> ApiError {
+    let newest = match &rejection {
         CommandError::StaleParent { current } => current.map(|(number, _)| number),
         _ => None,
     };
-    let mut failure = Failure::from(rejected);
+    let mut error = ApiError::from(rejection);
     let Some(current) = newest.and_then(|number| state.version(fleet, number)) else {
-        return failure;
+        return error;
     };
-    failure.0.detail = format!(
+    error.0.detail = format!(
         "{} published version {} at {}, after the version that you started from: read it, merge, and publish with `If-Match: \"{}\"`",
         current.author,
         current.number,
         crate::clock::rfc3339(current.published_ms),
         current.digest
     );
-    failure.0.current = Some(present::version(state, current));
-    let started = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
-    if let (Some(Ok(mut old)), Ok(mut new)) = (started.map(|old| document(old)), document(current))
-    {
+    error.0.current = Some(to_api::version(state, current));
+    let parent_version = parent.and_then(|parent| state.version_by_digest(fleet, &parent));
+    if let (Some(Ok(mut old)), Ok(mut new)) = (
+        parent_version.map(|old| parse_document(old)),
+        parse_document(current),
+    ) {
         // Whoever publishes from a script has the refusal in its log.
-        diff::hide(&mut old, &mut new);
+        diff::redact_secrets(&mut old, &mut new);
         let names = ("the version that you started from", "the newest version");
         let text = diff::unified(&old, &new, names, Some(2));
-        failure.0.diff = Some(text.chars().take(64 * 1024).collect());
-        failure.0.changes = diff::structural(&old, &new).changes;
-        failure.0.changes.truncate(MAX_CHANGES);
+        error.0.diff = Some(text.chars().take(64 * 1024).collect());
+        error.0.changes = diff::structural(&old, &new).changes;
+        error.0.changes.truncate(MAX_CHANGES);
     }
-    failure
+    error
 }

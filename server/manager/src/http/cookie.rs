@@ -19,24 +19,24 @@ use krakend_domain::Digest;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    Api,
-    access::{self, Caller, Origin, Viewer, unjudged},
-    deadline, present,
-    problem::Failure,
+    ApiContext,
+    access::{self, ApiCaller, RequestOrigin, RequireViewer, unverifiable_token_error},
+    deadline,
+    problem::ApiError,
     read,
-    signed_out::{self, SessionName},
-    ticket, write,
+    signed_out::{self, BrowserSessionId},
+    ticket, to_api, write,
 };
 use crate::{
     clock,
-    trust::{Held, Ring},
+    trust::{SecretKeys, SecretRing},
 };
 
 /// What the cookie is sealed for.
-pub const PURPOSE: &str = "browser-session";
-const NAME: &str = "krakend_session";
-const LIFETIME_S: u64 = 12 * 3600;
-const TOLD_WITHIN: Duration = Duration::from_secs(2);
+pub const SIGNING_PURPOSE: &str = "browser-session";
+const COOKIE_NAME: &str = "krakend_session";
+const SESSION_LIFETIME_S: u64 = 12 * 3600;
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Who I am
 #[utoipa::path(
@@ -46,8 +46,8 @@ const TOLD_WITHIN: Duration = Duration::from_secs(2);
     responses((status = 200, body = krakend_api::Session)),
     security(("bearer" = ["viewer"])),
 )]
-pub async fn current(Viewer(caller): Viewer) -> Json<Session> {
-    Json(present::session(&caller))
+pub async fn current(RequireViewer(caller): RequireViewer) -> Json<Session> {
+    Json(to_api::session(&caller))
 }
 
 /// Exchange a token, or a ticket from another manager, for a cookie
@@ -59,50 +59,56 @@ pub async fn current(Viewer(caller): Viewer) -> Json<Session> {
     responses((status = 200, body = krakend_api::Session), (status = 401), (status = 429), (status = 503)),
 )]
 pub async fn begin(
-    State(api): State<Arc<Api>>,
-    origin: Origin,
+    State(api): State<Arc<ApiContext>>,
+    origin: RequestOrigin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let login: LoginRequest = serde_json::from_slice(&body).map_err(|error| {
-        Failure::bad_request(
+        ApiError::bad_request(
             "malformed",
             format!("the body must be {{\"token\": …}}: {error}"),
         )
     })?;
     let text = login.token.trim();
     let ring = api.trust.ring();
-    let until = deadline::before_all_steps(&headers);
-    let now_s = api.group.inspect(clock::decide_ms) / 1000;
+    let deadline = deadline::for_authentication(&headers);
+    let now_s = api.group.inspect(clock::group_time_ms) / 1000;
     // What is no ticket is taken for a token, so a wrong one counts as a guess.
-    let followed = match ticket::is_one(&ring, text) {
+    let redeemed = match ticket::is_ticket(&ring, text) {
         false => None,
-        true => read::find(&api, until, |state| {
-            ticket::redeem(&ring, state, text, clock::decide_ms(state))
+        true => read::find(&api, deadline, |state| {
+            ticket::redeem(&ring, state, text, clock::group_time_ms(state))
         })
         .await
-        .map_err(|failure| unjudged(&failure.0.detail))?,
+        .map_err(|error| unverifiable_token_error(&error.0.detail))?,
     };
-    let (sha256, expires_s) = followed.unwrap_or_else(|| {
+    let (sha256, expires_s) = redeemed.unwrap_or_else(|| {
         let sha256 = Digest(Sha256::digest(text.as_bytes()).into());
-        (sha256, api.shared.signed_out.new_end(now_s + LIFETIME_S))
+        (
+            sha256,
+            api.shared
+                .signed_out
+                .unique_expiry(now_s + SESSION_LIFETIME_S),
+        )
     });
-    let name = SessionName::new(&sha256, expires_s);
+    let session_id = BrowserSessionId::new(&sha256, expires_s);
     if api
         .group
-        .inspect(|state| api.shared.signed_out.has(state, &name))
+        .inspect(|state| api.shared.signed_out.contains(state, &session_id))
     {
-        return Err(access::signed_out());
+        return Err(access::signed_out_error());
     }
-    let caller = Caller::of_digest(&api, &sha256, origin, until).await?;
-    told(&api, &caller, &headers).await;
-    let value = seal(&ring, PURPOSE, &format!("{sha256}-{expires_s}"));
-    let (left_s, secure) = (expires_s - now_s, secure(&api, &headers));
-    let cookie =
-        format!("{NAME}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={left_s}{secure}");
+    let caller = ApiCaller::from_token_digest(&api, &sha256, origin, deadline).await?;
+    audit_login(&api, &caller, &headers).await;
+    let value = sign(&ring, SIGNING_PURPOSE, &format!("{sha256}-{expires_s}"));
+    let (max_age_s, secure) = (expires_s - now_s, secure_attribute(&api, &headers));
+    let cookie = format!(
+        "{COOKIE_NAME}={value}; HttpOnly; SameSite=Strict; Path=/; Max-Age={max_age_s}{secure}"
+    );
     Ok((
         [(header::SET_COOKIE, cookie)],
-        Json(present::session(&caller)),
+        Json(to_api::session(&caller)),
     )
         .into_response())
 }
@@ -115,27 +121,39 @@ pub async fn begin(
     operation_id = "delete_session",
     responses((status = 204)),
 )]
-pub async fn end(State(api): State<Arc<Api>>, origin: Origin, headers: HeaderMap) -> Response {
-    if let Some(session) = shown(&api, &headers) {
-        over(&api, &session, origin, &headers).await;
+pub async fn end(
+    State(api): State<Arc<ApiContext>>,
+    origin: RequestOrigin,
+    headers: HeaderMap,
+) -> Response {
+    if let Some(session) = session_from_headers(&api, &headers) {
+        sign_out(&api, &session, origin, &headers).await;
     }
-    let secure = secure(&api, &headers);
-    let cookie = format!("{NAME}=; HttpOnly; SameSite=Strict; Path=/; Max-Age=0{secure}");
+    let secure = secure_attribute(&api, &headers);
+    let cookie = format!("{COOKIE_NAME}=; HttpOnly; SameSite=Strict; Path=/; Max-Age=0{secure}");
     (StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response()
 }
 
-async fn over(api: &Api, session: &Shown, origin: Origin, headers: &HeaderMap) {
-    let name = session.name();
-    let until = Instant::now() + TOLD_WITHIN;
+async fn sign_out(
+    api: &ApiContext,
+    session: &SessionCookie,
+    origin: RequestOrigin,
+    headers: &HeaderMap,
+) {
+    let session_id = session.session_id();
+    let deadline = Instant::now() + AUDIT_TIMEOUT;
     // Of one that is over already nothing is left to be written.
-    let caller = Caller::of_session(api, session, origin, until).await;
-    let now_ms = api.group.inspect(clock::decide_ms);
-    api.shared.signed_out.end(name.clone(), now_ms);
+    let caller = ApiCaller::from_session(api, session, origin, deadline).await;
+    let now_ms = api.group.inspect(clock::group_time_ms);
+    api.shared.signed_out.insert(session_id.clone(), now_ms);
     let Ok(caller) = caller else { return };
-    let after = Some(name.as_str().to_owned());
-    let what = (signed_out::ACTION, caller.name.clone(), after);
-    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(api, &caller, headers, what));
-    if !matches!(noted.await, Ok(Ok(()))) {
+    let after = Some(session_id.as_str().to_owned());
+    let audit_entry = (signed_out::AUDIT_ACTION, caller.name.clone(), after);
+    let recorded = tokio::time::timeout(
+        AUDIT_TIMEOUT,
+        write::audit_action(api, &caller, headers, audit_entry),
+    );
+    if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!(
             "cannot record the sign-out of {}, so other managers accept its cookie until it expires",
             caller.name
@@ -144,72 +162,75 @@ async fn over(api: &Api, session: &Shown, origin: Origin, headers: &HeaderMap) {
 }
 
 /// Puts a login into the audit trail. Where the group cannot write, people must get in all the same.
-async fn told(api: &Api, caller: &Caller, headers: &HeaderMap) {
-    let what = ("log-in", caller.name.clone(), None);
-    let noted = tokio::time::timeout(TOLD_WITHIN, write::note(api, caller, headers, what));
-    if !matches!(noted.await, Ok(Ok(()))) {
+async fn audit_login(api: &ApiContext, caller: &ApiCaller, headers: &HeaderMap) {
+    let audit_entry = ("log-in", caller.name.clone(), None);
+    let recorded = tokio::time::timeout(
+        AUDIT_TIMEOUT,
+        write::audit_action(api, caller, headers, audit_entry),
+    );
+    if !matches!(recorded.await, Ok(Ok(()))) {
         tracing::warn!("the login with {} is not in the audit trail", caller.name);
     }
 }
 
 /// Over HTTPS the browser is not to send it otherwise; a proxy in front that speaks HTTPS says so.
-fn secure(api: &Api, headers: &HeaderMap) -> &'static str {
+fn secure_attribute(api: &ApiContext, headers: &HeaderMap) -> &'static str {
     let proxied = headers.get("x-forwarded-proto");
     let proxied = proxied.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"https"));
-    match api.settings.https.is_on() || proxied {
+    match api.settings.https.is_enabled() || proxied {
         true => "; Secure",
         false => "",
     }
 }
 
 /// The session of a browser that shows its cookie. Any manager of the group can tell.
-pub struct Shown {
+pub struct SessionCookie {
     /// Of the token, which may have ended.
     pub sha256: Digest,
     pub expires_s: u64,
 }
 
-impl Shown {
-    pub fn name(&self) -> SessionName {
-        SessionName::new(&self.sha256, self.expires_s)
+impl SessionCookie {
+    pub fn session_id(&self) -> BrowserSessionId {
+        BrowserSessionId::new(&self.sha256, self.expires_s)
     }
 }
 
 /// `None` where there is no cookie that a manager of the group has made, or its session is over.
-pub fn shown(api: &Api, headers: &HeaderMap) -> Option<Shown> {
+pub fn session_from_headers(api: &ApiContext, headers: &HeaderMap) -> Option<SessionCookie> {
     let value = headers
         .get_all(header::COOKIE)
         .iter()
         .filter_map(|line| line.to_str().ok())
         .flat_map(|line| line.split(';'))
-        .find_map(|pair| pair.trim().strip_prefix(NAME)?.strip_prefix('='))?;
+        .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))?;
     let ring = api.trust.ring();
-    let (sha256, expires_s) = open(&ring, PURPOSE, value)?.split_once('-')?;
-    let session = Shown {
+    let (sha256, expires_s) = verify(&ring, SIGNING_PURPOSE, value)?.split_once('-')?;
+    let session = SessionCookie {
         sha256: sha256.parse().ok()?,
         expires_s: expires_s.parse().ok()?,
     };
-    let now_ms = api.group.inspect(clock::decide_ms);
+    let now_ms = api.group.inspect(clock::group_time_ms);
     (now_ms / 1000 < session.expires_s).then_some(session)
 }
 
 /// The payload, which has no dot, with a tag that only managers of the group can make.
-pub fn seal(ring: &Ring, purpose: &str, payload: &str) -> String {
+pub fn sign(ring: &SecretRing, purpose: &str, payload: &str) -> String {
     let tag = mac(ring.in_use(), purpose, payload).finalize().into_bytes();
     format!("{payload}.{}", URL_SAFE_NO_PAD.encode(tag))
 }
 
 /// The payload of what was sealed for this purpose. Tags are compared in constant time.
-pub fn open<'a>(ring: &Ring, purpose: &str, sealed: &'a str) -> Option<&'a str> {
-    let (payload, tag) = sealed.split_once('.')?;
+pub fn verify<'a>(ring: &SecretRing, purpose: &str, signed: &'a str) -> Option<&'a str> {
+    let (payload, tag) = signed.split_once('.')?;
     let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
     // A rotation signs nobody out.
-    let made = |held: &Held| mac(held, purpose, payload).verify_slice(&tag).is_ok();
-    ring.all().any(made).then_some(payload)
+    let is_signed_by = |keys: &SecretKeys| mac(keys, purpose, payload).verify_slice(&tag).is_ok();
+    ring.all().any(is_signed_by).then_some(payload)
 }
 
-fn mac(held: &Held, purpose: &str, payload: &str) -> Hmac<Sha256> {
-    let key = held.secret.derive(purpose, b"");
+fn mac(keys: &SecretKeys, purpose: &str, payload: &str) -> Hmac<Sha256> {
+    let key = keys.secret.derive(purpose, b"");
     // HMAC takes keys of every length.
     let mut mac = Hmac::<Sha256>::new_from_slice(key.as_ref()).unwrap_or_else(|_| unreachable!());
     mac.update(payload.as_bytes());

@@ -20,19 +20,22 @@ use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use super::{
-    Api,
-    access::{Operator, Viewer},
+    ApiContext,
+    access::{RequireOperator, RequireViewer},
     conditional,
-    configuration::{self, MAX_TEXT, existing, fleet_name, judged, within_limit},
-    deadline::deadline,
-    document::{document, raw},
+    configuration::{
+        self, MAX_MESSAGE_CHARS, check_document_size, parse_fleet_name, require_fleet,
+        validate_document,
+    },
+    deadline::request_deadline,
+    document::{parse_document, raw_document},
     findings,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, labels, linearizable, view},
-    staged::Attended,
-    threads::blocking,
-    tokens::parse,
+    problem::ApiError,
+    read::{ReadOptions, freshness_headers, json_response, linearizable, read_state},
+    staged::AttendedQuery,
+    tokens::parse_json,
+    workers::run_blocking,
     write,
 };
 use crate::diff;
@@ -73,21 +76,21 @@ enum Secrets {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn between(
-    State(api): State<Arc<Api>>,
-    Viewer(caller): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[WatchTopic::Versions]).await?;
-    let newest = newest(&view.state, &fleet)?;
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
+    let newest = newest_version_number(&view.state, &fleet)?;
     let to = query.to.unwrap_or(newest);
     let from = query
         .from
         .unwrap_or_else(|| view.state.replaced_version(&fleet, to.min(newest)));
-    let old = document_of(&view.state, &fleet, from)?;
-    let new = document_of(&view.state, &fleet, to)?;
+    let old = load_document(&view.state, &fleet, from)?;
+    let new = load_document(&view.state, &fleet, to)?;
     let request = DiffRequest {
         state: view.state.clone(),
         fleet,
@@ -96,9 +99,9 @@ pub async fn between(
         hides_secrets: caller.role == TokenRole::Viewer || query.secrets == Secrets::Hidden,
         shows_files: caller.role != TokenRole::Viewer,
     };
-    Ok(answer(
+    Ok(json_response(
         &view,
-        blocking(move || request.compare(old, new)).await?,
+        run_blocking(move || request.compare(old, new)).await?,
     ))
 }
 
@@ -115,35 +118,35 @@ pub async fn between(
         ("secrets" = inline(Option<Secrets>), Query, description = "`hidden`: one sees where secrets differ, and not what they are. Viewers never see them"),
         common::Timeout,
     ),
-    request_body(content = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
+    request_body(content = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
     responses((status = 200, body = api::ConfigurationDiff), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn against(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path(fleet): Path<String>,
     Query(query): Query<DiffQuery>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
     if query.to.is_some() {
-        return Err(Failure::bad_request(
+        return Err(ApiError::bad_request(
             "bad-query",
             "`to` is the document in the body here: leave it out",
         ));
     }
-    within_limit(&api, &body)?;
-    judged(&api, &fleet, &headers, &body).await?;
+    check_document_size(&api, &body)?;
+    validate_document(&api, &fleet, &headers, &body).await?;
     let new: Value = serde_json::from_slice(&body)
-        .map_err(|error| Failure::bad_request("malformed", error.to_string()))?;
-    let view = linearizable(&api, deadline(&headers)?).await?;
-    existing(&view.state, &fleet)?;
+        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
+    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    require_fleet(&view.state, &fleet)?;
     let from = query
         .from
         .unwrap_or_else(|| view.state.serving_version(&fleet));
-    let old = document_of(&view.state, &fleet, from)?;
+    let old = load_document(&view.state, &fleet, from)?;
     let request = DiffRequest {
         state: view.state.clone(),
         fleet,
@@ -152,8 +155,8 @@ pub async fn against(
         hides_secrets: query.secrets == Secrets::Hidden,
         shows_files: true,
     };
-    let diff = blocking(move || request.compare(old, new)).await?;
-    Ok((labels(&view), Json(diff)).into_response())
+    let diff = run_blocking(move || request.compare(old, new)).await?;
+    Ok((freshness_headers(&view), Json(diff)).into_response())
 }
 
 /// Two documents to compare, and how much of them the caller may see.
@@ -171,9 +174,9 @@ impl DiffRequest {
     /// Takes long for large documents.
     fn compare(&self, mut old: Value, mut new: Value) -> api::ConfigurationDiff {
         let declarable = diff::declarable(&old, &new);
-        let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.text_of(file));
+        let files = diff::file_diffs(&old, &new, self.hides_secrets, &|file| self.file_text(file));
         if self.hides_secrets {
-            diff::hide(&mut old, &mut new);
+            diff::redact_secrets(&mut old, &mut new);
         }
         let mut difference = diff::structural(&old, &new);
         diff::list_lines(&mut difference.changes, &files);
@@ -196,7 +199,7 @@ impl DiffRequest {
         }
     }
 
-    fn text_of(&self, file: &FileRef) -> Option<String> {
+    fn file_text(&self, file: &FileRef) -> Option<String> {
         let stored = self.state.file(&self.fleet, &file.sha256.parse().ok()?);
         let stored = stored.filter(|_| self.shows_files)?;
         let bytes = zstd::bulk::decompress(&stored.body, file.bytes as usize).ok()?;
@@ -209,15 +212,15 @@ impl DiffRequest {
     }
 }
 
-fn newest(state: &ClusterState, fleet: &FleetName) -> Result<u64, Failure> {
-    existing(state, fleet)?;
+fn newest_version_number(state: &ClusterState, fleet: &FleetName) -> Result<u64, ApiError> {
+    require_fleet(state, fleet)?;
     Ok(state.fleet(fleet).map_or(0, |fleet| fleet.newest))
 }
 
-fn document_of(state: &ClusterState, fleet: &FleetName, number: u64) -> Result<Value, Failure> {
+fn load_document(state: &ClusterState, fleet: &FleetName, number: u64) -> Result<Value, ApiError> {
     match number {
         0 => Ok(Value::Object(serde_json::Map::new())),
-        number => document(version(state, fleet, number)?),
+        number => parse_document(version(state, fleet, number)?),
     }
 }
 
@@ -225,10 +228,10 @@ fn version<'a>(
     state: &'a ClusterState,
     fleet: &FleetName,
     number: u64,
-) -> Result<&'a VersionRecord, Failure> {
-    existing(state, fleet)?;
+) -> Result<&'a VersionRecord, ApiError> {
+    require_fleet(state, fleet)?;
     let version = state.version(fleet, number).map(AsRef::as_ref);
-    version.ok_or_else(|| Failure::not_found(format!("fleet {fleet} has no version {number}")))
+    version.ok_or_else(|| ApiError::not_found(format!("fleet {fleet} has no version {number}")))
 }
 
 /// Publish an old version's content as the next version
@@ -240,71 +243,83 @@ fn version<'a>(
     post,
     path = "/v1/fleets/{fleet}/rollback",
     operation_id = "rollback",
-    params(common::Fleet, Attended, common::IfMatch, common::Write),
+    params(common::Fleet, AttendedQuery, common::IfMatch, common::Write),
     request_body(content = api::RollbackRequest),
     responses((status = 201, body = api::Published, description = "Published"), (status = 410), (status = 500)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn rollback(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
-    Query(attended): Query<Attended>,
+    Query(attended): Query<AttendedQuery>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let asked: api::RollbackRequest = parse(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
-    if asked.message.chars().count() > MAX_TEXT {
-        return Err(Failure::bad_request(
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let params: api::RollbackRequest =
+        parse_json(&body, "{\"to\": number, \"message\"?, \"parent\"?}")?;
+    if params.message.chars().count() > MAX_MESSAGE_CHARS {
+        return Err(ApiError::bad_request(
             "message-too-long",
-            format!("the message is longer than {MAX_TEXT} characters"),
+            format!("the message is longer than {MAX_MESSAGE_CHARS} characters"),
         ));
     }
-    let request: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
-    let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &asked).await;
-    let (publication, told) = match prepared {
+    let fingerprint: [&[u8]; 3] = [b"POST rollback", fleet.as_str().as_bytes(), &body];
+    let prepared = prepare_rollback(&api, &fleet, &headers, &caller.name, &params).await;
+    let (publication, warnings) = match prepared {
         Ok(prepared) => prepared,
         // It may have been done by the first attempt of this request, and be impossible since.
-        Err(failure) => match Box::pin(write::first(&api, &caller, &headers, &request)).await {
-            Some(first) => {
-                return configuration::published(&fleet, &first?, api::Checked::default());
+        Err(error) => match Box::pin(write::previous_result(
+            &api,
+            &caller,
+            &headers,
+            &fingerprint,
+        ))
+        .await
+        {
+            Some(replayed) => {
+                return configuration::published_response(
+                    &fleet,
+                    &replayed?,
+                    api::Checked::default(),
+                );
             }
-            None => return Err(failure),
+            None => return Err(error),
         },
     };
-    let how = RolloutOptions {
-        rollback_to: Some(asked.to),
-        attended: attended.by(&caller),
+    let rollout_options = RolloutOptions {
+        rollback_to: Some(params.to),
+        attended: attended.is_attended(&caller),
         ..RolloutOptions::default()
     };
-    let (caller, to) = (caller.doing("rollback"), asked.to);
-    let asked = (&caller, &headers, &request[..]);
+    let (caller, to) = (caller.with_action("rollback"), params.to);
+    let params = (&caller, &headers, &fingerprint[..]);
     let files = (api.group).inspect(|state| state.files_of(&fleet, to).map(<[_]>::to_vec));
-    let submission = configuration::Submission {
+    let submission = configuration::ValidatedPublication {
         publication,
-        how,
-        options: JudgeOptions::default(),
+        rollout_options,
+        judge_options: JudgeOptions::default(),
         files,
-        warnings: told,
+        warnings,
         even_if_unchanged: false,
     };
-    configuration::submit(&api, asked, submission).await
+    configuration::submit(&api, params, submission).await
 }
 
 async fn prepare_rollback(
-    api: &Api,
+    api: &ApiContext,
     fleet: &FleetName,
     headers: &HeaderMap,
     author: &str,
-    asked: &api::RollbackRequest,
-) -> Result<(VersionPublication, api::Checked), Failure> {
-    let state = linearizable(api, deadline(headers)?).await?.state;
-    let old = version(&state, fleet, asked.to)?;
+    params: &api::RollbackRequest,
+) -> Result<(VersionPublication, api::Checked), ApiError> {
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    let old = version(&state, fleet, params.to)?;
     let newest = state.newest_version(fleet).map(AsRef::as_ref);
-    let parent = parent(headers, asked)?.or(newest.map(|it| it.digest));
+    let parent = expected_parent(headers, params)?.or(newest.map(|it| it.digest));
     if newest.is_some_and(|it| it.number == old.number) {
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::CONFLICT,
             "already-newest",
             format!(
@@ -315,11 +330,12 @@ async fn prepare_rollback(
     }
     // What was good once may not be any more: the fleet's gateways are others, or the checks stricter. But the way back from a
     // staged rollout is always open.
-    let (told, digest) = match state.rollback_target(fleet) == Some(old.number) {
+    let (warnings, digest) = match state.rollback_target(fleet) == Some(old.number) {
         true => (api::Checked::default(), old.digest),
         false => {
-            let (report, digest) = judged(api, fleet, headers, &raw(old)?).await?;
-            (findings::told(&report), digest)
+            let (report, digest) =
+                validate_document(api, fleet, headers, &raw_document(old)?).await?;
+            (findings::to_api_report(&report), digest)
         }
     };
     let publication = VersionPublication {
@@ -329,25 +345,28 @@ async fn prepare_rollback(
         body: old.body.clone(),
         size_bytes: old.size_bytes,
         author: author.into(),
-        message: match asked.message.as_str() {
-            "" => format!("Roll back to v{}", asked.to),
+        message: match params.message.as_str() {
+            "" => format!("Roll back to v{}", params.to),
             message => message.into(),
         },
     };
-    Ok((publication, told))
+    Ok((publication, warnings))
 }
 
 /// The version that the caller believes to be the newest: by `If-Match`, as with every publication, or in the body.
-fn parent(headers: &HeaderMap, asked: &api::RollbackRequest) -> Result<Option<Digest>, Failure> {
-    let header = configuration::if_match(headers)?;
-    let Some(text) = &asked.parent else {
+fn expected_parent(
+    headers: &HeaderMap,
+    params: &api::RollbackRequest,
+) -> Result<Option<Digest>, ApiError> {
+    let header = configuration::parse_if_match(headers)?;
+    let Some(text) = &params.parent else {
         return Ok(header);
     };
     let body: Digest = text.parse().map_err(|error: krakend_domain::DigestError| {
-        Failure::bad_request("bad-parent", format!("parent {text:?}: {error}"))
+        ApiError::bad_request("bad-parent", format!("parent {text:?}: {error}"))
     })?;
     match header.is_some_and(|header| header != body) {
-        true => Err(Failure::bad_request(
+        true => Err(ApiError::bad_request(
             "bad-precondition",
             "`If-Match` and `parent` name different versions: send one of them",
         )),
@@ -365,7 +384,7 @@ fn parent(headers: &HeaderMap, asked: &api::RollbackRequest) -> Result<Option<Di
     params(common::Fleet, ("number" = u64, Path, example = 1), common::Read),
     responses(
         (
-            status = 200, body = inline(common::Configuration),
+            status = 200, body = inline(common::ConfigurationSchema),
             description = "The document as it was published; the ETag is its digest",
             headers(("ETag" = String, description = "The version's digest.")),
         ),
@@ -375,15 +394,15 @@ fn parent(headers: &HeaderMap, asked: &api::RollbackRequest) -> Result<Option<Di
     security(("bearer" = ["operator"])),
 )]
 pub async fn export(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path((fleet, number)): Path<(String, u64)>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[WatchTopic::Versions]).await?;
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Versions]).await?;
     let version = version(&view.state, &fleet, number)?;
-    let mut response = raw(version)?.into_response();
+    let mut response = raw_document(version)?.into_response();
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_TYPE,
@@ -393,6 +412,9 @@ pub async fn export(
     if let Ok(value) = name.parse() {
         headers.insert(header::CONTENT_DISPOSITION, value);
     }
-    conditional::set_etag(&mut response, &conditional::tag_of(&version.digest));
+    conditional::set_etag(
+        &mut response,
+        &conditional::etag_for_digest(&version.digest),
+    );
     Ok(response)
 }

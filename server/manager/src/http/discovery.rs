@@ -11,24 +11,24 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema, openapi::Object};
 
 use super::{
-    Api,
-    access::Viewer,
+    ApiContext,
+    access::RequireViewer,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
 };
 
 /// Query of the discovery.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct DiscoveryQuery {
-    #[param(schema_with = roles)]
+    #[param(schema_with = role_schema)]
     role: Option<String>,
     /// Only nodes of this fleet
     fleet: Option<String>,
 }
 
-fn roles() -> Object {
+fn role_schema() -> Object {
     common::one_of(["manager", "node"], "Only these; both without it")
 }
 
@@ -51,36 +51,36 @@ struct Target {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn prometheus(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Query(query): Query<DiscoveryQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
     let (managers, nodes) = match query.role.as_deref() {
         None => (true, true),
         Some("manager") => (true, false),
         Some("node") => (false, true),
         Some(other) => {
-            return Err(Failure::bad_request(
+            return Err(ApiError::bad_request(
                 "bad-role",
                 format!("`role` is {other:?}: use manager or node"),
             ));
         }
     };
-    let view = view(&api, &read, &[WatchTopic::Nodes, WatchTopic::Managers]).await?;
+    let view = read_state(&api, &read, &[WatchTopic::Nodes, WatchTopic::Managers]).await?;
     let mut targets = Vec::new();
     if managers {
         let scheme = api.settings.https.scheme();
-        targets.extend(managers_of(&view.state, scheme));
+        targets.extend(manager_targets(&view.state, scheme));
     }
     if nodes {
-        targets.extend(nodes_of(&view.state, query.fleet.as_deref()));
+        targets.extend(node_targets(&view.state, query.fleet.as_deref()));
     }
-    Ok(answer(&view, targets))
+    Ok(json_response(&view, targets))
 }
 
 /// What this manager speaks, `http` or `https`, all are taken to speak: nobody knows it of the others.
-fn managers_of(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item = Target> {
+fn manager_targets(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item = Target> {
     state.managers().map(move |manager| Target {
         targets: [manager.http_address.clone()],
         labels: BTreeMap::from([
@@ -92,7 +92,7 @@ fn managers_of(state: &ClusterState, scheme: &'static str) -> impl Iterator<Item
     })
 }
 
-fn nodes_of(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item = Target> {
+fn node_targets(state: &ClusterState, fleet: Option<&str>) -> impl Iterator<Item = Target> {
     let nodes = state.nodes();
     let nodes = nodes.filter(|node| node.state != NodeState::Removed);
     let nodes = nodes.filter(move |node| fleet.is_none_or(|fleet| fleet == node.fleet.as_str()));

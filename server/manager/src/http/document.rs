@@ -8,17 +8,17 @@ use krakend_redact::{placeholder, redact_json};
 use sha2::Digest as _;
 
 use super::{
-    configuration::{LARGE_BYTES, MAX_BODY_BYTES},
-    problem::Failure,
-    threads::blocking,
+    configuration::{LARGE_DOCUMENT_BYTES, MAX_BODY_BYTES},
+    problem::ApiError,
+    workers::run_blocking,
 };
 
 /// Of zstd, for what is worth it.
-const LEVEL: i32 = 1;
+const ZSTD_LEVEL: i32 = 1;
 /// Of zstd below [`SMALL`]: without Huffman coding, whose tables cost more time than they save room.
-const LEVEL_OF_SMALL: i32 = -1;
+const SMALL_DOCUMENT_ZSTD_LEVEL: i32 = -1;
 /// Bytes.
-const SMALL: usize = 1_024;
+const SMALL_DOCUMENT_BYTES: usize = 1_024;
 
 thread_local! {
     // Contexts that each thread keeps: making one takes longer than a small document needs.
@@ -26,21 +26,21 @@ thread_local! {
     static DECOMPRESSOR: RefCell<Option<zstd::bulk::Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
-pub fn compress(body: &[u8]) -> Result<Vec<u8>, Failure> {
+pub fn compress(body: &[u8]) -> Result<Vec<u8>, ApiError> {
     let level = match body.len() {
-        ..SMALL => LEVEL_OF_SMALL,
-        _ => LEVEL,
+        ..SMALL_DOCUMENT_BYTES => SMALL_DOCUMENT_ZSTD_LEVEL,
+        _ => ZSTD_LEVEL,
     };
-    let compressed = COMPRESSOR.with_borrow_mut(|kept| {
-        let compressor = match kept {
+    let compressed = COMPRESSOR.with_borrow_mut(|cached| {
+        let compressor = match cached {
             Some(compressor) => compressor,
-            None => kept.insert(zstd::bulk::Compressor::new(level)?),
+            None => cached.insert(zstd::bulk::Compressor::new(level)?),
         };
         compressor.set_compression_level(level)?;
         compressor.compress(body)
     });
     compressed.map_err(|error| {
-        Failure::new(
+        ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "compression",
             error.to_string(),
@@ -49,20 +49,21 @@ pub fn compress(body: &[u8]) -> Result<Vec<u8>, Failure> {
 }
 
 /// SHA-256 of the canonical form (RFC 8785).
-pub fn canonical_digest(value: &serde_json::Value) -> Result<Digest, Failure> {
+pub fn canonical_digest(value: &serde_json::Value) -> Result<Digest, ApiError> {
     let canonical = serde_json_canonicalizer::to_vec(value)
-        .map_err(|error| Failure::bad_request("malformed", error.to_string()))?;
+        .map_err(|error| ApiError::bad_request("malformed", error.to_string()))?;
     Ok(Digest(sha2::Sha256::digest(canonical).into()))
 }
 
-pub fn document(version: &VersionRecord) -> Result<serde_json::Value, Failure> {
-    serde_json::from_slice(&raw(version)?).map_err(|error| broken(version, &error.to_string()))
+pub fn parse_document(version: &VersionRecord) -> Result<serde_json::Value, ApiError> {
+    serde_json::from_slice(&raw_document(version)?)
+        .map_err(|error| damaged_version_error(version, &error.to_string()))
 }
 
 /// The document byte for byte as it was published.
-pub fn raw(version: &VersionRecord) -> Result<Vec<u8>, Failure> {
+pub fn raw_document(version: &VersionRecord) -> Result<Vec<u8>, ApiError> {
     if !version.has_document() {
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::GONE,
             "version-pruned",
             format!(
@@ -72,18 +73,18 @@ pub fn raw(version: &VersionRecord) -> Result<Vec<u8>, Failure> {
         ));
     }
     let size = usize::try_from(version.size_bytes).unwrap_or(MAX_BODY_BYTES);
-    let decompressed = DECOMPRESSOR.with_borrow_mut(|kept| {
-        let decompressor = match kept {
+    let decompressed = DECOMPRESSOR.with_borrow_mut(|cached| {
+        let decompressor = match cached {
             Some(decompressor) => decompressor,
-            None => kept.insert(zstd::bulk::Decompressor::new()?),
+            None => cached.insert(zstd::bulk::Decompressor::new()?),
         };
         decompressor.decompress(&version.body, size.min(MAX_BODY_BYTES))
     });
-    decompressed.map_err(|error| broken(version, &error.to_string()))
+    decompressed.map_err(|error| damaged_version_error(version, &error.to_string()))
 }
 
-fn broken(version: &VersionRecord, reason: &str) -> Failure {
-    Failure::new(
+fn damaged_version_error(version: &VersionRecord, reason: &str) -> ApiError {
+    ApiError::new(
         StatusCode::INTERNAL_SERVER_ERROR,
         "damaged-version",
         format!("version {} cannot be read: {reason}", version.number),
@@ -91,17 +92,17 @@ fn broken(version: &VersionRecord, reason: &str) -> Failure {
 }
 
 /// The document as viewers get it.
-pub async fn without_secrets(version: &VersionRecord) -> Result<serde_json::Value, Failure> {
-    let mut document = document(version)?;
-    let hide = |document: &mut serde_json::Value| {
+pub async fn redacted_document(version: &VersionRecord) -> Result<serde_json::Value, ApiError> {
+    let mut document = parse_document(version)?;
+    let redact = |document: &mut serde_json::Value| {
         redact_json(document, &mut |_| placeholder(None));
     };
-    if version.size_bytes < LARGE_BYTES as u64 {
-        hide(&mut document);
+    if version.size_bytes < LARGE_DOCUMENT_BYTES as u64 {
+        redact(&mut document);
         return Ok(document);
     }
-    blocking(move || {
-        hide(&mut document);
+    run_blocking(move || {
+        redact(&mut document);
         document
     })
     .await

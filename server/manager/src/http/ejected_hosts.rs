@@ -8,12 +8,12 @@ use krakend_domain::{ClusterState, EjectedHost, FleetName, NodeRecord, plural};
 use crate::clock::rfc3339;
 
 /// An alarm names at most this many hosts.
-const MAX_NAMED: usize = 3;
+const MAX_LISTED_HOSTS: usize = 3;
 
 /// The ejections of one fleet's nodes, by host.
 pub type FleetEjections<'s> = BTreeMap<&'s str, Vec<&'s EjectedHost>>;
 
-pub fn of_node(state: &ClusterState, node: &NodeRecord) -> Vec<api::EjectedHost> {
+pub fn for_node(state: &ClusterState, node: &NodeRecord) -> Vec<api::EjectedHost> {
     let hosts = state.ejected_hosts(node).iter().map(|it| api::EjectedHost {
         host: it.host.clone(),
         reason: it.reason.clone(),
@@ -37,9 +37,9 @@ pub fn by_fleet(state: &ClusterState) -> BTreeMap<&FleetName, FleetEjections<'_>
 pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
     let alarms = by_fleet(state).into_iter().filter_map(|(fleet, hosts)| {
         let since_ms = hosts.values().flatten().map(|it| it.since_ms).min()?;
-        let named = hosts
+        let listed = hosts
             .iter()
-            .take(MAX_NAMED)
+            .take(MAX_LISTED_HOSTS)
             .filter_map(|(host, ejections)| {
                 Some(format!(
                     "{host} on {} ({})",
@@ -47,8 +47,8 @@ pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
                     ejections.first()?.reason
                 ))
             });
-        let named = named.collect::<Vec<_>>().join(", ");
-        let more = if hosts.len() > MAX_NAMED {
+        let listed = listed.collect::<Vec<_>>().join(", ");
+        let more = if hosts.len() > MAX_LISTED_HOSTS {
             ", and others"
         } else {
             ""
@@ -56,7 +56,7 @@ pub fn alarms(state: &ClusterState) -> Vec<api::Alarm> {
         Some(api::Alarm {
             kind: "backend-host-ejected".into(),
             message: format!(
-                "fleet {fleet} has ejected {}: {named}{more}",
+                "fleet {fleet} has ejected {}: {listed}{more}",
                 plural(hosts.len(), "backend host")
             ),
             since: rfc3339(since_ms),

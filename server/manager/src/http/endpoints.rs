@@ -6,44 +6,47 @@ use krakend_domain::{ChangeImpact, Digest, EndpointSet, RolloutChange, VersionRe
 use krakend_gateway::coerce_like_krakend;
 use serde::Deserialize;
 
-use super::document::document;
+use super::document::parse_document;
 
 /// Contents that are remembered; those that nobody asks for go first.
-const MAX_KNOWN: usize = 256;
+const MAX_CACHE_ENTRIES: usize = 256;
 
 /// Endpoints by content; `None` of one that cannot be read.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct EndpointCache {
     by_digest: BTreeMap<Digest, (u64, Option<Arc<EndpointSet>>)>,
-    asked: u64,
+    access_count: u64,
 }
 
 #[derive(Deserialize)]
-struct Document {
+struct EndpointsDocument {
     #[serde(default)]
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<EndpointDefinition>,
 }
 
 #[derive(Deserialize)]
-struct Endpoint {
+struct EndpointDefinition {
     endpoint: String,
     #[serde(default)]
     method: String,
 }
 
-impl Known {
-    pub fn of(&mut self, version: &VersionRecord) -> Option<Arc<EndpointSet>> {
-        self.asked += 1;
+impl EndpointCache {
+    pub fn get(&mut self, version: &VersionRecord) -> Option<Arc<EndpointSet>> {
+        self.access_count += 1;
         // Another version with the same content may still have its document.
         if !version.has_document() && !self.by_digest.contains_key(&version.digest) {
             return None;
         }
-        let known = self.by_digest.entry(version.digest);
-        let known = known.or_insert_with(|| (0, read(version)));
-        known.0 = self.asked;
-        let found = known.1.clone();
-        if self.by_digest.len() > MAX_KNOWN {
-            let oldest = self.by_digest.iter().min_by_key(|(_, (asked, _))| *asked);
+        let entry = self.by_digest.entry(version.digest);
+        let entry = entry.or_insert_with(|| (0, parse_endpoints(version)));
+        entry.0 = self.access_count;
+        let found = entry.1.clone();
+        if self.by_digest.len() > MAX_CACHE_ENTRIES {
+            let oldest = self
+                .by_digest
+                .iter()
+                .min_by_key(|(_, (last_used, _))| *last_used);
             let oldest = oldest.map(|(digest, _)| *digest);
             oldest.map(|digest| self.by_digest.remove(&digest));
         }
@@ -53,17 +56,17 @@ impl Known {
 
 /// Assumes that anything may have changed if a document cannot be read.
 pub fn impact(old: &VersionRecord, new: &VersionRecord, change: RolloutChange) -> ChangeImpact {
-    match (document(old), document(new)) {
+    match (parse_document(old), parse_document(new)) {
         (Ok(old), Ok(new)) => crate::diff::impact(&old, &new, change),
         _ => ChangeImpact::default(),
     }
 }
 
 /// As nodes name them in their statistics.
-fn read(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
-    let document = document(version).ok()?;
+fn parse_endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
+    let document = parse_document(version).ok()?;
     let document = coerce_like_krakend(&document);
-    let document = Document::deserialize(&*document).ok()?;
+    let document = EndpointsDocument::deserialize(&*document).ok()?;
     let mut endpoints = EndpointSet::new();
     for it in document.endpoints {
         let method = match it.method.as_str() {
@@ -102,9 +105,9 @@ mod tests {
         let document = r#"{"version": 3, "endpoints": [
             {"endpoint": "/a/{id}", "backend": [{"host": ["http://b"]}]},
             {"endpoint": "/a/{id}", "method": "post"}]}"#;
-        let found = read(&version(document)).expect("endpoints");
+        let found = parse_endpoints(&version(document)).expect("endpoints");
         let methods: Vec<_> = found["/a/{id}"].iter().map(String::as_str).collect();
         assert_eq!((found.len(), methods), (1, vec!["GET", "POST"]));
-        assert_eq!(read(&version(r#"{"endpoints": 3}"#)), None);
+        assert_eq!(parse_endpoints(&version(r#"{"endpoints": 3}"#)), None);
     }
 }

@@ -14,18 +14,18 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::Viewer,
+    ApiContext,
+    access::RequireViewer,
     configuration,
     event_filter::EventFilter,
-    event_stream::{Reader, stream},
+    event_stream::{EventSubscriber, stream},
     openapi::common,
-    present,
-    problem::Failure,
-    read::{self, Read, answer, view},
+    problem::ApiError,
+    read::{self, ReadOptions, json_response, read_state},
+    to_api,
 };
 
-const MAX_HISTORY: usize = 1_000;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 /// Query of the events.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -78,31 +78,31 @@ pub struct EventsQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn events(
-    State(api): State<Arc<Api>>,
-    Viewer(caller): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(caller): RequireViewer,
     Query(query): Query<EventsQuery>,
-    read: Read,
+    read: ReadOptions,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let has_live = !query.history && query.live.unwrap_or(true);
-    let fleet = query.fleet.as_deref().map(configuration::fleet_name);
+    let fleet = query.fleet.as_deref().map(configuration::parse_fleet_name);
     let fleet = fleet.transpose()?;
-    let only = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
-    let filter = EventFilter::of(query.kind.as_deref(), only)?;
-    let before = before(&query)?;
+    let fleet_filter = fleet.as_ref().filter(|_| !has_live).map(FleetName::as_str);
+    let filter = EventFilter::parse(query.kind.as_deref(), fleet_filter)?;
+    let before = parse_cursor(&query)?;
     if query.history {
-        let view = view(&api, &read, &[WatchTopic::Events]).await?;
-        known(&view.state, fleet.as_ref())?;
-        let body = history(&view.state, before, query.limit, &filter);
-        return Ok(answer(&view, body));
+        let view = read_state(&api, &read, &[WatchTopic::Events]).await?;
+        require_known_fleet(&view.state, fleet.as_ref())?;
+        let body = history_page(&view.state, before, query.limit, &filter);
+        return Ok(json_response(&view, body));
     }
-    if !has_live && known(&read::here(&api)?.state, fleet.as_ref()).is_err() {
+    if !has_live && require_known_fleet(&read::local_view(&api)?.state, fleet.as_ref()).is_err() {
         // Another manager may have made it a moment ago.
-        known(&view(&api, &read, &[]).await?.state, fleet.as_ref())?;
+        require_known_fleet(&read_state(&api, &read, &[]).await?.state, fleet.as_ref())?;
     }
     let live = has_live.then(|| fleet.unwrap_or_else(FleetName::default_fleet));
-    let place = api.shared.streams.enter().ok_or_else(|| {
-        Failure::new(
+    let permit = api.shared.streams.try_acquire().ok_or_else(|| {
+        ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-streams",
             format!(
@@ -111,22 +111,22 @@ pub async fn events(
             ),
         )
     })?;
-    let after = begin(&api, &query, &read, &headers).await?;
+    let after = start_position(&api, &query, &read, &headers).await?;
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    let reader = Reader {
+    let subscriber = EventSubscriber {
         caller,
         filter,
-        live,
+        live_fleet: live,
     };
-    let body = Body::from_stream(stream(api, reader, after, place));
+    let body = Body::from_stream(stream(api, subscriber, after, permit));
     Ok((headers, body).into_response())
 }
 
 /// Refuses a fleet that neither is nor was: who waits for its events would wait for ever.
-fn known(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), Failure> {
+fn require_known_fleet(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), ApiError> {
     let Some(fleet) = fleet else { return Ok(()) };
     let has_events = || {
         state
@@ -135,7 +135,7 @@ fn known(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), Failure>
     };
     match state.fleet(fleet).is_some() || has_events() {
         true => Ok(()),
-        false => Err(Failure::bad_request(
+        false => Err(ApiError::bad_request(
             "no-such-fleet",
             format!("there is no fleet {fleet}, and no event mentions it"),
         )),
@@ -143,31 +143,31 @@ fn known(state: &ClusterState, fleet: Option<&FleetName>) -> Result<(), Failure>
 }
 
 /// Where the page before ended. What is no cursor is refused for the stream as well, which has no pages.
-fn before(query: &EventsQuery) -> Result<(u64, u32), Failure> {
+fn parse_cursor(query: &EventsQuery) -> Result<(u64, u32), ApiError> {
     let Some(cursor) = query.cursor.as_deref() else {
         return Ok((u64::MAX, u32::MAX));
     };
-    position(cursor).ok_or_else(|| {
-        Failure::bad_request(
+    parse_event_id(cursor).ok_or_else(|| {
+        ApiError::bad_request(
             "bad-cursor",
             format!("cursor is {cursor:?}: expected an event's INDEX.POSITION"),
         )
     })
 }
 
-fn history(
+fn history_page(
     state: &ClusterState,
     before: (u64, u32),
     limit: Option<usize>,
     filter: &EventFilter,
 ) -> api::EventList {
-    let limit = limit.unwrap_or(100).clamp(1, MAX_HISTORY);
-    let wanted = state
+    let limit = limit.unwrap_or(100).clamp(1, MAX_PAGE_SIZE);
+    let matching = state
         .events()
         .filter(|event| (event.index, event.position) < before)
-        .map(present::event)
-        .filter(|event| filter.takes(event));
-    let mut events: Vec<_> = wanted.take(limit + 1).collect();
+        .map(to_api::event)
+        .filter(|event| filter.matches(event));
+    let mut events: Vec<_> = matching.take(limit + 1).collect();
     let more = events.len() > limit;
     events.truncate(limit);
     let last = events.last().filter(|_| more);
@@ -179,40 +179,40 @@ fn history(
 }
 
 /// After which event the stream begins. A manager that has not come that far yet waits for it.
-async fn begin(
-    api: &Api,
+async fn start_position(
+    api: &ApiContext,
     query: &EventsQuery,
-    read: &Read,
+    read: &ReadOptions,
     headers: &HeaderMap,
-) -> Result<(u64, u32), Failure> {
+) -> Result<(u64, u32), ApiError> {
     let last = headers.get("last-event-id").map(|id| {
         let id = id.to_str().unwrap_or_default();
-        position(id).ok_or_else(|| {
-            Failure::bad_request(
+        parse_event_id(id).ok_or_else(|| {
+            ApiError::bad_request(
                 "bad-event-id",
                 format!("Last-Event-ID is {id:?}: expected an event's INDEX.POSITION"),
             )
         })
     });
     let after = last.transpose()?.or(query.after.map(|it| (it, u32::MAX)));
-    let local = read::here(api)?;
+    let local = read::local_view(api)?;
     let Some(after) = after else {
         return Ok((local.applied_index, u32::MAX));
     };
     if local.applied_index < after.0
-        && let Ok(view) = view(api, read, &[]).await
+        && let Ok(view) = read_state(api, read, &[]).await
         && view.applied_index < after.0
     {
-        return Err(read::ahead(after.0, view.applied_index));
+        return Err(read::index_ahead_error(after.0, view.applied_index));
     }
-    match is_gone(&api.group.stale().state, after) {
-        true => Err(gone(&api.group.stale().state, after.0)),
+    match cannot_resume(&api.group.stale().state, after) {
+        true => Err(events_gone_error(&api.group.stale().state, after.0)),
         false => Ok(after),
     }
 }
 
 /// `INDEX` or `INDEX.POSITION`.
-pub fn position(id: &str) -> Option<(u64, u32)> {
+pub fn parse_event_id(id: &str) -> Option<(u64, u32)> {
     match id.split_once('.') {
         Some((index, position)) => Some((index.parse().ok()?, position.parse().ok()?)),
         None => Some((id.parse().ok()?, u32::MAX)),
@@ -221,28 +221,28 @@ pub fn position(id: &str) -> Option<(u64, u32)> {
 
 /// Oldest index after which a reader can go on. Who has read events of a group that was restored or recovered since may
 /// have seen some that never happened in this one, and reads the state anew.
-fn oldest(state: &ClusterState) -> u64 {
+fn oldest_resumable_index(state: &ClusterState) -> u64 {
     let before_epoch = state.epoch_start_index().saturating_sub(1);
     state.oldest_event_index().max(before_epoch)
 }
 
 /// Whether something after `after` is no longer kept, or not what the reader has seen.
-pub fn is_gone(state: &ClusterState, after: (u64, u32)) -> bool {
-    let oldest = oldest(state);
+pub fn cannot_resume(state: &ClusterState, after: (u64, u32)) -> bool {
+    let oldest = oldest_resumable_index(state);
     after.0 < oldest || (after.0 == oldest && oldest > 0 && after.1 != u32::MAX)
 }
 
-pub fn gone(state: &ClusterState, after: u64) -> Failure {
-    let oldest = oldest(state);
-    let mut failure = Failure::new(
+pub fn events_gone_error(state: &ClusterState, after: u64) -> ApiError {
+    let oldest = oldest_resumable_index(state);
+    let mut error = ApiError::new(
         StatusCode::GONE,
         "events-gone",
         format!(
             "events after index {after} are no longer kept; all after {oldest} are: read the state (or `?history=true`), then resume with `after={oldest}` or from its X-Cluster-Index"
         ),
     );
-    failure.0.oldest_index = Some(oldest);
-    failure
+    error.0.oldest_index = Some(oldest);
+    error
 }
 
 #[cfg(test)]
@@ -250,13 +250,13 @@ mod tests {
     use krakend_domain::{Command, EpochCause, GatewayKind, NewEpoch};
 
     use super::*;
-    use crate::tested::Group;
+    use crate::test_support::TestGroup;
 
     #[test]
     fn a_reader_of_a_group_that_was_restored_since_reads_the_state_anew() {
-        let mut group = Group::begun(GatewayKind::Embedded);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         let seen = (group.index + 10, u32::MAX);
-        assert!(!is_gone(&group.state, seen));
+        assert!(!cannot_resume(&group.state, seen));
         group.index += 1_000;
         group.apply(Command::BeginEpoch(NewEpoch {
             group_id: uuid::Uuid::from_u128(99),
@@ -265,19 +265,22 @@ mod tests {
             manager_id: uuid::Uuid::from_u128(1),
             message: "restored".into(),
         }));
-        assert!(is_gone(&group.state, seen));
-        let oldest = gone(&group.state, seen.0).0.oldest_index.expect("told");
+        assert!(cannot_resume(&group.state, seen));
+        let oldest = events_gone_error(&group.state, seen.0)
+            .0
+            .oldest_index
+            .expect("told");
         let from = (oldest, u32::MAX);
-        assert!(!is_gone(&group.state, from));
+        assert!(!cannot_resume(&group.state, from));
         let next = group.state.events_after(from).next().map(|it| it.kind);
         assert_eq!(next, Some(krakend_domain::EventKind::GroupRestored));
     }
 
     #[test]
     fn a_stream_is_resumed_by_index_and_position() {
-        assert_eq!(position("7.2"), Some((7, 2)));
-        assert_eq!(position("7"), Some((7, u32::MAX)));
-        assert_eq!(position("7.x"), None);
-        assert_eq!(position(""), None);
+        assert_eq!(parse_event_id("7.2"), Some((7, 2)));
+        assert_eq!(parse_event_id("7"), Some((7, u32::MAX)));
+        assert_eq!(parse_event_id("7.x"), None);
+        assert_eq!(parse_event_id(""), None);
     }
 }

@@ -16,13 +16,13 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::{
-    Api,
-    access::{Admin, Viewer},
-    known::known,
+    ApiContext,
+    access::{RequireAdmin, RequireViewer},
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
-    tokens::parse,
+    peer_status::fetch_peer_status,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    tokens::parse_json,
     write,
 };
 
@@ -42,12 +42,12 @@ struct Raise {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Managers]).await?;
-    let supported = known(&api).await.levels;
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
+    let supported = fetch_peer_status(&api).await.levels;
     let members = api.group.status().members;
     let mut managers: Vec<_> = members
         .iter()
@@ -63,7 +63,7 @@ pub async fn show(
         supported: supported_level(),
         managers,
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// Raise the feature level; 409 while a voter does not support it. There is no way back
@@ -78,21 +78,21 @@ pub async fn show(
     security(("bearer" = ["admin"])),
 )]
 pub async fn raise(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: Raise = parse(&body, "{\"level\": NUMBER}")?;
+) -> Result<Response, ApiError> {
+    let params: Raise = parse_json(&body, "{\"level\": NUMBER}")?;
     let command = Command::RaiseFeatureLevel {
-        level: asked.level,
+        level: params.level,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"POST feature level", &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"POST feature level", &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     // One that is reached already changes nothing.
-    let reached = api.group.inspect(|state| state.meta().feature_level);
-    let level = asked.level.max(reached);
+    let current = api.group.inspect(|state| state.meta().feature_level);
+    let level = params.level.max(current);
     let body = api::FeatureLevelRaised { level };
-    Ok(written.label((StatusCode::OK, Json(body)).into_response()))
+    Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }

@@ -12,7 +12,9 @@ use krakend_gateway::{ConfigReport, Finding, FindingSeverity};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Api, configuration::LARGE_BYTES, problem::Failure, threads::blocking};
+use super::{
+    ApiContext, configuration::LARGE_DOCUMENT_BYTES, problem::ApiError, workers::run_blocking,
+};
 use crate::nodes;
 
 /// Query of a check.
@@ -28,27 +30,27 @@ pub struct CheckQuery {
 }
 
 /// The report with what one of the fleet's own KrakenDs says.
-pub async fn with_word(
-    api: &Api,
+pub async fn run_krakend_check(
+    api: &ApiContext,
     fleet: &FleetName,
     body: &[u8],
     report: ConfigReport,
-) -> Result<ConfigReport, Failure> {
-    let heard = match nodes::heard(&api.nodes, fleet, body).await {
-        Ok(heard) => heard,
-        Err(why) => return Ok(report.warn_krakend_check_skipped(&why)),
+) -> Result<ConfigReport, ApiError> {
+    let check_result = match nodes::check_with_krakend(&api.nodes, fleet, body).await {
+        Ok(check_result) => check_result,
+        Err(reason) => return Ok(report.warn_krakend_check_skipped(&reason)),
     };
-    if heard.rejection.is_none() || body.len() < LARGE_BYTES {
-        return Ok(report.merge_krakend_check(body, &heard));
+    if check_result.rejection.is_none() || body.len() < LARGE_DOCUMENT_BYTES {
+        return Ok(report.merge_krakend_check(body, &check_result));
     }
     // Its words are looked for in the document.
     let body = Bytes::copy_from_slice(body);
-    blocking(move || report.merge_krakend_check(&body, &heard)).await
+    run_blocking(move || report.merge_krakend_check(&body, &check_result)).await
 }
 
 /// Only a warning, because the publication may come with options that lift the bar.
 pub fn warn_of_failed_content(
-    api: &Api,
+    api: &ApiContext,
     fleet: &FleetName,
     digest: Digest,
     expected: &[ExpectedFinding],
@@ -74,7 +76,7 @@ pub fn warn_of_failed_content(
 }
 
 /// Everything found, place by place and by kind.
-pub fn told(report: &ConfigReport) -> api::Checked {
+pub fn to_api_report(report: &ConfigReport) -> api::Checked {
     let summary = report.summary.iter().map(|kind| api::FindingSummary {
         first: finding(&kind.first),
         count: kind.count as u64,
@@ -93,28 +95,28 @@ pub enum Answer {
     WithSummary(api::Checked),
 }
 
-pub fn answer(report: &ConfigReport, query: &CheckQuery) -> Response {
-    let told = told(report);
-    let answer = match query.summary {
-        true => Answer::WithSummary(told),
-        false => Answer::List(told.findings),
+pub fn check_response(report: &ConfigReport, query: &CheckQuery) -> Response {
+    let checked = to_api_report(report);
+    let body = match query.summary {
+        true => Answer::WithSummary(checked),
+        false => Answer::List(checked.findings),
     };
-    Json(answer).into_response()
+    Json(body).into_response()
 }
 
 /// The answer to a document that is refused.
-pub fn refused(report: &ConfigReport) -> Failure {
-    let told = told(report);
-    let first = told.findings.iter().find(|it| it.severity == "error");
+pub fn invalid_configuration_error(report: &ConfigReport) -> ApiError {
+    let checked = to_api_report(report);
+    let first = checked.findings.iter().find(|it| it.severity == "error");
     let first = first.map(|f| format!("line {}, column {}: {}", f.line, f.column, f.message));
-    let mut failure = Failure::new(
+    let mut error = ApiError::new(
         StatusCode::UNPROCESSABLE_ENTITY,
         "invalid-configuration",
         first.unwrap_or_default(),
     );
-    failure.0.findings = told.findings;
-    failure.0.summary = told.summary;
-    failure
+    error.0.findings = checked.findings;
+    error.0.summary = checked.summary;
+    error
 }
 
 fn finding(finding: &Finding) -> api::Finding {

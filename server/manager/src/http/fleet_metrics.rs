@@ -9,19 +9,19 @@ use krakend_domain::{
 };
 
 /// Endpoints and backends of all fleets together.
-const MAX_ROWS: usize = 10_000;
+const MAX_SERIES: usize = 10_000;
 
-struct Totals {
+struct FleetTotals {
     fleet: String,
     restarts: u64,
     cpu_ms: u64,
     total: MergedSeries,
-    endpoints: Vec<Labelled>,
-    backends: Vec<Labelled>,
+    endpoints: Vec<LabelledSeries>,
+    backends: Vec<LabelledSeries>,
     counts_timeouts: bool,
 }
 
-struct Labelled {
+struct LabelledSeries {
     labels: String,
     merged: MergedSeries,
 }
@@ -32,21 +32,25 @@ pub fn append(page: &mut String, state: &ClusterState) {
     if page.ends_with(end) {
         page.truncate(page.len() - end.len());
     }
-    let mut left = MAX_ROWS;
-    let fleets: Vec<Totals> = state
+    let mut remaining_series = MAX_SERIES;
+    let fleets: Vec<FleetTotals> = state
         .fleets()
-        .filter_map(|fleet| totals(state, fleet, &mut left))
+        .filter_map(|fleet| fleet_totals(state, fleet, &mut remaining_series))
         .collect();
-    fleet_families(page, &fleets);
-    endpoint_families(page, &fleets);
-    backend_families(page, &fleets);
-    ejection_family(page, state);
-    statistics_families(page, state);
+    write_fleet_families(page, &fleets);
+    write_endpoint_families(page, &fleets);
+    write_backend_families(page, &fleets);
+    write_ejection_family(page, state);
+    write_statistics_families(page, state);
     page.push_str(end);
 }
 
 /// What is folded into the fleet's total, and the minutes that are not yet.
-fn totals(state: &ClusterState, fleet: &FleetRecord, left: &mut usize) -> Option<Totals> {
+fn fleet_totals(
+    state: &ClusterState,
+    fleet: &FleetRecord,
+    remaining_series: &mut usize,
+) -> Option<FleetTotals> {
     let key = SeriesKey::for_fleet(WindowTier::FleetTotal, 0, &fleet.name);
     let folded = state.series_meta().folded_until_ms;
     let minutes = state.windows_from(WindowTier::FleetMinute, folded);
@@ -60,7 +64,7 @@ fn totals(state: &ClusterState, fleet: &FleetRecord, left: &mut usize) -> Option
     }
     let all: PackedWindow = all?;
     let header = all.header();
-    let mut out = Totals {
+    let mut out = FleetTotals {
         fleet: fleet.name.to_string(),
         restarts: header.restarts,
         cpu_ms: header.cpu_ms,
@@ -76,18 +80,21 @@ fn totals(state: &ClusterState, fleet: &FleetRecord, left: &mut usize) -> Option
             out.total = merged;
             continue;
         }
-        if *left == 0 {
+        if *remaining_series == 0 {
             continue;
         }
-        *left -= 1;
-        let (first, second) = (escaped(cells.first), escaped(cells.second));
+        *remaining_series -= 1;
+        let (first, second) = (
+            escape_label_value(cells.first),
+            escape_label_value(cells.second),
+        );
         let fleet = &out.fleet;
         match cells.kind {
-            SeriesKind::Endpoint => out.endpoints.push(Labelled {
+            SeriesKind::Endpoint => out.endpoints.push(LabelledSeries {
                 labels: format!("fleet=\"{fleet}\",endpoint=\"{first}\",method=\"{second}\""),
                 merged,
             }),
-            _ => out.backends.push(Labelled {
+            _ => out.backends.push(LabelledSeries {
                 labels: format!("fleet=\"{fleet}\",host=\"{first}\",url_pattern=\"{second}\""),
                 merged,
             }),
@@ -96,9 +103,9 @@ fn totals(state: &ClusterState, fleet: &FleetRecord, left: &mut usize) -> Option
     Some(out)
 }
 
-fn ejection_family(page: &mut String, state: &ClusterState) {
+fn write_ejection_family(page: &mut String, state: &ClusterState) {
     let name = "backend_host_ejected_nodes";
-    family(
+    write_family_header(
         page,
         name,
         "gauge",
@@ -106,26 +113,26 @@ fn ejection_family(page: &mut String, state: &ClusterState) {
     );
     for (fleet, hosts) in super::ejected_hosts::by_fleet(state) {
         for (host, ejections) in hosts {
-            let labels = format!("fleet=\"{fleet}\",host=\"{}\"", escaped(host));
-            line(page, name, &labels, ejections.len());
+            let labels = format!("fleet=\"{fleet}\",host=\"{}\"", escape_label_value(host));
+            write_sample(page, name, &labels, ejections.len());
         }
     }
 }
 
 /// As OpenMetrics wants label values.
-fn escaped(text: &str) -> String {
+fn escape_label_value(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")
         .replace('\n', "\\n")
 }
 
-fn family(page: &mut String, name: &str, kind: &str, help: &str) {
+fn write_family_header(page: &mut String, name: &str, kind: &str, help: &str) {
     // Writing into a string cannot fail.
     let _ = writeln!(page, "# HELP krakend_cluster_{name} {help}.");
     let _ = writeln!(page, "# TYPE krakend_cluster_{name} {kind}");
 }
 
-fn line(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Display) {
+fn write_sample(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Display) {
     let labels = match labels.is_empty() {
         true => String::new(),
         false => format!("{{{labels}}}"),
@@ -133,38 +140,38 @@ fn line(page: &mut String, name: &str, labels: &str, value: impl std::fmt::Displ
     let _ = writeln!(page, "krakend_cluster_{name}{labels} {value}");
 }
 
-fn classes(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
+fn write_status_classes(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
     for class in 1..=5 {
         let count = merged.class(class);
         // What never happened is shown for fleets, whose graphs then begin at zero.
         if count > 0 || !labels.contains("endpoint=") {
-            line(page, name, &format!("{labels},code=\"{class}xx\""), count);
+            write_sample(page, name, &format!("{labels},code=\"{class}xx\""), count);
         }
     }
 }
 
-fn fleet_families(page: &mut String, fleets: &[Totals]) {
-    let label = |it: &Totals| format!("fleet=\"{}\"", it.fleet);
-    family(
+fn write_fleet_families(page: &mut String, fleets: &[FleetTotals]) {
+    let label = |it: &FleetTotals| format!("fleet=\"{}\"", it.fleet);
+    write_family_header(
         page,
         "fleet_requests",
         "counter",
         "Requests that the fleet's gateways have answered, by class of status",
     );
     for it in fleets {
-        classes(page, "fleet_requests_total", &label(it), &it.total);
+        write_status_classes(page, "fleet_requests_total", &label(it), &it.total);
     }
     let name = "fleet_response_bytes";
-    family(page, name, "counter", "Bytes of the bodies of answers");
+    write_family_header(page, name, "counter", "Bytes of the bodies of answers");
     for it in fleets {
-        line(
+        write_sample(
             page,
             &format!("{name}_total"),
             &label(it),
             it.total.bytes_sent(),
         );
     }
-    family(
+    write_family_header(
         page,
         "fleet_request_duration_seconds",
         "histogram",
@@ -174,25 +181,25 @@ fn fleet_families(page: &mut String, fleets: &[Totals]) {
     for it in fleets {
         for (bound, count) in it.total.histogram() {
             let labels = format!("{},le=\"{bound}\"", label(it));
-            line(page, &format!("{name}_bucket"), &labels, count);
+            write_sample(page, &format!("{name}_bucket"), &labels, count);
         }
-        sum_and_count(page, name, &label(it), &it.total);
+        write_sum_and_count(page, name, &label(it), &it.total);
     }
-    family(
+    write_family_header(
         page,
         "fleet_gateway_restarts",
         "counter",
         "Gateways that died and were started again",
     );
     for it in fleets {
-        line(
+        write_sample(
             page,
             "fleet_gateway_restarts_total",
             &label(it),
             it.restarts,
         );
     }
-    family(
+    write_family_header(
         page,
         "fleet_cpu_seconds",
         "counter",
@@ -200,14 +207,14 @@ fn fleet_families(page: &mut String, fleets: &[Totals]) {
     );
     for it in fleets {
         let seconds = it.cpu_ms as f64 / 1000.0;
-        line(page, "fleet_cpu_seconds_total", &label(it), seconds);
+        write_sample(page, "fleet_cpu_seconds_total", &label(it), seconds);
     }
 }
 
-fn sum_and_count(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
+fn write_sum_and_count(page: &mut String, name: &str, labels: &str, merged: &MergedSeries) {
     let seconds = merged.sum_us as f64 / 1_000_000.0;
-    line(page, &format!("{name}_sum"), labels, seconds);
-    line(
+    write_sample(page, &format!("{name}_sum"), labels, seconds);
+    write_sample(
         page,
         &format!("{name}_count"),
         labels,
@@ -215,26 +222,26 @@ fn sum_and_count(page: &mut String, name: &str, labels: &str, merged: &MergedSer
     );
 }
 
-fn endpoint_families(page: &mut String, fleets: &[Totals]) {
+fn write_endpoint_families(page: &mut String, fleets: &[FleetTotals]) {
     let all = || fleets.iter().flat_map(|it| &it.endpoints);
-    family(
+    write_family_header(
         page,
         "endpoint_requests",
         "counter",
         "Requests by endpoint, method and class of status",
     );
     for it in all() {
-        classes(page, "endpoint_requests_total", &it.labels, &it.merged);
+        write_status_classes(page, "endpoint_requests_total", &it.labels, &it.merged);
     }
     let name = "endpoint_response_bytes";
-    family(
+    write_family_header(
         page,
         name,
         "counter",
         "Bytes of the bodies of answers by endpoint and method",
     );
     for it in all() {
-        line(
+        write_sample(
             page,
             &format!("{name}_total"),
             &it.labels,
@@ -242,13 +249,13 @@ fn endpoint_families(page: &mut String, fleets: &[Totals]) {
         );
     }
     let name = "endpoint_request_duration_seconds";
-    family(page, name, "summary", "Latency by endpoint and method");
+    write_family_header(page, name, "summary", "Latency by endpoint and method");
     for it in all() {
-        sum_and_count(page, name, &it.labels, &it.merged);
+        write_sum_and_count(page, name, &it.labels, &it.merged);
     }
 }
 
-fn backend_families(page: &mut String, fleets: &[Totals]) {
+fn write_backend_families(page: &mut String, fleets: &[FleetTotals]) {
     let all = || {
         let fleets = fleets.iter();
         fleets.flat_map(|fleet| fleet.backends.iter().map(move |it| (fleet, it)))
@@ -266,7 +273,7 @@ fn backend_families(page: &mut String, fleets: &[Totals]) {
             "Calls of backends that ran out of time",
         ),
     ] {
-        family(page, name, "counter", help);
+        write_family_header(page, name, "counter", help);
         for (fleet, it) in all() {
             // What nobody counted is absent, not zero.
             let count = match id == PackedSeries::TIMEOUTS {
@@ -274,18 +281,18 @@ fn backend_families(page: &mut String, fleets: &[Totals]) {
                 false => Some(it.merged.counter(id)),
             };
             if let Some(count) = count {
-                line(page, &format!("{name}_total"), &it.labels, count);
+                write_sample(page, &format!("{name}_total"), &it.labels, count);
             }
         }
     }
     let name = "backend_call_duration_seconds";
-    family(page, name, "summary", "Latency of backends");
+    write_family_header(page, name, "summary", "Latency of backends");
     for (_, it) in all() {
-        sum_and_count(page, name, &it.labels, &it.merged);
+        write_sum_and_count(page, name, &it.labels, &it.merged);
     }
 }
 
-fn statistics_families(page: &mut String, state: &ClusterState) {
+fn write_statistics_families(page: &mut String, state: &ClusterState) {
     let meta = state.series_meta();
     for (name, help, value) in [
         (
@@ -304,16 +311,16 @@ fn statistics_families(page: &mut String, state: &ClusterState) {
             state.series_count() as u64,
         ),
     ] {
-        family(page, name, "gauge", help);
-        line(page, name, "", value);
+        write_family_header(page, name, "gauge", help);
+        write_sample(page, name, "", value);
     }
-    family(
+    write_family_header(
         page,
         "statistics_windows_evicted",
         "counter",
         "Windows that went before their time for lack of room",
     );
-    line(page, "statistics_windows_evicted_total", "", meta.evicted);
+    write_sample(page, "statistics_windows_evicted_total", "", meta.evicted);
 }
 
 #[cfg(test)]
@@ -321,13 +328,13 @@ mod tests {
     use krakend_domain::{GatewayKind, MINUTE_MS};
 
     use super::*;
-    use crate::tested::{Group, START};
+    use crate::test_support::{START, TestGroup};
 
     #[test]
     fn time_outs_have_a_counter_only_where_a_gateway_counts_them() {
         for (gateway, counted) in [(GatewayKind::Krakend, false), (GatewayKind::Embedded, true)] {
-            let mut group = Group::begun(gateway);
-            group.record(1, START - START % MINUTE_MS, 10);
+            let mut group = TestGroup::bootstrapped(gateway);
+            group.record_sample(1, START - START % MINUTE_MS, 10);
             let mut page = String::new();
             append(&mut page, &group.state);
             assert!(page.contains("backend_errors_total{"), "{page}");

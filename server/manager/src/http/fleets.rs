@@ -19,16 +19,15 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::{Admin, Operator, Viewer},
-    configuration::fleet_name,
+    ApiContext,
+    access::{RequireAdmin, RequireOperator, RequireViewer},
+    configuration::parse_fleet_name,
     health,
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, view},
-    staged,
-    tokens::ListQuery,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    staged, to_api,
+    tokens::IdCursorQuery,
     write,
 };
 
@@ -46,32 +45,35 @@ use super::{
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    Query(query): Query<ListQuery<String>>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    let back = health::back(&api, &view.state);
-    let well = health::well(&api, &view.state);
-    Ok(answer(&view, page(&view.state, (&back, &well), &query)))
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(query): Query<IdCursorQuery<String>>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
+    let rollback_targets = health::rollback_targets(&api, &view.state);
+    let healthy_fleets = health::healthy_fleets(&api, &view.state);
+    Ok(json_response(
+        &view,
+        page(&view.state, (&rollback_targets, &healthy_fleets), &query),
+    ))
 }
 
 /// `back`: the version to which each fleet would go back. `well`: those that need not.
 fn page(
     state: &ClusterState,
-    (back, well): (&BTreeMap<FleetName, u64>, &BTreeSet<FleetName>),
-    query: &ListQuery<String>,
+    (rollback_targets, healthy_fleets): (&BTreeMap<FleetName, u64>, &BTreeSet<FleetName>),
+    query: &IdCursorQuery<String>,
 ) -> api::FleetList {
     let (page, next_cursor) = query.page(state.fleets(), |fleet| fleet.name.to_string());
     let fleets = page.into_iter().map(|fleet| api::Fleet {
         // `back` may be a second old.
         roll_back_to: match state.serving_version(&fleet.name) {
             serving if serving != fleet.newest => Some(serving),
-            _ => back.get(&fleet.name).copied(),
+            _ => rollback_targets.get(&fleet.name).copied(),
         },
-        serves_well: well.contains(&fleet.name),
-        ..shown(state, fleet)
+        serves_well: healthy_fleets.contains(&fleet.name),
+        ..to_api_fleet(state, fleet)
     });
     api::FleetList {
         fleets: fleets.collect(),
@@ -79,7 +81,7 @@ fn page(
     }
 }
 
-fn shown(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
+fn to_api_fleet(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
     let newest = state.newest_version(&fleet.name);
     let nodes = state
         .nodes_of(&fleet.name)
@@ -90,20 +92,21 @@ fn shown(state: &ClusterState, fleet: &FleetRecord) -> api::Fleet {
         version: newest.map(|version| version.number),
         digest: newest.map(|version| version.digest.to_string()),
         generation: fleet.generation,
-        gateway: state.declared_gateway(&fleet.name).map(present::gateway),
+        gateway: state.declared_gateway(&fleet.name).map(to_api::gateway),
         roll_back_to: None,
         serves_well: false,
         completed_version: Some(state.serving_version(&fleet.name)).filter(|it| *it > 0),
         has_policy: state.policy(&fleet.name).is_some(),
-        freeze: state.freeze(&fleet.name).map(staged::shown::freeze),
-        rollout: (state.latest_rollout(&fleet.name)).map(|it| staged::shown::summary(state, it)),
+        freeze: state.freeze(&fleet.name).map(staged::rollout_view::freeze),
+        rollout: (state.latest_rollout(&fleet.name))
+            .map(|it| staged::rollout_view::summary(state, it)),
     }
 }
 
 /// Query of a fleet that is made.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct CreateQuery {
+pub struct CreateFleetQuery {
     /// What its nodes will run. Of a fleet that is there it changes this word alone
     #[param(value_type = Option<api::GatewayKind>)]
     gateway: Option<String>,
@@ -117,7 +120,7 @@ pub struct CreateQuery {
     put,
     path = "/v1/fleets/{fleet}",
     operation_id = "put_fleets_fleet",
-    params(common::Fleet, CreateQuery, common::Write),
+    params(common::Fleet, CreateFleetQuery, common::Write),
     responses(
         (status = 200, description = "It was there, and so"),
         (status = 201, description = "Made, or meant for another gateway than before"),
@@ -125,19 +128,19 @@ pub struct CreateQuery {
     security(("bearer" = ["operator"])),
 )]
 pub async fn create(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
-    Query(query): Query<CreateQuery>,
+    Query(query): Query<CreateFleetQuery>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let (name, by) = (fleet_name(&fleet)?, caller.name.clone());
+) -> Result<Response, ApiError> {
+    let (name, by) = (parse_fleet_name(&fleet)?, caller.name.clone());
     let gateway = match query.gateway.as_deref() {
         None => None,
         Some("krakend") => Some(GatewayKind::Krakend),
         Some("embedded") => Some(GatewayKind::Embedded),
         Some(other) => {
-            return Err(Failure::bad_request(
+            return Err(ApiError::bad_request(
                 "bad-query",
                 format!("`gateway` is {other:?}: use krakend or embedded"),
             ));
@@ -148,14 +151,14 @@ pub async fn create(
         Some(gateway) => Command::DeclareFleet { name, gateway, by },
     };
     let declared = query.gateway.unwrap_or_default();
-    let request: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
-    let request = &request[..if declared.is_empty() { 2 } else { 3 }];
-    let written = write::propose(&api, &caller, &headers, request, command).await?;
-    let status = match written.applied {
+    let fingerprint: [&[u8]; 3] = [b"PUT fleet", fleet.as_bytes(), declared.as_bytes()];
+    let fingerprint = &fingerprint[..if declared.is_empty() { 2 } else { 3 }];
+    let written = write::propose(&api, &caller, &headers, fingerprint, command).await?;
+    let status = match written.output {
         CommandOutput::Unchanged => StatusCode::OK,
         _ => StatusCode::CREATED,
     };
-    Ok(written.label(status.into_response()))
+    Ok(written.with_headers(status.into_response()))
 }
 
 /// Remove a fleet that has no nodes, with its versions and join tokens
@@ -170,17 +173,17 @@ pub async fn create(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(fleet): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::RemoveFleet {
-        name: fleet_name(&fleet)?,
+        name: parse_fleet_name(&fleet)?,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"DELETE fleet", fleet.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
@@ -189,27 +192,27 @@ mod tests {
     use krakend_domain::GatewayKind;
 
     use super::*;
-    use crate::tested::Group;
+    use crate::test_support::TestGroup;
 
     #[test]
     fn page_after_page_shows_every_fleet_once_and_the_last_names_no_next() {
-        let mut group = Group::begun(GatewayKind::Embedded);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         for name in ["edge", "a", "edge-2"] {
             group.apply(Command::CreateFleet {
                 name: name.parse().expect("a name"),
                 by: "admin".into(),
             });
         }
-        let mut asked = "/v1/fleets?limit=3".to_owned();
+        let mut path = "/v1/fleets?limit=3".to_owned();
         let mut pages = Vec::new();
         loop {
-            let uri = asked.parse().expect("a URI");
-            let query = Query::<ListQuery<String>>::try_from_uri(&uri).expect("a query");
+            let uri = path.parse().expect("a URI");
+            let query = Query::<IdCursorQuery<String>>::try_from_uri(&uri).expect("a query");
             let page = page(&group.state, (&BTreeMap::new(), &BTreeSet::new()), &query);
             let names = page.fleets.into_iter().map(|it| it.name);
             pages.push(names.collect::<Vec<_>>());
             let Some(next) = page.next_cursor else { break };
-            asked = format!("/v1/fleets?limit=3&cursor={next}");
+            path = format!("/v1/fleets?limit=3&cursor={next}");
         }
         assert_eq!(pages, [vec!["a", "default", "edge"], vec!["edge-2"]]);
     }

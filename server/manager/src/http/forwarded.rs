@@ -4,21 +4,21 @@ use std::net::{IpAddr, SocketAddr};
 
 use axum::http::HeaderMap;
 
-use crate::settings::Network;
+use crate::settings::IpNetwork;
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 /// The address that asked. `X-Forwarded-For` is read from its end, and as far as trusted proxies wrote it: what stands before that
 /// anybody may have made up. `Forwarded` is not read, because a proxy that writes one of the two headers passes the other on as
 /// the client sent it.
-pub fn client(peer: IpAddr, headers: &HeaderMap, trusted: &[Network]) -> IpAddr {
+pub fn client_ip(peer: IpAddr, headers: &HeaderMap, trusted: &[IpNetwork]) -> IpAddr {
     let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
     let mut client = peer.to_canonical();
     let lines = headers.get_all(FORWARDED_FOR).iter().rev();
     let hops = lines.flat_map(|line| line.to_str().unwrap_or_default().rsplit(','));
     for hop in hops {
-        match address(hop.trim()) {
-            Some(before) if is_trusted(client) => client = before,
+        match parse_hop(hop.trim()) {
+            Some(previous) if is_trusted(client) => client = previous,
             _ => break,
         }
     }
@@ -26,7 +26,7 @@ pub fn client(peer: IpAddr, headers: &HeaderMap, trusted: &[Network]) -> IpAddr 
 }
 
 /// Some proxies add the port.
-fn address(hop: &str) -> Option<IpAddr> {
+fn parse_hop(hop: &str) -> Option<IpAddr> {
     let with_port = || hop.parse().map(|address: SocketAddr| address.ip());
     let address = hop.parse().or_else(|_| with_port()).ok()?;
     Some(address.to_canonical())
@@ -35,25 +35,25 @@ fn address(hop: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::{Partial, Settings};
+    use crate::settings::{ManagerConfig, PartialSettings};
 
-    fn from(peer: &str, lines: &[&'static str]) -> String {
-        let flags = Partial {
+    fn resolve(peer: &str, lines: &[&'static str]) -> String {
+        let flags = PartialSettings {
             trusted_proxies: Some(vec!["10.0.0.0/8".into(), "fd00::1".into()]),
-            ..Partial::default()
+            ..PartialSettings::default()
         };
         let file = tempfile::NamedTempFile::new().expect("no settings");
-        let settings = Settings::load(flags, [], Some(file.path())).expect("settings");
+        let settings = ManagerConfig::load(flags, [], Some(file.path())).expect("settings");
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(FORWARDED_FOR, line.parse().expect("a header"));
         }
         let peer = peer.parse().expect("an address");
-        client(peer, &headers, &settings.trusted_proxies).to_string()
+        client_ip(peer, &headers, &settings.trusted_proxies).to_string()
     }
 
     #[test]
-    fn a_trusted_proxy_says_who_asked_and_nobody_else_does() {
+    fn only_trusted_proxies_can_set_the_client_address() {
         for (peer, lines, client) in [
             ("10.0.0.1", &["198.51.100.7"][..], "198.51.100.7"),
             ("::ffff:10.0.0.1", &["198.51.100.7:4711"], "198.51.100.7"),
@@ -72,7 +72,7 @@ mod tests {
             ("10.0.0.1", &["10.0.0.3, 10.0.0.2"], "10.0.0.3"),
             ("10.0.0.1", &["198.51.100.7, unknown, 10.0.0.2"], "10.0.0.2"),
         ] {
-            assert_eq!(from(peer, lines), client, "{peer} {lines:?}");
+            assert_eq!(resolve(peer, lines), client, "{peer} {lines:?}");
         }
     }
 }

@@ -9,23 +9,23 @@ use krakend_domain::{ClusterState, NodeState, WatchTopic};
 use krakend_raft::{GroupStatus, MemberStatus, StateView};
 
 use super::{
-    Api,
-    access::Viewer,
+    ApiContext,
+    access::RequireViewer,
     alarms, measurements,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
 };
-use crate::{backups, clock, control, epoch, measure};
+use crate::{backups, clock, control, epoch, group_metrics};
 
 /// A leader that does not say within this what it knows of the others is left out of the answer.
-const OBSERVE_WITHIN: Duration = Duration::from_millis(500);
+const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a follower may be without its leader's heartbeat before it no longer counts as ready.
-const READY_STALENESS_MS: u64 = 5_000;
+const MAX_READY_STALENESS_MS: u64 = 5_000;
 
 /// What the status shows of the state.
-const STATUS: [WatchTopic; 5] = [
+const STATUS_TOPICS: [WatchTopic; 5] = [
     WatchTopic::Managers,
     WatchTopic::Nodes,
     WatchTopic::Fleets,
@@ -54,19 +54,19 @@ pub async fn livez() -> &'static str {
         (status = 503, description = "not ready, with the reason; also until the file `admin-token` is written"),
     ),
 )]
-pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
+pub async fn readyz(State(api): State<Arc<ApiContext>>) -> (StatusCode, String) {
     let view = api.group.stale();
-    let not = |reason: &str| {
+    let not_ready = |reason: &str| {
         (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("not ready: {reason}\n"),
         )
     };
-    if let Some(reason) = alarms::not_ready(&api) {
-        return not(&reason);
+    if let Some(reason) = alarms::not_ready_reason(&api) {
+        return not_ready(&reason);
     }
     if view.state.meta().group_id.is_none() {
-        return not(&match api.group.waiting_reason() {
+        return not_ready(&match api.group.waiting_reason() {
             Some(reason) => {
                 let advice = control::forming_advice()
                     .map(|it| format!("; {it}"))
@@ -77,23 +77,25 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
         });
     }
     if !api.has_admin_token.load(Ordering::Relaxed) {
-        return not("the admin token's file is not written yet");
+        return not_ready("the admin token's file is not written yet");
     }
     if view.leader.is_none() {
-        let left_out = control::left_out(&api.group, &api.gossip, &view);
-        return not(left_out
-            .as_deref()
-            .unwrap_or("there is no leader: a majority of the managers must be reachable"));
+        let left_out = control::left_out_reason(&api.group, &api.gossip, &view);
+        return not_ready(
+            left_out
+                .as_deref()
+                .unwrap_or("there is no leader: a majority of the managers must be reachable"),
+        );
     }
-    if view.staleness_ms > READY_STALENESS_MS {
-        return not(&format!(
+    if view.staleness_ms > MAX_READY_STALENESS_MS {
+        return not_ready(&format!(
             "the leader was last heard {} ms ago",
             view.staleness_ms
         ));
     }
     // A rolling update must not stop the next manager while this one would not count towards the quorum.
     if !api.group.status().is_full_voter {
-        return not("this manager does not vote yet");
+        return not_ready("this manager does not vote yet");
     }
     (StatusCode::OK, "ok\n".into())
 }
@@ -108,15 +110,18 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> (StatusCode, String) {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn status(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &STATUS).await?;
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &STATUS_TOPICS).await?;
     // With it the leader tells what is wrong with managers.
-    let (observed, _) = tokio::join!(observed(&api), measure::told(&api.measure));
+    let (observed, _) = tokio::join!(
+        observed_status(&api),
+        group_metrics::current_metrics(&api.metrics)
+    );
     let body = group_status(&api, &view, &observed);
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// Managers of the group
@@ -129,53 +134,61 @@ pub async fn status(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn managers(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Managers]).await?;
-    let (observed, told) = tokio::join!(observed(&api), measure::told(&api.measure));
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers]).await?;
+    let (observed, metrics) = tokio::join!(
+        observed_status(&api),
+        group_metrics::current_metrics(&api.metrics)
+    );
     let body = api::ManagerList {
-        managers: manager_list(&view, &observed, &told),
+        managers: manager_list(&view, &observed, &metrics),
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// The members with what only the leader knows of them.
-pub async fn observed(api: &Api) -> GroupStatus {
-    api.group.observed_status(OBSERVE_WITHIN).await
+pub async fn observed_status(api: &ApiContext) -> GroupStatus {
+    api.group.observed_status(LEADER_STATUS_TIMEOUT).await
 }
 
 pub fn manager_list(
     view: &StateView,
     status: &GroupStatus,
-    told: &measure::GroupFigures,
+    metrics: &group_metrics::GroupMetrics,
 ) -> Vec<api::Manager> {
-    let last = status.last_log_index.unwrap_or(0);
+    let last_log_index = status.last_log_index.unwrap_or(0);
     let mut managers: Vec<_> = status
         .members
         .iter()
         .map(|member| {
-            let figures = told.members.iter().find(|it| it.id == member.id);
-            manager(view, member, last, figures.copied().unwrap_or_default())
+            let member_metrics = metrics.members.iter().find(|it| it.id == member.id);
+            to_api_manager(
+                view,
+                member,
+                last_log_index,
+                member_metrics.copied().unwrap_or_default(),
+            )
         })
         .collect();
     managers.sort_by(|a, b| a.name.cmp(&b.name));
     managers
 }
 
-fn manager(
+fn to_api_manager(
     view: &StateView,
     member: &MemberStatus,
-    last: u64,
-    figures: measure::MemberFigures,
+    last_log_index: u64,
+    metrics: group_metrics::MemberMetrics,
 ) -> api::Manager {
     let record = view.state.manager(member.id);
     // Without a leader this manager's own calls tell.
-    let silent = view.leader.is_none() && member.last_error.is_some();
+    let is_failing = view.leader.is_none() && member.last_error.is_some();
     let role = if view.leader == Some(member.id) {
         api::ManagerRole::Leader
-    } else if member.reachable.map_or(silent, |it| !it) {
+    } else if member.reachable.map_or(is_failing, |it| !it) {
         api::ManagerRole::Unreachable
     } else if member.voter {
         api::ManagerRole::Follower
@@ -194,43 +207,45 @@ fn manager(
             .map(|record| record.version.clone())
             .unwrap_or_default(),
         matched_index: member.matched,
-        behind: member.matched.map(|matched| last.saturating_sub(matched)),
-        lag_ms: figures.lag_ms,
-        fsync_p99_ms: measurements::ms(figures.fsync_p99_us),
-        heard_ms: figures.heard_ms,
+        behind: member
+            .matched
+            .map(|matched| last_log_index.saturating_sub(matched)),
+        lag_ms: metrics.lag_ms,
+        fsync_p99_ms: measurements::us_to_ms(metrics.fsync_p99_us),
+        heard_ms: metrics.heard_ms,
         last_error: member.last_error.clone(),
     }
 }
 
-pub fn all_alarms(api: &Api, view: &StateView) -> Vec<api::Alarm> {
+pub fn all_alarms(api: &ApiContext, view: &StateView) -> Vec<api::Alarm> {
     let state: &ClusterState = &view.state;
-    let found = [
+    let alarms = [
         backups::alarm(&api.settings, state),
-        epoch::alarm(&api.group, &api.gossip, &api.nodes.newest_obeyed, state),
-        super::secret::alarm(api, state),
+        epoch::alarm(&api.group, &api.gossip, &api.nodes.newest_applied, state),
+        super::secret::certificate_alarm(api, state),
     ];
-    let mut found: Vec<_> = found.into_iter().flatten().collect();
-    found.extend(super::staged::alarms::alarms(
+    let mut alarms: Vec<_> = alarms.into_iter().flatten().collect();
+    alarms.extend(super::staged::alarms::alarms(
         state,
-        clock::decide_ms(state),
+        clock::group_time_ms(state),
     ));
-    found.extend(super::health::alarms(api, state));
-    found.extend(super::clock::alarms(api, view));
-    found.extend(crate::licensing::alarms(&api.licensing, view));
-    found.extend(alarms::of_gossip(&view.state));
-    found.extend(alarms::of_drift(&view.state));
-    found.extend(super::ejected_hosts::alarms(&view.state));
-    found.extend(alarms::of_nodes_not_serving(&view.state, |id| {
+    alarms.extend(super::health::alarms(api, state));
+    alarms.extend(super::clock::alarms(api, view));
+    alarms.extend(crate::licensing::alarms(&api.licensing, view));
+    alarms.extend(alarms::gossip_blocked_alarm(&view.state));
+    alarms.extend(alarms::drift_alarm(&view.state));
+    alarms.extend(super::ejected_hosts::alarms(&view.state));
+    alarms.extend(alarms::not_serving_alarms(&view.state, |id| {
         api.nodes.sessions.info(id).is_some_and(|it| !it.ready)
     }));
-    found.extend(super::twins::alarms(api, view));
-    found.extend(alarms::of_managers(api));
-    found.extend(alarms::of_addresses(api));
-    found.extend(control::left_out_alarm(&api.group, &api.gossip, view));
-    found
+    alarms.extend(super::duplicate_ids::alarms(api, view));
+    alarms.extend(alarms::manager_alarms(api));
+    alarms.extend(alarms::wrong_address_alarms(api));
+    alarms.extend(control::left_out_alarm(&api.group, &api.gossip, view));
+    alarms
 }
 
-pub fn group_status(api: &Api, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
+pub fn group_status(api: &ApiContext, view: &StateView, status: &GroupStatus) -> api::GroupStatus {
     let meta = view.state.meta();
     let name = |id| {
         let found = status.members.iter().find(|member| member.id == id);
@@ -273,7 +288,7 @@ pub fn group_status(api: &Api, view: &StateView, status: &GroupStatus) -> api::G
         nodes_down: down,
         nodes_total: active + unreachable + down,
         alarms: all_alarms(api, view),
-        last_backup: backups::last(&view.state),
+        last_backup: backups::last_backup(&view.state),
         now: clock::rfc3339(clock::now_ms()),
         version: env!("CARGO_PKG_VERSION").into(),
     }
@@ -287,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_leader_those_are_unreachable_who_do_not_answer_this_manager() {
+    fn without_a_leader_reachability_comes_from_this_managers_own_calls() {
         let mut view = StateView {
             state: ClusterState::default(),
             applied_index: 0,
@@ -296,7 +311,7 @@ mod tests {
             staleness_ms: 0,
             membership_index: 0,
         };
-        let shown = |view: &StateView, last_error: Option<&str>| {
+        let render = |view: &StateView, last_error: Option<&str>| {
             let member = MemberStatus {
                 id: Uuid::from_u128(2),
                 node: ManagerNode::default(),
@@ -308,15 +323,15 @@ mod tests {
                 wrong_address: None,
                 last_error: last_error.map(Into::into),
             };
-            manager(view, &member, 0, measure::MemberFigures::default())
+            to_api_manager(view, &member, 0, group_metrics::MemberMetrics::default())
         };
-        assert_eq!(shown(&view, None).role, api::ManagerRole::Follower);
-        let lost = shown(&view, Some("connection refused"));
+        assert_eq!(render(&view, None).role, api::ManagerRole::Follower);
+        let lost = render(&view, Some("connection refused"));
         assert_eq!(lost.role, api::ManagerRole::Unreachable);
         assert_eq!(lost.last_error.as_deref(), Some("connection refused"));
         // Then the leader says who answers.
         view.leader = Some(Uuid::from_u128(1));
-        let role = shown(&view, Some("connection refused")).role;
+        let role = render(&view, Some("connection refused")).role;
         assert_eq!(role, api::ManagerRole::Follower);
     }
 }

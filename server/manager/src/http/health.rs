@@ -13,79 +13,87 @@ use krakend_domain::{
     check_health,
 };
 
-use super::{Api, endpoints::Known};
+use super::{ApiContext, endpoints::EndpointCache};
 use crate::clock;
 
 /// Statistics that were not passed on for so long are an alarm.
-const EXPORT_BEHIND_MS: u64 = 5 * MINUTE_MS;
+const MAX_EXPORT_LAG_MS: u64 = 5 * MINUTE_MS;
 
 /// Looking takes at most such a part of the time: many versions of many endpoints are much to read.
-const PART: u32 = 20;
+const REFRESH_INTERVAL_FACTOR: u32 = 20;
 
 /// What was found a moment ago: every open page and every poll asks for it.
 #[derive(Debug, Default)]
-pub struct Cached(Mutex<Seen>);
+pub struct HealthCache(Mutex<HealthSnapshot>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct HealthSnapshot {
     /// When to look again.
-    next: Option<Instant>,
+    refresh_at: Option<Instant>,
     /// The state's generation when it was examined: a rollback right after a publication must not get the earlier target.
     generation: u64,
     alarms: Vec<api::Alarm>,
-    back: BTreeMap<FleetName, u64>,
-    well: BTreeSet<FleetName>,
-    endpoints: Known,
+    rollback_targets: BTreeMap<FleetName, u64>,
+    healthy_fleets: BTreeSet<FleetName>,
+    endpoints: EndpointCache,
 }
 
 /// Requests that fail or stay away, gateways that restart, nodes and exports that are silent.
-pub fn alarms(api: &Api, state: &ClusterState) -> Vec<api::Alarm> {
-    seen(api, state, |seen| seen.alarms.clone())
+pub fn alarms(api: &ApiContext, state: &ClusterState) -> Vec<api::Alarm> {
+    with_snapshot(api, state, |snapshot| snapshot.alarms.clone())
 }
 
 /// The version that each fleet would go back to: the last that served well.
-pub fn back(api: &Api, state: &ClusterState) -> BTreeMap<FleetName, u64> {
-    seen(api, state, |seen| seen.back.clone())
+pub fn rollback_targets(api: &ApiContext, state: &ClusterState) -> BTreeMap<FleetName, u64> {
+    with_snapshot(api, state, |snapshot| snapshot.rollback_targets.clone())
 }
 
 /// Fleets whose newest version serves well.
-pub fn well(api: &Api, state: &ClusterState) -> BTreeSet<FleetName> {
-    seen(api, state, |seen| seen.well.clone())
+pub fn healthy_fleets(api: &ApiContext, state: &ClusterState) -> BTreeSet<FleetName> {
+    with_snapshot(api, state, |snapshot| snapshot.healthy_fleets.clone())
 }
 
-fn seen<T>(api: &Api, state: &ClusterState, take: fn(&Seen) -> T) -> T {
+fn with_snapshot<T>(api: &ApiContext, state: &ClusterState, select: fn(&HealthSnapshot) -> T) -> T {
     let mut cached = (api.shared.health.0.lock()).unwrap_or_else(PoisonError::into_inner);
-    let began = Instant::now();
+    let started = Instant::now();
     let generation = state.meta().generation;
-    if generation > cached.generation || cached.next.is_none_or(|next| began >= next) {
+    if generation > cached.generation
+        || cached
+            .refresh_at
+            .is_none_or(|refresh_at| started >= refresh_at)
+    {
         let now = clock::now_ms();
         let endpoints = RefCell::new(std::mem::take(&mut cached.endpoints));
-        let read = |version: &_| endpoints.borrow_mut().of(version);
-        let health = check_health(state, &api.settings.health, &read, now);
-        let found = health.findings.iter();
-        let mut alarms: Vec<_> = found
-            .map(|it| alarm(state, it, health.rollback_targets.get(&it.fleet)))
+        let endpoints_of = |version: &_| endpoints.borrow_mut().get(version);
+        let health = check_health(state, &api.settings.health, &endpoints_of, now);
+        let findings = health.findings.iter();
+        let mut alarms: Vec<_> = findings
+            .map(|it| to_alarm(state, it, health.rollback_targets.get(&it.fleet)))
             .collect();
         if api.settings.influx.is_some() {
-            alarms.extend(export(state, now));
+            alarms.extend(export_lag_alarm(state, now));
         }
-        let pause = Duration::from_secs(1).max(began.elapsed() * PART);
-        *cached = Seen {
-            next: Some(began + pause),
+        let interval = Duration::from_secs(1).max(started.elapsed() * REFRESH_INTERVAL_FACTOR);
+        *cached = HealthSnapshot {
+            refresh_at: Some(started + interval),
             generation,
             alarms,
-            back: health.rollback_targets,
-            well: health.healthy_fleets,
+            rollback_targets: health.rollback_targets,
+            healthy_fleets: health.healthy_fleets,
             endpoints: endpoints.into_inner(),
         };
     }
-    take(&cached)
+    select(&cached)
 }
 
-fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api::Alarm {
-    let fleet = &found.fleet;
+fn to_alarm(
+    state: &ClusterState,
+    finding: &HealthFinding,
+    rollback_target: Option<&u64>,
+) -> api::Alarm {
+    let fleet = &finding.fleet;
     // The subject first: narrow places show the beginning alone.
-    let (kind, message) = match &found.symptom {
+    let (kind, message) = match &finding.symptom {
         HealthSymptom::Fleet {
             requests,
             failed,
@@ -94,7 +102,7 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             let worst = worst.as_ref().map_or(String::new(), |(path, method)| {
                 format!(", most at {method} {path}")
             });
-            let share = share(*failed, *requests, "requests");
+            let share = format_failure_rate(*failed, *requests, "requests");
             ("requests-failing", format!("fleet {fleet}: {share}{worst}"))
         }
         HealthSymptom::Endpoint {
@@ -102,7 +110,7 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             requests,
             failed,
         } => {
-            let share = share(*failed, *requests, "requests");
+            let share = format_failure_rate(*failed, *requests, "requests");
             (
                 "endpoint-failing",
                 format!("{method} {path}: {share}, in fleet {fleet}"),
@@ -113,7 +121,7 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             requests,
             failed,
         } => {
-            let share = share(*failed, *requests, "calls");
+            let share = format_failure_rate(*failed, *requests, "calls");
             (
                 "backend-failing",
                 format!("{host}{path}: {share}, from fleet {fleet}"),
@@ -124,7 +132,10 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             requests,
             failed,
         } => {
-            let (name, share) = (name(state, *id), share(*failed, *requests, "requests"));
+            let (name, share) = (
+                node_name(state, *id),
+                format_failure_rate(*failed, *requests, "requests"),
+            );
             (
                 "node-failing",
                 format!(
@@ -136,17 +147,21 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             "gateway-restarting",
             format!(
                 "{}: its gateway restarted {restarts} times in ten minutes without being asked to; `nodes log` shows why",
-                name(state, *id)
+                node_name(state, *id)
             ),
         ),
         HealthSymptom::Silent { nodes } => {
-            let named: Vec<_> = nodes.iter().take(5).map(|id| name(state, *id)).collect();
+            let names: Vec<_> = nodes
+                .iter()
+                .take(5)
+                .map(|id| node_name(state, *id))
+                .collect();
             let more = if nodes.len() > 5 { " and others" } else { "" };
             (
                 "statistics-silent",
                 format!(
                     "{}{more}: active in fleet {fleet}, but sending no statistics, so this traffic is not counted; `nodes log` shows why",
-                    named.join(", ")
+                    names.join(", ")
                 ),
             )
         }
@@ -155,7 +170,7 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             missed,
             worst: (path, method),
         } => {
-            let share = part(*missed, *requests);
+            let share = format_share(*missed, *requests);
             (
                 "endpoints-gone",
                 format!(
@@ -169,14 +184,14 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             requests,
             rejected: refused,
         } => {
-            let share = part(*refused, *requests);
-            let named = endpoint.as_ref();
-            let named = named.map(|(path, method)| format!("{method} {path}"));
-            let named = named.unwrap_or_default();
-            match (*whole, named.as_str()) {
+            let share = format_share(*refused, *requests);
+            let names = endpoint.as_ref();
+            let names = names.map(|(path, method)| format!("{method} {path}"));
+            let names = names.unwrap_or_default();
+            match (*whole, names.as_str()) {
                 (false, _) => (
                     "endpoint-refusing",
-                    format!("{named}: {share} requests are answered with 4xx, in fleet {fleet}"),
+                    format!("{names}: {share} requests are answered with 4xx, in fleet {fleet}"),
                 ),
                 (true, "") => (
                     "requests-refused",
@@ -185,7 +200,7 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
                 (true, _) => (
                     "requests-refused",
                     format!(
-                        "fleet {fleet}: {share} requests are answered with 4xx, most at {named}"
+                        "fleet {fleet}: {share} requests are answered with 4xx, most at {names}"
                     ),
                 ),
             }
@@ -197,59 +212,62 @@ fn alarm(state: &ClusterState, found: &HealthFinding, back: Option<&u64>) -> api
             "traffic-fallen",
             format!(
                 "fleet {fleet}: traffic fell to {} requests a minute, from {}",
-                grouped(*at_present),
-                grouped(*before)
+                format_thousands(*at_present),
+                format_thousands(*before)
             ),
         ),
     };
-    let message = match found.version {
-        Some(version) => format!("{message}; {}", since_version(fleet, version, back)),
+    let message = match finding.version {
+        Some(version) => format!(
+            "{message}; {}",
+            format_rollback_hint(fleet, version, rollback_target)
+        ),
         None => message,
     };
     api::Alarm {
         kind: kind.into(),
         message,
-        since: clock::rfc3339(found.since_ms),
+        since: clock::rfc3339(finding.since_ms),
         fleet: Some(fleet.to_string()),
     }
 }
 
 /// With which version it began, and the way back, if there is one.
-fn since_version(fleet: &FleetName, version: u64, back: Option<&u64>) -> String {
-    let began = format!("it began with v{version}");
-    let named = match *fleet == FleetName::default_fleet() {
+fn format_rollback_hint(fleet: &FleetName, version: u64, rollback_target: Option<&u64>) -> String {
+    let message = format!("it began with v{version}");
+    let fleet_flag = match *fleet == FleetName::default_fleet() {
         true => String::new(),
         false => format!(" --fleet {fleet}"),
     };
-    back.map_or(began.clone(), |back| {
-        format!("{began}; undo it with `krakend-cluster-manager config rollback {back}{named}`")
+    rollback_target.map_or(message.clone(), |rollback_target| {
+        format!("{message}; undo it with `krakend-cluster-manager config rollback {rollback_target}{fleet_flag}`")
     })
 }
 
 /// `11.5 % of requests fail (230 of 2,000)`.
-fn share(failed: u64, all: u64, what: &str) -> String {
-    let percent = percent(failed, all);
-    let (failed, all) = (grouped(failed), grouped(all));
-    format!("{percent} % of {what} fail ({failed} of {all})")
+fn format_failure_rate(failed: u64, total: u64, noun: &str) -> String {
+    let percent = percent(failed, total);
+    let (failed, total) = (format_thousands(failed), format_thousands(total));
+    format!("{percent} % of {noun} fail ({failed} of {total})")
 }
 
 /// `11.5 % of 2,000`.
-fn part(some: u64, all: u64) -> String {
-    format!("{} % of {}", percent(some, all), grouped(all))
+fn format_share(count: u64, total: u64) -> String {
+    format!("{} % of {}", percent(count, total), format_thousands(total))
 }
 
-fn percent(some: u64, all: u64) -> String {
-    let percent = 100.0 * some as f64 / all.max(1) as f64;
+fn percent(count: u64, total: u64) -> String {
+    let percent = 100.0 * count as f64 / total.max(1) as f64;
     let percent = format!("{percent:.1}");
     percent.strip_suffix(".0").unwrap_or(&percent).to_owned()
 }
 
 /// `1,234,567`.
-fn grouped(number: u64) -> String {
+fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);
@@ -257,13 +275,13 @@ fn grouped(number: u64) -> String {
     out
 }
 
-fn name(state: &ClusterState, id: NodeId) -> String {
+fn node_name(state: &ClusterState, id: NodeId) -> String {
     let name = state.node_name(id);
     name.map_or_else(|| id.to_prefixed_string(), Into::into)
 }
 
 /// Minutes that should have been passed on and were not.
-fn export(state: &ClusterState, now: u64) -> Option<api::Alarm> {
+fn export_lag_alarm(state: &ClusterState, now: u64) -> Option<api::Alarm> {
     let meta = state.series_meta();
     let since_ms = match meta.exported_until_ms {
         0 => {
@@ -275,12 +293,12 @@ fn export(state: &ClusterState, now: u64) -> Option<api::Alarm> {
         }
         until => until,
     };
-    let behind = meta.folded_until_ms.min(now).saturating_sub(since_ms);
-    (behind >= EXPORT_BEHIND_MS).then(|| api::Alarm {
+    let lag_ms = meta.folded_until_ms.min(now).saturating_sub(since_ms);
+    (lag_ms >= MAX_EXPORT_LAG_MS).then(|| api::Alarm {
         kind: "influx-behind".into(),
         message: format!(
             "statistics have not reached InfluxDB for {} minutes: the leader's log says why; nothing is lost while they are kept here",
-            behind / MINUTE_MS
+            lag_ms / MINUTE_MS
         ),
         since: clock::rfc3339(since_ms),
         fleet: None,
@@ -291,14 +309,14 @@ fn export(state: &ClusterState, now: u64) -> Option<api::Alarm> {
 mod tests {
     use super::*;
 
-    fn said(fleet: &str, version: Option<u64>, symptom: HealthSymptom) -> (String, String) {
-        let found = HealthFinding {
+    fn alarm_for(fleet: &str, version: Option<u64>, symptom: HealthSymptom) -> (String, String) {
+        let finding = HealthFinding {
             fleet: fleet.parse().expect("a name"),
             since_ms: 0,
             version,
             symptom,
         };
-        let alarm = alarm(&ClusterState::default(), &found, Some(&7));
+        let alarm = to_alarm(&ClusterState::default(), &finding, Some(&7));
         assert_eq!(alarm.fleet.as_deref(), Some(fleet));
         (alarm.kind, alarm.message)
     }
@@ -310,14 +328,17 @@ mod tests {
             failed: 230,
             worst: Some(("/a".into(), "GET".into())),
         };
-        let (kind, message) = said("edge", None, symptom);
+        let (kind, message) = alarm_for("edge", None, symptom);
         assert_eq!(kind, "requests-failing");
         assert_eq!(
             message,
             "fleet edge: 11.5 % of requests fail (230 of 2,000), most at GET /a"
         );
-        assert_eq!(share(7, 7, "calls"), "100 % of calls fail (7 of 7)");
-        assert_eq!(grouped(1_234_567), "1,234,567");
+        assert_eq!(
+            format_failure_rate(7, 7, "calls"),
+            "100 % of calls fail (7 of 7)"
+        );
+        assert_eq!(format_thousands(1_234_567), "1,234,567");
     }
 
     #[test]
@@ -327,13 +348,13 @@ mod tests {
             missed: 1_200,
             worst: ("/a".into(), "GET".into()),
         };
-        let (kind, message) = said("default", Some(8), gone());
+        let (kind, message) = alarm_for("default", Some(8), gone());
         assert_eq!(kind, "endpoints-gone");
         assert_eq!(
             message,
             "fleet default: 100 % of 1,200 requests are for endpoints that are gone, most for GET /a; it began with v8; undo it with `krakend-cluster-manager config rollback 7`"
         );
-        let (_, message) = said("edge", Some(8), gone());
+        let (_, message) = alarm_for("edge", Some(8), gone());
         assert!(
             message.ends_with("config rollback 7 --fleet edge`"),
             "{message}"

@@ -22,31 +22,31 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    Api,
-    stall::{Arrived, Wire},
-    threads::Dealt,
+    ApiContext,
+    listener::{AcceptedConnection, MaybeTlsStream},
+    workers::WorkerListener,
 };
-use crate::{clock, exit::WrongSettings, settings::Https, trust::WebAuthority};
+use crate::{clock, exit::StartupSettingsError, settings::HttpsSettings, trust::HttpsCa};
 
 /// Files and the group's authority are looked at so often.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// A made certificate is made anew when the clock says so much more or less: long before it ends, and after the clock was set.
-const REMAKE_EVERY_MS: u64 = 24 * 3_600_000;
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+const REISSUE_INTERVAL_MS: u64 = 24 * 3_600_000;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Handshakes at a time, on each thread.
 const MAX_HANDSHAKES: usize = 512;
 /// First byte of a TLS handshake.
-const HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE_BYTE: u8 = 22;
 /// Beside the data: the authorities of made certificates, for `--ca-file`.
 const CA_FILE: &str = "https-ca.pem";
 
 /// What the port shows, exchanged while it runs.
 #[derive(Debug)]
-pub struct Certificates {
+pub struct ReloadableTlsConfig {
     current: RwLock<Arc<ServerConfig>>,
 }
 
-impl Certificates {
+impl ReloadableTlsConfig {
     fn current(&self) -> Arc<ServerConfig> {
         let current = self.current.read();
         current.unwrap_or_else(PoisonError::into_inner).clone()
@@ -59,7 +59,7 @@ impl Certificates {
 
 /// Certificate and key as text.
 #[derive(PartialEq)]
-struct Material {
+struct CertificatePem {
     chain_pem: String,
     key_pem: zeroize::Zeroizing<String>,
 }
@@ -68,45 +68,52 @@ struct Material {
 ///
 /// # Errors
 /// The files cannot be read or used: settings that are wrong.
-pub fn certificates(api: &Arc<Api>) -> anyhow::Result<Arc<Certificates>> {
-    let material = read(api)?;
-    let config = configure(&material).map_err(|error| WrongSettings(error.to_string()))?;
-    let certificates = Arc::new(Certificates {
+pub fn load_tls_config(api: &Arc<ApiContext>) -> anyhow::Result<Arc<ReloadableTlsConfig>> {
+    let pem = load_certificate(api)?;
+    let config =
+        build_server_config(&pem).map_err(|error| StartupSettingsError(error.to_string()))?;
+    let tls_config = Arc::new(ReloadableTlsConfig {
         current: RwLock::new(Arc::new(config)),
     });
-    tokio::spawn(keep(api.clone(), certificates.clone(), material));
-    Ok(certificates)
+    tokio::spawn(reload_loop(api.clone(), tls_config.clone(), pem));
+    Ok(tls_config)
 }
 
 /// A thread's connections after their handshakes.
-pub(super) fn start(
-    api: &Arc<Api>,
-    (dealt, guests): (Dealt, ConnectionLimiter),
-    certificates: Arc<Certificates>,
-) -> mpsc::Receiver<Arrived> {
-    let (ready, taken) = mpsc::channel(64);
-    tokio::spawn(accept(api.clone(), (dealt, guests), certificates, ready));
-    taken
+pub(super) fn spawn_acceptor(
+    api: &Arc<ApiContext>,
+    (incoming, limiter): (WorkerListener, ConnectionLimiter),
+    tls_config: Arc<ReloadableTlsConfig>,
+) -> mpsc::Receiver<AcceptedConnection> {
+    let (sender, receiver) = mpsc::channel(64);
+    tokio::spawn(accept_loop(
+        api.clone(),
+        (incoming, limiter),
+        tls_config,
+        sender,
+    ));
+    receiver
 }
 
-fn read(api: &Api) -> anyhow::Result<Material> {
+fn load_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
     match &api.settings.https {
-        Https::Files { certificate, key } => {
-            let text = |what: &str, path: &Path| {
-                krakend_settings::read_text(path)
-                    .map_err(|error| WrongSettings(format!("{what} {}: {error}", path.display())))
+        HttpsSettings::Files { certificate, key } => {
+            let text = |setting: &str, path: &Path| {
+                krakend_settings::read_text(path).map_err(|error| {
+                    StartupSettingsError(format!("{setting} {}: {error}", path.display()))
+                })
             };
-            Ok(Material {
+            Ok(CertificatePem {
                 chain_pem: text("https_certificate_file", certificate)?,
                 key_pem: text("https_key_file", key)?.into(),
             })
         }
-        Https::Made | Https::Off => make(api),
+        HttpsSettings::Auto | HttpsSettings::Off => issue_certificate(api),
     }
 }
 
 /// A certificate for the names by which this manager is reached.
-fn make(api: &Api) -> anyhow::Result<Material> {
+fn issue_certificate(api: &ApiContext) -> anyhow::Result<CertificatePem> {
     let settings = &api.settings;
     let mut names = vec!["localhost".to_owned(), "127.0.0.1".into(), "::1".into()];
     let host = gethostname::gethostname().to_string_lossy().into_owned();
@@ -118,33 +125,33 @@ fn make(api: &Api) -> anyhow::Result<Material> {
         }
     }
     let ring = api.trust.ring();
-    let (secret, group) = (&ring.in_use().secret, &ring.in_use().authority);
+    let (secret, group_ca) = (&ring.in_use().secret, &ring.in_use().ca);
     let path = settings.data_dir.join(CA_FILE);
     let trusted = std::fs::read_to_string(&path).unwrap_or_default();
-    let life = (now_ms(api), api.trust.not_after_ms());
-    let web = WebAuthority::derive(secret, group)?.issue(group, &names, life, &trusted)?;
+    let validity = (now_ms(api), api.trust.not_after_ms());
+    let web = HttpsCa::derive(secret, group_ca)?.issue(group_ca, &names, validity, &trusted)?;
     if trusted != web.ca_pem {
         write_atomic(&path, web.ca_pem.as_bytes())?;
     }
-    Ok(Material {
+    Ok(CertificatePem {
         chain_pem: web.leaf.chain_pem,
         key_pem: web.leaf.key_pem,
     })
 }
 
-fn now_ms(api: &Api) -> u64 {
-    clock::decide_ms(&api.group.stale().state)
+fn now_ms(api: &ApiContext) -> u64 {
+    clock::group_time_ms(&api.group.stale().state)
 }
 
-fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
-    let chain: Vec<_> = CertificateDer::pem_slice_iter(material.chain_pem.as_bytes())
+fn build_server_config(pem: &CertificatePem) -> anyhow::Result<ServerConfig> {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.chain_pem.as_bytes())
         .collect::<Result<_, _>>()
         .context("https_certificate_file is not a PEM certificate")?;
     anyhow::ensure!(
         !chain.is_empty(),
         "https_certificate_file has no certificate"
     );
-    let key = PrivateKeyDer::from_pem_slice(material.key_pem.as_bytes())
+    let key = PrivateKeyDer::from_pem_slice(pem.key_pem.as_bytes())
         .context("https_key_file has no private key in PEM")?;
     let mut config = ServerConfig::builder()
         .with_no_client_auth()
@@ -155,95 +162,103 @@ fn configure(material: &Material) -> anyhow::Result<ServerConfig> {
 }
 
 /// What is wrong with new files is said once, and the old certificate stays.
-async fn keep(api: Arc<Api>, certificates: Arc<Certificates>, mut shown: Material) {
-    let mut made_ms = now_ms(&api);
-    let mut authority = api.trust.ring().in_use().id;
-    let mut complaint = String::new();
+async fn reload_loop(
+    api: Arc<ApiContext>,
+    tls_config: Arc<ReloadableTlsConfig>,
+    mut current: CertificatePem,
+) {
+    let mut issued_ms = now_ms(&api);
+    let mut ca_secret_id = api.trust.ring().in_use().id;
+    let mut last_error = String::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(RELOAD_INTERVAL) => {}
             () = api.stop.cancelled() => return,
         }
         let in_use = api.trust.ring().in_use().id;
-        let files = matches!(api.settings.https, Https::Files { .. });
-        if !files && in_use == authority && now_ms(&api).abs_diff(made_ms) < REMAKE_EVERY_MS {
+        let uses_files = matches!(api.settings.https, HttpsSettings::Files { .. });
+        if !uses_files
+            && in_use == ca_secret_id
+            && now_ms(&api).abs_diff(issued_ms) < REISSUE_INTERVAL_MS
+        {
             continue;
         }
-        let renewed = read(&api).and_then(|material| {
-            if material == shown {
+        let renewed = load_certificate(&api).and_then(|pem| {
+            if pem == current {
                 return Ok(None);
             }
-            Ok(Some((configure(&material)?, material)))
+            Ok(Some((build_server_config(&pem)?, pem)))
         });
         match renewed {
-            Ok(None) => complaint.clear(),
-            Ok(Some((config, material))) => {
-                certificates.set(config);
-                (shown, authority, made_ms) = (material, in_use, now_ms(&api));
-                complaint.clear();
+            Ok(None) => last_error.clear(),
+            Ok(Some((config, pem))) => {
+                tls_config.set(config);
+                (current, ca_secret_id, issued_ms) = (pem, in_use, now_ms(&api));
+                last_error.clear();
                 tracing::info!("reloaded the HTTPS certificate");
             }
             Err(error) => {
                 let text = format!("{error:#}");
-                if text != complaint {
+                if text != last_error {
                     tracing::error!("keeping the current HTTPS certificate: {text}");
-                    complaint = text;
+                    last_error = text;
                 }
             }
         }
     }
 }
 
-async fn accept(
-    api: Arc<Api>,
-    (mut dealt, guests): (Dealt, ConnectionLimiter),
-    certificates: Arc<Certificates>,
-    ready: mpsc::Sender<Arrived>,
+async fn accept_loop(
+    api: Arc<ApiContext>,
+    (mut incoming, limiter): (WorkerListener, ConnectionLimiter),
+    tls_config: Arc<ReloadableTlsConfig>,
+    sender: mpsc::Sender<AcceptedConnection>,
 ) {
-    let places = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     loop {
         let (stream, address) = tokio::select! {
-            accepted = dealt.accept() => accepted,
+            accepted = incoming.accept() => accepted,
             () = api.stop.cancelled() => return,
         };
-        let (acceptor, ready) = (TlsAcceptor::from(certificates.current()), ready.clone());
-        let (guest, places) = (guests.admit(), places.clone());
+        let (acceptor, sender) = (TlsAcceptor::from(tls_config.current()), sender.clone());
+        let (slot, permits) = (limiter.admit(), permits.clone());
         tokio::spawn(async move {
-            let securing = tokio::time::timeout(HANDSHAKE_WITHIN, secure(stream, acceptor, places));
-            let wire = tokio::select! {
-                wire = securing => wire.ok().flatten(),
-                () = guest.evicted() => None,
+            let handshake =
+                tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(stream, acceptor, permits));
+            let tls_stream = tokio::select! {
+                tls_stream = handshake => tls_stream.ok().flatten(),
+                () = slot.evicted() => None,
             };
-            if let Some(wire) = wire {
+            if let Some(tls_stream) = tls_stream {
                 // Nobody takes it when the manager stops.
-                let _ = ready.send((wire, address, guest)).await;
+                let _ = sender.send((tls_stream, address, slot)).await;
             }
         });
     }
 }
 
 /// A caller who speaks plain HTTP is told so, in words.
-async fn secure(
+async fn tls_handshake(
     mut stream: TcpStream,
     acceptor: TlsAcceptor,
-    places: Arc<Semaphore>,
-) -> Option<Wire> {
+    permits: Arc<Semaphore>,
+) -> Option<MaybeTlsStream> {
     let _ = stream.set_nodelay(true);
     let mut first = [0];
     if stream.peek(&mut first).await.ok()? == 0 {
         return None;
     }
-    if first[0] != HANDSHAKE {
-        const WORDS: &str = "this port speaks HTTPS: use https://\n";
-        let answer = format!(
-            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{WORDS}",
-            WORDS.len()
+    if first[0] != TLS_HANDSHAKE_BYTE {
+        const MESSAGE: &str = "this port speaks HTTPS: use https://\n";
+        let response = format!(
+            "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{MESSAGE}",
+            MESSAGE.len()
         );
-        let _ = stream.write_all(answer.as_bytes()).await;
+        let _ = stream.write_all(response.as_bytes()).await;
         let _ = stream.shutdown().await;
         return None;
     }
-    let _place = places.acquire().await.ok()?;
+    let _permit = permits.acquire().await.ok()?;
     let stream = acceptor.accept(stream).await.ok()?;
-    Some(Wire::Tls(Box::new(stream)))
+    Some(MaybeTlsStream::Tls(Box::new(stream)))
 }

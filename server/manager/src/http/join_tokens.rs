@@ -18,15 +18,15 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
-    Api,
-    access::{Admin, Caller},
-    configuration::fleet_name,
-    deadline::deadline,
+    ApiContext,
+    access::{ApiCaller, RequireAdmin},
+    configuration::parse_fleet_name,
+    deadline::request_deadline,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
-    tokens::{ListQuery, created, expiry, parse, text_gone},
-    write::{self, Written},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    tokens::{IdCursorQuery, created_token, expiry_from_ttl, parse_json, token_text_gone_error},
+    write::{self, CommittedWrite},
 };
 use crate::{
     clock::{self, rfc3339},
@@ -73,40 +73,40 @@ fn default_uses() -> u32 {
     security(("bearer" = ["admin"])),
 )]
 pub async fn create(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: Create = parse(&body, "{\"fleet\"?, \"ttl_s\"?, \"max_uses\"?}")?;
-    let fleet = fleet_name(&asked.fleet)?;
-    if !(1..=100_000).contains(&asked.max_uses) {
-        return Err(Failure::bad_request(
+) -> Result<Response, ApiError> {
+    let params: Create = parse_json(&body, "{\"fleet\"?, \"ttl_s\"?, \"max_uses\"?}")?;
+    let fleet = parse_fleet_name(&params.fleet)?;
+    if !(1..=100_000).contains(&params.max_uses) {
+        return Err(ApiError::bad_request(
             "bad-max-uses",
             "max_uses must be 1 to 100000",
         ));
     }
-    let wanted = Wanted {
+    let spec = JoinTokenSpec {
         role: JoinRole::Node,
         fleet,
-        ttl_s: asked.ttl_s,
-        max_uses: asked.max_uses,
+        ttl_s: params.ttl_s,
+        max_uses: params.max_uses,
     };
-    let request: [&[u8]; 2] = [b"POST join token", &body];
-    let made = make(&api, &caller, &headers, &request, &wanted).await?;
-    let answer = api::NewJoinToken {
-        id: made.token.id.to_string(),
-        token: made.token.text(wanted.role, &wanted.fleet, Vec::new()),
-        fleet: wanted.fleet.to_string(),
-        expires_at: made.expires_at,
-        max_uses: wanted.max_uses,
+    let fingerprint: [&[u8]; 2] = [b"POST join token", &body];
+    let issued = issue(&api, &caller, &headers, &fingerprint, &spec).await?;
+    let response = api::NewJoinToken {
+        id: issued.token.id.to_string(),
+        token: issued.token.text(spec.role, &spec.fleet, Vec::new()),
+        fleet: spec.fleet.to_string(),
+        expires_at: issued.expires_at,
+        max_uses: spec.max_uses,
     };
-    let answer = (StatusCode::CREATED, Json(answer)).into_response();
-    Ok(made.written.label(answer))
+    let response = (StatusCode::CREATED, Json(response)).into_response();
+    Ok(issued.written.with_headers(response))
 }
 
 /// Whom a join token is to let in, and for how long.
-pub struct Wanted {
+pub struct JoinTokenSpec {
     pub role: JoinRole,
     /// The fleet that nodes join by it.
     pub fleet: FleetName,
@@ -115,41 +115,41 @@ pub struct Wanted {
 }
 
 /// A join token that was made by this request, or by an earlier one under the same key.
-pub struct Made {
+pub struct IssuedJoinToken {
     pub token: JoinToken,
     pub expires_at: String,
-    pub written: Written,
+    pub written: CommittedWrite,
 }
 
 /// Makes a join token. `request` is what [`write::propose`] takes.
 ///
 /// # Errors
 /// As any write; and where an earlier request made the token and its text cannot be had again.
-pub async fn make(
-    api: &Api,
-    caller: &Caller,
+pub async fn issue(
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
-    request: &[&[u8]],
-    wanted: &Wanted,
-) -> Result<Made, Failure> {
+    fingerprint: &[&[u8]],
+    spec: &JoinTokenSpec,
+) -> Result<IssuedJoinToken, ApiError> {
     let token = api.trust.ring().in_use().join_token(Uuid::new_v4());
     let command = Command::CreateJoinToken(JoinTokenRecord {
         id: token.id,
-        fleet: wanted.fleet.clone(),
+        fleet: spec.fleet.clone(),
         secret_sha256: token.secret_sha256(),
         created_by: caller.name.clone(),
-        expires_ms: expiry(api, wanted.ttl_s)?,
-        max_uses: wanted.max_uses,
+        expires_ms: expiry_from_ttl(api, spec.ttl_s)?,
+        max_uses: spec.max_uses,
         uses: 0,
-        role: wanted.role,
+        role: spec.role,
     });
-    let written = write::propose(api, caller, headers, request, command).await?;
-    let (id, expires_ms) = created(&written)?;
+    let written = write::propose(api, caller, headers, fingerprint, command).await?;
+    let (id, expires_ms) = created_token(&written)?;
     let token = match token.id == id {
         true => token,
-        false => made_before(api, headers, id).await?,
+        false => rederive_token(api, headers, id).await?,
     };
-    Ok(Made {
+    Ok(IssuedJoinToken {
         token,
         expires_at: rfc3339(expires_ms.unwrap_or(u64::MAX)),
         written,
@@ -157,13 +157,17 @@ pub async fn make(
 }
 
 /// The token that an earlier request made: whichever secret it derives from, that one is still held or not.
-async fn made_before(api: &Api, headers: &HeaderMap, id: Uuid) -> Result<JoinToken, Failure> {
-    let view = api.group.linearizable(deadline(headers)?).await?;
-    let kept = view.state.join_token(id).map(|token| token.secret_sha256);
+async fn rederive_token(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    id: Uuid,
+) -> Result<JoinToken, ApiError> {
+    let view = api.group.linearizable(request_deadline(headers)?).await?;
+    let stored_sha256 = view.state.join_token(id).map(|token| token.secret_sha256);
     let ring = api.trust.ring();
-    let mut tokens = ring.all().map(|held| held.join_token(id));
-    let same = tokens.find(|token| Some(token.secret_sha256()) == kept);
-    same.ok_or_else(|| text_gone(id))
+    let mut tokens = ring.all().map(|keys| keys.join_token(id));
+    let matching = tokens.find(|token| Some(token.secret_sha256()) == stored_sha256);
+    matching.ok_or_else(|| token_text_gone_error(id))
 }
 
 /// Join tokens: who made them, for what, and whether they can be used
@@ -182,32 +186,36 @@ async fn made_before(api: &Api, headers: &HeaderMap, id: Uuid) -> Result<JoinTok
     security(("bearer" = ["admin"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Admin(_): Admin,
-    Query(query): Query<ListQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Tokens]).await?;
-    let now_ms = clock::decide_ms(&view.state);
-    let created = created_ms(&view.state);
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(_): RequireAdmin,
+    Query(query): Query<IdCursorQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
+    let now_ms = clock::group_time_ms(&view.state);
+    let created = creation_times(&view.state);
     let (page, next_cursor) = query.page(view.state.join_tokens(), |token| token.id);
-    let shown = page.into_iter().map(|it| shown(it, &created, now_ms));
+    let tokens = page
+        .into_iter()
+        .map(|it| to_api_join_token(it, &created, now_ms));
     let body = api::JoinTokenList {
-        join_tokens: shown.collect(),
+        join_tokens: tokens.collect(),
         next_cursor,
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// When each was made, by its id. Its record does not say; the audit trail does, as far as it reaches back.
-fn created_ms(state: &ClusterState) -> BTreeMap<&str, Millis> {
+fn creation_times(state: &ClusterState) -> BTreeMap<&str, Millis> {
     let records = state.audit();
-    let made =
+    let creations =
         records.filter(|it| matches!(it.action.as_str(), "create-join-token" | "invite-manager"));
-    made.map(|it| (it.subject.as_str(), it.time_ms)).collect()
+    creations
+        .map(|it| (it.subject.as_str(), it.time_ms))
+        .collect()
 }
 
-fn shown(
+fn to_api_join_token(
     token: &JoinTokenRecord,
     created: &BTreeMap<&str, Millis>,
     now_ms: Millis,

@@ -18,19 +18,19 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::{
-    Api,
-    access::{Admin, Viewer},
+    ApiContext,
+    access::{RequireAdmin, RequireViewer},
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
     write,
 };
 use crate::clock::rfc3339;
 
-const INITIAL: &str = "initial";
+const INITIAL_KEY_NAME: &str = "initial";
 
 /// Nodes that are listed by name.
-const MAX_NAMED: usize = 20;
+const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -51,18 +51,18 @@ struct Install {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Managers, WatchTopic::Nodes]).await?;
-    Ok(answer(&view, status(&api, &view.state)))
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Managers, WatchTopic::Nodes]).await?;
+    Ok(json_response(&view, keyring_status(&api, &view.state)))
 }
 
-fn status(api: &Api, state: &ClusterState) -> api::KeyringStatus {
+fn keyring_status(api: &ApiContext, state: &ClusterState) -> api::KeyringStatus {
     let ring = state.keyring();
     let initial = (!ring.initial_removed).then(|| api::GossipKey {
-        id: INITIAL.into(),
+        id: INITIAL_KEY_NAME.into(),
         in_use: ring.in_use.is_none(),
         encrypts: false,
         installed: None,
@@ -77,16 +77,16 @@ fn status(api: &Api, state: &ClusterState) -> api::KeyringStatus {
         installed: Some(rfc3339(key.installed_ms)),
         installed_by: Some(key.by.clone()),
         secret: Some(key.secret.to_string()),
-        usable: api.trust.ring().holds(key.secret),
+        usable: api.trust.ring().contains(key.secret),
     });
-    let behind = state.nodes_without_keyring(ring.revision);
-    let behind = behind.iter().filter_map(|id| state.node(*id));
+    let outdated = state.nodes_without_keyring(ring.revision);
+    let outdated = outdated.iter().filter_map(|id| state.node(*id));
     api::KeyringStatus {
         revision: ring.revision,
         in_use: GossipKeyring::key_name(ring.in_use),
         keys: initial.into_iter().chain(installed).collect(),
-        waiting_for: behind
-            .take(MAX_NAMED)
+        waiting_for: outdated
+            .take(MAX_LISTED_NODES)
             .map(|node| node.name.clone())
             .collect(),
     }
@@ -104,14 +104,14 @@ fn status(api: &Api, state: &ClusterState) -> api::KeyringStatus {
     security(("bearer" = ["admin"])),
 )]
 pub async fn install(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: Install = match body.is_empty() {
+) -> Result<Response, ApiError> {
+    let params: Install = match body.is_empty() {
         true => Install::default(),
-        false => super::tokens::parse(&body, "{\"encrypt\"?: true}")?,
+        false => super::tokens::parse_json(&body, "{\"encrypt\"?: true}")?,
     };
     let salt: [u8; 32] = rand::random();
     let digest = Sha256::digest(salt);
@@ -121,14 +121,14 @@ pub async fn install(
         id,
         secret: api.trust.ring().in_use().id,
         salt,
-        encrypts: asked.encrypt,
+        encrypts: params.encrypt,
         installed_ms: 0,
         by: caller.name.clone(),
         revision: 0,
     };
-    let request: [&[u8]; 2] = [b"POST keyring", &body];
+    let fingerprint: [&[u8]; 2] = [b"POST keyring", &body];
     let command = Command::InstallGossipKey(record);
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let installed = match written.replayed {
         // This manager may not have applied it yet, so its state is not asked.
         false => Some(id.to_string()),
@@ -141,7 +141,7 @@ pub async fn install(
         }
     };
     let body = api::GossipKeyInstalled { installed };
-    Ok(written.label((StatusCode::CREATED, Json(body)).into_response()))
+    Ok(written.with_headers((StatusCode::CREATED, Json(body)).into_response()))
 }
 
 /// Sign gossip with this key from now on; 409 while a living node does not hold it
@@ -157,21 +157,21 @@ pub async fn install(
     security(("bearer" = ["admin"])),
 )]
 pub async fn activate(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(key): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let id = parse(&key)?;
+) -> Result<Response, ApiError> {
+    let id = parse_key_id(&key)?;
     let command = Command::UseGossipKey {
         id,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"POST keyring use", key.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let in_use = GossipKeyring::key_name(id);
     let body = api::GossipKeyInUse { in_use };
-    Ok(written.label((StatusCode::OK, Json(body)).into_response()))
+    Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }
 
 /// Accept this key no longer; 409 while a living node has not acknowledged the one in use
@@ -187,29 +187,29 @@ pub async fn activate(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(key): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let id = parse(&key)?;
+) -> Result<Response, ApiError> {
+    let id = parse_key_id(&key)?;
     let command = Command::RemoveGossipKey {
         id,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"DELETE keyring", key.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let removed = GossipKeyring::key_name(id);
     let body = api::GossipKeyRemoved { removed };
-    Ok(written.label((StatusCode::OK, Json(body)).into_response()))
+    Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }
 
-fn parse(key: &str) -> Result<Option<GossipKeyId>, Failure> {
-    if key == INITIAL {
+fn parse_key_id(key: &str) -> Result<Option<GossipKeyId>, ApiError> {
+    if key == INITIAL_KEY_NAME {
         return Ok(None);
     }
     key.parse().map(Some).map_err(|_| {
-        Failure::bad_request(
+        ApiError::bad_request(
             "bad-gossip-key",
             "a gossip key is `initial` or 16 hexadecimal digits, see `keyring list`",
         )

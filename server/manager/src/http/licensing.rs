@@ -13,18 +13,17 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::{
-    Api,
-    access::{Admin, Viewer},
-    deadline::deadline,
+    ApiContext,
+    access::{RequireAdmin, RequireViewer},
+    deadline::request_deadline,
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, view},
-    write,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    to_api, write,
 };
 use crate::{
     clock,
-    licensing::{self, Refusal},
+    licensing::{self, LicenseVoteError},
 };
 
 #[derive(Deserialize, ToSchema)]
@@ -44,11 +43,11 @@ struct Install {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(
         &api,
         &read,
         &[WatchTopic::License, WatchTopic::Nodes, WatchTopic::Clock],
@@ -56,9 +55,9 @@ pub async fn show(
     .await?;
     let body = krakend_api::License {
         signed_with: licensing::signed_with(&api.licensing, &view.state),
-        ..present::license(&view.state, clock::decide_ms(&view.state))
+        ..to_api::license(&view.state, clock::group_time_ms(&view.state))
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// Install a licence
@@ -73,32 +72,32 @@ pub async fn show(
     security(("bearer" = ["admin"])),
 )]
 pub async fn install(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let install = parse(&body)?;
-    let request: [&[u8]; 2] = [b"PUT license", &body];
-    let judged = match licensing::judge(&api.licensing, &install.token).await {
-        Ok(judged) => judged,
-        Err(refusal) => {
+) -> Result<Response, ApiError> {
+    let install = parse_body(&body)?;
+    let fingerprint: [&[u8]; 2] = [b"PUT license", &body];
+    let verified = match licensing::collect_votes(&api.licensing, &install.token).await {
+        Ok(verified) => verified,
+        Err(error) => {
             // A retry of what was installed is answered even when the licence has run out meanwhile.
-            let first = write::first(&api, &caller, &headers, &request).await;
-            return installed(&first.ok_or_else(|| not_installed(&api, &refusal))??);
+            let replayed = write::previous_result(&api, &caller, &headers, &fingerprint).await;
+            return installed_response(&replayed.ok_or_else(|| install_error(&api, &error))??);
         }
     };
-    if let Some(to) = judged.successor {
-        let until = deadline(&headers)?;
-        api.group.transfer_leadership(to, until).await?;
+    if let Some(to) = verified.successor {
+        let deadline = request_deadline(&headers)?;
+        api.group.transfer_leadership(to, deadline).await?;
     }
     let command = Command::InstallLicense(LicenseRecord {
-        claims: judged.license.claims,
+        claims: verified.license.claims,
         token: install.token.trim().into(),
         installed_by: caller.name.clone(),
         installed_ms: 0,
     });
-    installed(&write::propose(&api, &caller, &headers, &request, command).await?)
+    installed_response(&write::propose(&api, &caller, &headers, &fingerprint, command).await?)
 }
 
 /// What installing a licence would say, without installing it
@@ -111,27 +110,33 @@ pub async fn install(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn check(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked = parse(&body)?;
-    let judged = licensing::judge(&api.licensing, &asked.token).await;
-    let license = judged.map_err(|refusal| refused(&refusal))?.license;
+) -> Result<Response, ApiError> {
+    let params = parse_body(&body)?;
+    let verified = licensing::collect_votes(&api.licensing, &params.token).await;
+    let license = verified
+        .map_err(|error| invalid_license_error(&error))?
+        .license;
     let state = api.group.stale().state;
-    let now_ms = clock::decide_ms(&state);
-    let used = state.seats_used(now_ms);
-    let shown = present::license_of(Some(&license.claims), used, state.decision_time(now_ms));
+    let now_ms = clock::group_time_ms(&state);
+    let seats_used = state.seats_used(now_ms);
+    let api_license = to_api::license_from_claims(
+        Some(&license.claims),
+        seats_used,
+        state.decision_time(now_ms),
+    );
     let body = krakend_api::License {
         group: license.named_group(),
-        ..shown
+        ..api_license
     };
     Ok(Json(body).into_response())
 }
 
-fn parse(body: &[u8]) -> Result<Install, Failure> {
+fn parse_body(body: &[u8]) -> Result<Install, ApiError> {
     serde_json::from_slice(body).map_err(|error| {
-        Failure::bad_request(
+        ApiError::bad_request(
             "malformed",
             format!("the body must be {{\"token\": JWS}}: {error}"),
         )
@@ -139,37 +144,37 @@ fn parse(body: &[u8]) -> Result<Install, Failure> {
 }
 
 /// Without a leader this manager has not asked enough others to refuse anything.
-fn not_installed(api: &Api, refusal: &Refusal) -> Failure {
+fn install_error(api: &ApiContext, error: &LicenseVoteError) -> ApiError {
     match api.group.stale().leader {
-        Some(_) => refused(refusal),
+        Some(_) => invalid_license_error(error),
         None => ProposeError::NoLeader.into(),
     }
 }
 
-fn refused(refusal: &Refusal) -> Failure {
-    Failure::new(
+fn invalid_license_error(error: &LicenseVoteError) -> ApiError {
+    ApiError::new(
         StatusCode::UNPROCESSABLE_ENTITY,
-        &refusal.kind,
-        refusal.text.as_str(),
+        &error.kind,
+        error.text.as_str(),
     )
 }
 
 /// As it was when it was installed, so that a retry gets the same answer.
-fn installed(written: &write::Written) -> Result<Response, Failure> {
+fn installed_response(written: &write::CommittedWrite) -> Result<Response, ApiError> {
     let CommandOutput::LicenseInstalled {
         claims,
         at_ms,
         seats_used,
-    } = &written.applied
+    } = &written.output
     else {
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
             "unexpected result of a licence installation",
         ));
     };
-    let body = present::license_of(Some(claims), *seats_used, *at_ms);
-    Ok(written.label(Json(body).into_response()))
+    let body = to_api::license_from_claims(Some(claims), *seats_used, *at_ms);
+    Ok(written.with_headers(Json(body).into_response()))
 }
 
 /// Remove the licence
@@ -182,10 +187,10 @@ fn installed(written: &write::Written) -> Result<Response, Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::RemoveLicense {
         by: caller.name.clone(),
     };
@@ -198,12 +203,12 @@ mod tests {
     use krakend_domain::{GatewayKind, LicenseClaims};
 
     use super::*;
-    use crate::tested::{Group, START};
+    use crate::test_support::{START, TestGroup};
 
     #[test]
     fn who_installed_a_licence_is_shown_with_it() {
-        let mut group = Group::begun(GatewayKind::Embedded);
-        assert_eq!(present::license(&group.state, START).installed_by, None);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        assert_eq!(to_api::license(&group.state, START).installed_by, None);
         let claims = LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
@@ -219,8 +224,8 @@ mod tests {
             installed_by: "lena".into(),
             installed_ms: 0,
         }));
-        let shown = present::license(&group.state, START);
-        assert_eq!(shown.installed_by.as_deref(), Some("lena"));
-        assert_eq!(shown.installed_at, Some(clock::rfc3339(START)));
+        let api_license = to_api::license(&group.state, START);
+        assert_eq!(api_license.installed_by.as_deref(), Some("lena"));
+        assert_eq!(api_license.installed_at, Some(clock::rfc3339(START)));
     }
 }

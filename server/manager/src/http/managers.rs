@@ -17,18 +17,19 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
-    Api,
-    access::{Admin, Caller},
-    deadline::deadline,
+    ApiContext,
+    access::{ApiCaller, RequireAdmin},
+    deadline::request_deadline,
     group,
-    join_tokens::{self, Wanted, default_ttl},
+    join_tokens::{self, JoinTokenSpec, default_ttl},
     openapi::common,
-    problem::Failure,
-    read, succession,
-    tokens::parse,
-    write::{self, Written},
+    problem::ApiError,
+    read,
+    tokens::parse_json,
+    transfer_intent,
+    write::{self, CommittedWrite},
 };
-use crate::control::changed;
+use crate::control::change_command;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -57,21 +58,21 @@ struct Transfer {
     security(("bearer" = ["admin"])),
 )]
 pub async fn add(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let body = if body.is_empty() { "{}".into() } else { body };
-    let asked: Add = parse(&body, "{\"ttl_s\"?}")?;
-    let wanted = Wanted {
+    let params: Add = parse_json(&body, "{\"ttl_s\"?}")?;
+    let spec = JoinTokenSpec {
         role: JoinRole::Manager,
         fleet: FleetName::default_fleet(),
-        ttl_s: asked.ttl_s,
+        ttl_s: params.ttl_s,
         max_uses: 1,
     };
-    let request: [&[u8]; 2] = [b"POST manager", &body];
-    let made = join_tokens::make(&api, &caller, &headers, &request, &wanted).await?;
+    let fingerprint: [&[u8]; 2] = [b"POST manager", &body];
+    let issued = join_tokens::issue(&api, &caller, &headers, &fingerprint, &spec).await?;
     let managers: Vec<String> = api
         .group
         .status()
@@ -79,16 +80,14 @@ pub async fn add(
         .into_iter()
         .map(|member| member.node.node_address)
         .collect();
-    let answer = api::ManagerInvitation {
-        id: made.token.id.to_string(),
-        token: made
-            .token
-            .text(wanted.role, &wanted.fleet, managers.clone()),
+    let response = api::ManagerInvitation {
+        id: issued.token.id.to_string(),
+        token: issued.token.text(spec.role, &spec.fleet, managers.clone()),
         join: managers,
-        expires_at: made.expires_at,
+        expires_at: issued.expires_at,
     };
-    let answer = (StatusCode::CREATED, Json(answer)).into_response();
-    Ok(made.written.label(answer))
+    let response = (StatusCode::CREATED, Json(response)).into_response();
+    Ok(issued.written.with_headers(response))
 }
 
 /// Take a manager out of the group; 409 `quorum-at-risk` where the rest could not write any more
@@ -101,20 +100,21 @@ pub async fn add(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(manager): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let asked = Asked::new(&api, caller, headers, ["DELETE manager", &manager])?;
-    if let Some(first) = asked.first(&api).await {
-        return Ok(first?.no_content());
+) -> Result<Response, ApiError> {
+    let change_request =
+        MembershipRequest::new(&api, caller, headers, ["DELETE manager", &manager])?;
+    if let Some(replayed) = change_request.previous_result(&api).await {
+        return Ok(replayed?.no_content());
     }
-    let member = match find(&api, &manager, asked.until).await {
-        Ok(member) => Member::from(member),
-        Err(missing) => untold(&api, &manager).ok_or(missing)?,
+    let member = match find_member(&api, &manager, change_request.deadline).await {
+        Ok(member) => TargetManager::from(member),
+        Err(missing) => find_unrecorded_removal(&api, &manager).ok_or(missing)?,
     };
-    let written = record(&api, asked, member, ManagerChange::Removed).await?;
+    let written = apply_and_record(&api, change_request, member, ManagerChange::Removed).await?;
     Ok(no_content(written))
 }
 
@@ -128,20 +128,21 @@ pub async fn remove(
     security(("bearer" = ["admin"])),
 )]
 pub async fn promote(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(manager): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let asked = Asked::new(&api, caller, headers, ["POST promote", &manager])?;
-    if let Some(first) = asked.first(&api).await {
-        return Ok(first?.no_content());
+) -> Result<Response, ApiError> {
+    let change_request = MembershipRequest::new(&api, caller, headers, ["POST promote", &manager])?;
+    if let Some(replayed) = change_request.previous_result(&api).await {
+        return Ok(replayed?.no_content());
     }
-    let member = find(&api, &manager, asked.until).await?;
+    let member = find_member(&api, &manager, change_request.deadline).await?;
     if member.voter {
         return Ok(no_content(None));
     }
-    let written = record(&api, asked, member.into(), ManagerChange::Promoted).await?;
+    let written =
+        apply_and_record(&api, change_request, member.into(), ManagerChange::Promoted).await?;
     Ok(no_content(written))
 }
 
@@ -159,128 +160,136 @@ pub async fn promote(
     security(("bearer" = ["admin"])),
 )]
 pub async fn transfer(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let Transfer { to } = match body.is_empty() {
         true => Transfer::default(),
-        false => parse(&body, "{\"to\"?: name or id of a manager}")?,
+        false => parse_json(&body, "{\"to\"?: name or id of a manager}")?,
     };
-    let named = to.as_deref().unwrap_or_default();
-    let asked = Asked::new(&api, caller, headers, ["POST leadership", named])?;
-    if let Some(first) = asked.first(&api).await {
-        let first = first?;
-        let led = led_at(&api, first.index)?;
-        return Ok(first.label(Json(led).into_response()));
+    let target = to.as_deref().unwrap_or_default();
+    let change_request =
+        MembershipRequest::new(&api, caller, headers, ["POST leadership", target])?;
+    if let Some(replayed) = change_request.previous_result(&api).await {
+        let replayed = replayed?;
+        let response = transfer_result_at(&api, replayed.index)?;
+        return Ok(replayed.with_headers(Json(response).into_response()));
     }
-    let (member, leads) = next_leader(&api, &asked, to.as_deref()).await?;
-    let answer = api::LeadershipTransfer {
+    let (member, is_leader) = next_leader(&api, &change_request, to.as_deref()).await?;
+    let response = api::LeadershipTransfer {
         leader_id: member.id.to_string(),
         leader_name: member.name.clone(),
     };
-    let written = match leads {
+    let written = match is_leader {
         true => None,
-        false => record(&api, asked, member, ManagerChange::MadeLeader).await?,
+        false => apply_and_record(&api, change_request, member, ManagerChange::MadeLeader).await?,
     };
-    let answer = Json(answer).into_response();
+    let response = Json(response).into_response();
     Ok(match written {
-        Some(written) => written.label(answer),
-        None => answer,
+        Some(written) => written.with_headers(response),
+        None => response,
     })
 }
 
 /// Who is to lead, and whether that holds already without anybody having asked for it with this key.
 async fn next_leader(
-    api: &Api,
-    asked: &Asked,
+    api: &ApiContext,
+    change_request: &MembershipRequest,
     to: Option<&str>,
-) -> Result<(Member, bool), Failure> {
-    let key = write::key(&asked.caller, &asked.headers)?;
-    let until = asked.until;
+) -> Result<(TargetManager, bool), ApiError> {
+    let key = write::idempotency_key(&change_request.caller, &change_request.headers)?;
+    let deadline = change_request.deadline;
     if let Some(key) = &key
-        && let Some(begun) = succession::begun(api, key, until).await?
+        && let Some(intent) = transfer_intent::find(api, key, deadline).await?
     {
-        let member = Member {
-            done: begun.led,
-            ..begun.to.into()
+        let member = TargetManager {
+            is_already_changed: intent.has_led,
+            ..intent.to.into()
         };
         return Ok((member, false));
     }
     let leader = api.group.leadership().borrow().leader;
     let member = match to {
-        Some(to) => find(api, to, until).await?,
-        None => successor(group::observed(api).await.members, leader)?,
+        Some(to) => find_member(api, to, deadline).await?,
+        None => choose_successor(group::observed_status(api).await.members, leader)?,
     };
-    let leads = Some(member.id) == leader;
-    if let Some(key) = key.filter(|_| !leads) {
-        succession::begin(api, &key, member.id, until).await?;
+    let is_leader = Some(member.id) == leader;
+    if let Some(key) = key.filter(|_| !is_leader) {
+        transfer_intent::record(api, &key, member.id, deadline).await?;
     }
-    Ok((member.into(), leads))
+    Ok((member.into(), is_leader))
 }
 
 /// A member, as the entry names it that tells of its change.
-struct Member {
+struct TargetManager {
     id: Uuid,
     name: String,
     /// An attempt before this one has made the change, and was interrupted.
-    done: bool,
+    is_already_changed: bool,
 }
 
-impl From<MemberStatus> for Member {
+impl From<MemberStatus> for TargetManager {
     fn from(member: MemberStatus) -> Self {
         Self {
             id: member.id,
             name: member.node.name,
-            done: false,
+            is_already_changed: false,
         }
     }
 }
 
 /// Who asks for a change, and what makes the request what it is.
-struct Asked {
-    caller: Caller,
+struct MembershipRequest {
+    caller: ApiCaller,
     headers: HeaderMap,
-    request: [String; 2],
+    fingerprint: [String; 2],
     /// When the caller wants its answer.
-    until: Instant,
+    deadline: Instant,
 }
 
-impl Asked {
+impl MembershipRequest {
     /// Refuses a token that is bound to fleets: it does not change the group. And headers with which the change could not be
     /// written down after it was made.
     fn new(
-        api: &Api,
-        caller: Caller,
+        api: &ApiContext,
+        caller: ApiCaller,
         headers: HeaderMap,
-        request: [&str; 2],
-    ) -> Result<Self, Failure> {
+        fingerprint: [&str; 2],
+    ) -> Result<Self, ApiError> {
         // Any command that belongs to no fleet will do.
         api.group
-            .inspect(|state| caller.may(state, &Command::Tick))?;
-        write::key(&caller, &headers)?;
+            .inspect(|state| caller.authorize_command(state, &Command::Tick))?;
+        write::idempotency_key(&caller, &headers)?;
         Ok(Self {
-            until: deadline(&headers)?,
+            deadline: request_deadline(&headers)?,
             caller,
             headers,
-            request: request.map(Into::into),
+            fingerprint: fingerprint.map(Into::into),
         })
     }
 
-    fn request(&self) -> [&[u8]; 2] {
-        [self.request[0].as_bytes(), self.request[1].as_bytes()]
+    fn fingerprint(&self) -> [&[u8]; 2] {
+        [
+            self.fingerprint[0].as_bytes(),
+            self.fingerprint[1].as_bytes(),
+        ]
     }
 
     /// What came of it when its key was used before: by now the manager may be gone, or lead already.
-    async fn first(&self, api: &Api) -> Option<Result<Written, Failure>> {
-        let first = write::first(api, &self.caller, &self.headers, &self.request()).await?;
-        Some(first.map_err(Failure::from))
+    async fn previous_result(&self, api: &ApiContext) -> Option<Result<CommittedWrite, ApiError>> {
+        let result =
+            write::previous_result(api, &self.caller, &self.headers, &self.fingerprint()).await?;
+        Some(result.map_err(ApiError::from))
     }
 }
 
 /// `members` as the leader sees them: nobody else knows who answers.
-fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberStatus, Failure> {
+fn choose_successor(
+    members: Vec<MemberStatus>,
+    leader: Option<Uuid>,
+) -> Result<MemberStatus, ApiError> {
     if members.iter().all(|it| it.reachable.is_none()) {
         return Err(MembershipError::NoLeader.into());
     }
@@ -289,7 +298,7 @@ fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberS
         .filter(|it| it.voter && Some(it.id) != leader && it.reachable == Some(true))
         .max_by_key(|it| it.matched)
         .ok_or_else(|| {
-            Failure::new(
+            ApiError::new(
                 StatusCode::CONFLICT,
                 "no-successor",
                 "no other voter is reachable to take the lead: add a manager, or bring one back",
@@ -299,38 +308,51 @@ fn successor(members: Vec<MemberStatus>, leader: Option<Uuid>) -> Result<MemberS
 
 /// Changes the group, then writes the entry that tells of it and keeps the answer for the caller's key. Not in the caller's
 /// task: one that hangs up must not come between the two. `None` where the second was not written; the first is done.
-async fn record(
-    api: &Arc<Api>,
-    asked: Asked,
-    member: Member,
+async fn apply_and_record(
+    api: &Arc<ApiContext>,
+    change_request: MembershipRequest,
+    member: TargetManager,
     change: ManagerChange,
-) -> Result<Option<Written>, Failure> {
+) -> Result<Option<CommittedWrite>, ApiError> {
     let api = api.clone();
-    let until = asked.until;
-    let done = tokio::spawn(async move {
-        if !member.done {
-            carry_out(&api, member.id, change, until).await?;
+    let deadline = change_request.deadline;
+    let task = tokio::spawn(async move {
+        if !member.is_already_changed {
+            apply_change(&api, member.id, change, deadline).await?;
         }
-        let command = changed(member.id, member.name, change, asked.caller.name.clone());
-        let (caller, headers) = (&asked.caller, &asked.headers);
-        let told = write::propose(&api, caller, headers, &asked.request(), command).await;
-        Ok::<_, Failure>(
-            told.inspect_err(|failure| {
-                tracing::warn!(
-                    "cannot record the membership change as an event: {}",
-                    failure.0.detail
-                );
-            })
-            .ok(),
+        let command = change_command(
+            member.id,
+            member.name,
+            change,
+            change_request.caller.name.clone(),
+        );
+        let (caller, headers) = (&change_request.caller, &change_request.headers);
+        let recorded = write::propose(
+            &api,
+            caller,
+            headers,
+            &change_request.fingerprint(),
+            command,
+        )
+        .await;
+        Ok::<_, ApiError>(
+            recorded
+                .inspect_err(|api_error| {
+                    tracing::warn!(
+                        "cannot record the membership change as an event: {}",
+                        api_error.0.detail
+                    );
+                })
+                .ok(),
         )
     });
     // The entry is written also when the caller no longer waits for it.
-    let Ok(done) = tokio::time::timeout_at(until.into(), done).await else {
+    let Ok(task) = tokio::time::timeout_at(deadline.into(), task).await else {
         let reason = "the request timed out".into();
         return Err(MembershipError::Indeterminate(reason).into());
     };
-    done.map_err(|error| {
-        Failure::new(
+    task.map_err(|error| {
+        ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
             error.to_string(),
@@ -338,16 +360,16 @@ async fn record(
     })?
 }
 
-async fn carry_out(
-    api: &Arc<Api>,
+async fn apply_change(
+    api: &Arc<ApiContext>,
     id: Uuid,
     change: ManagerChange,
-    until: Instant,
+    deadline: Instant,
 ) -> Result<(), MembershipError> {
     match change {
-        ManagerChange::Promoted => api.group.promote(id, until).await,
-        ManagerChange::MadeLeader => api.group.transfer_leadership(id, until).await,
-        ManagerChange::Removed => match api.group.remove(id, until).await {
+        ManagerChange::Promoted => api.group.promote(id, deadline).await,
+        ManagerChange::MadeLeader => api.group.transfer_leadership(id, deadline).await,
+        ManagerChange::Removed => match api.group.remove(id, deadline).await {
             // By an attempt before this one.
             Err(MembershipError::NoSuchManager(_)) => Ok(()),
             removed => removed,
@@ -358,34 +380,34 @@ async fn carry_out(
 }
 
 /// A manager that is out of the group while nothing tells of it: whoever removed it was interrupted.
-fn untold(api: &Api, text: &str) -> Option<Member> {
+fn find_unrecorded_removal(api: &ApiContext, id_or_name: &str) -> Option<TargetManager> {
     api.group.inspect(|state| {
         let record = state.managers().find(|it| {
-            let is_meant = it.id.to_string() == text || it.name == text;
-            is_meant && state.is_removed_manager(it.id)
+            let is_match = it.id.to_string() == id_or_name || it.name == id_or_name;
+            is_match && state.is_removed_manager(it.id)
         })?;
-        Some(Member {
+        Some(TargetManager {
             id: record.id,
             name: record.name.clone(),
-            done: true,
+            is_already_changed: true,
         })
     })
 }
 
 /// Who was given the lead by the entry at `index`.
-fn led_at(api: &Api, index: u64) -> Result<api::LeadershipTransfer, Failure> {
+fn transfer_result_at(api: &ApiContext, index: u64) -> Result<api::LeadershipTransfer, ApiError> {
     let found = api.group.inspect(|state| {
-        let led = state
+        let event = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index)
             .find(|it| it.kind == EventKind::LeadershipTransferred)?;
         Some(api::LeadershipTransfer {
-            leader_id: led.subject_id?.to_string(),
-            leader_name: led.subject_name.clone()?,
+            leader_id: event.subject_id?.to_string(),
+            leader_name: event.subject_name.clone()?,
         })
     });
     found.ok_or_else(|| {
-        Failure::new(
+        ApiError::new(
             StatusCode::GONE,
             "events-gone",
             format!("this was done at index {index}; the new leader's name is no longer kept"),
@@ -393,7 +415,7 @@ fn led_at(api: &Api, index: u64) -> Result<api::LeadershipTransfer, Failure> {
     })
 }
 
-fn no_content(written: Option<Written>) -> Response {
+fn no_content(written: Option<CommittedWrite>) -> Response {
     match written {
         Some(written) => written.no_content(),
         None => StatusCode::NO_CONTENT.into_response(),
@@ -401,33 +423,37 @@ fn no_content(written: Option<Written>) -> Response {
 }
 
 /// By id, or by a name that only one manager has. One that this manager does not know may have been added a moment ago.
-async fn find(api: &Api, text: &str, until: Instant) -> Result<MemberStatus, Failure> {
-    match find_here(api, text) {
+async fn find_member(
+    api: &ApiContext,
+    id_or_name: &str,
+    deadline: Instant,
+) -> Result<MemberStatus, ApiError> {
+    match find_member_locally(api, id_or_name) {
         Err(missing) if missing.0.status == StatusCode::NOT_FOUND => {
-            read::linearizable(api, until).await?;
-            find_here(api, text)
+            read::linearizable(api, deadline).await?;
+            find_member_locally(api, id_or_name)
         }
         found => found,
     }
 }
 
-fn find_here(api: &Api, text: &str) -> Result<MemberStatus, Failure> {
+fn find_member_locally(api: &ApiContext, id_or_name: &str) -> Result<MemberStatus, ApiError> {
     let members = api.group.status().members;
     let matches: Vec<_> = members
         .into_iter()
-        .filter(|it| it.id.to_string() == text || it.node.name == text)
+        .filter(|it| it.id.to_string() == id_or_name || it.node.name == id_or_name)
         .collect();
     match <[MemberStatus; 1]>::try_from(matches) {
         Ok([one]) => Ok(one),
-        Err(several) if several.is_empty() => Err(Failure::new(
+        Err(several) if several.is_empty() => Err(ApiError::new(
             StatusCode::NOT_FOUND,
             "no-such-manager",
             format!(
-                "there is no manager {text}: `krakend-cluster-manager managers list` names them"
+                "there is no manager {id_or_name}: `krakend-cluster-manager managers list` names them"
             ),
         )),
         Err(several) => {
-            let told = several.iter().map(|it| {
+            let candidates = several.iter().map(|it| {
                 let state = match it.reachable {
                     Some(true) => "reachable",
                     Some(false) => "not reachable",
@@ -435,17 +461,19 @@ fn find_here(api: &Api, text: &str) -> Result<MemberStatus, Failure> {
                 };
                 format!("{} ({state}, {})", it.id, it.node.raft_address)
             });
-            let told = told.collect::<Vec<_>>().join(", ");
-            Err(Failure::new(
+            let candidates = candidates.collect::<Vec<_>>().join(", ");
+            Err(ApiError::new(
                 StatusCode::CONFLICT,
                 "ambiguous-name",
-                format!("several managers are called {text}; name one by its id: {told}"),
+                format!(
+                    "several managers are called {id_or_name}; name one by its id: {candidates}"
+                ),
             ))
         }
     }
 }
 
-impl From<MembershipError> for Failure {
+impl From<MembershipError> for ApiError {
     fn from(error: MembershipError) -> Self {
         let (status, kind) = match &error {
             MembershipError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
@@ -462,9 +490,9 @@ impl From<MembershipError> for Failure {
             }
             MembershipError::Indeterminate(_) => (StatusCode::GATEWAY_TIMEOUT, "indeterminate"),
         };
-        let mut failure = Self::new(status, kind, error.to_string());
-        failure.0.indeterminate = matches!(error, MembershipError::Indeterminate(_));
-        failure
+        let mut api_error = Self::new(status, kind, error.to_string());
+        api_error.0.indeterminate = matches!(error, MembershipError::Indeterminate(_));
+        api_error
     }
 }
 

@@ -14,10 +14,10 @@ use prometheus_client::{
 };
 
 use super::{
-    Api,
-    access::{Caller, Origin},
+    ApiContext,
+    access::{ApiCaller, RequestOrigin},
     fleet_metrics,
-    problem::Failure,
+    problem::ApiError,
     raft_metrics,
 };
 use crate::clock;
@@ -32,29 +32,29 @@ use crate::clock;
     security(("bearer" = ["viewer"])),
 )]
 pub async fn metrics(
-    State(api): State<Arc<Api>>,
-    origin: Origin,
+    State(api): State<Arc<ApiContext>>,
+    origin: RequestOrigin,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     if !api.settings.metrics_open {
-        Caller::of(&api, &headers, &Method::GET, origin).await?;
+        ApiCaller::authenticate(&api, &headers, &Method::GET, origin).await?;
     }
     let mut text = String::new();
     // Writing into a string cannot fail.
     let _ = encode(&mut text, &registry(&api));
     fleet_metrics::append(&mut text, &api.group.stale().state);
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    Ok(([(header::CONTENT_TYPE, content_type)], text).into_response())
 }
 
 /// What only grows: name, help and value.
-type Counts = Vec<(&'static str, &'static str, u64)>;
+type CounterSamples = Vec<(&'static str, &'static str, u64)>;
 
 /// Requests by what became of them, what waits, and the clocks.
-fn requests(
-    api: &Api,
+fn collect_request_metrics(
+    api: &ApiContext,
     view: &StateView,
-    counts: &mut Counts,
+    counts: &mut CounterSamples,
     gauge: &mut impl FnMut(&str, &str, u64),
 ) {
     let shared = &api.shared;
@@ -118,28 +118,29 @@ fn requests(
     gauge(
         "writes_waiting",
         "Writes that wait now",
-        shared.writes.taken() as u64,
+        shared.writes.in_use() as u64,
     );
     gauge(
         "reads_waiting",
         "Blocking reads that wait now",
-        shared.waiting.taken() as u64,
+        shared.blocking_reads.in_use() as u64,
     );
     gauge(
         "event_streams",
         "Event streams open now",
-        shared.streams.taken() as u64,
+        shared.streams.in_use() as u64,
     );
     gauge(
         "staleness_ms",
         "Age of the state that this manager would answer from",
         view.staleness_ms,
     );
-    let (own_s, first_node_s, secrets) = super::secret::figures(api, &view.state);
+    let (manager_left_s, first_node_s, secrets) =
+        super::secret::certificate_metrics(api, &view.state);
     gauge(
         "certificate_left_s",
         "Seconds until this manager's certificate ends",
-        own_s,
+        manager_left_s,
     );
     if let Some(left_s) = first_node_s {
         gauge(
@@ -167,7 +168,7 @@ fn requests(
 }
 
 /// Other managers' clocks minus this one's, in milliseconds, right within half the round trip.
-fn clock_offsets(api: &Api) -> Family<Vec<(String, String)>, Gauge> {
+fn clock_offsets(api: &ApiContext) -> Family<Vec<(String, String)>, Gauge> {
     let offsets = Family::<Vec<(String, String)>, Gauge>::default();
     for reading in api.group.clocks().readings {
         offsets
@@ -177,7 +178,7 @@ fn clock_offsets(api: &Api) -> Family<Vec<(String, String)>, Gauge> {
     offsets
 }
 
-fn registry(api: &Api) -> Registry {
+fn registry(api: &ApiContext) -> Registry {
     let mut registry = Registry::with_prefix("krakend_cluster");
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge: Gauge = Gauge::default();
@@ -208,7 +209,7 @@ fn registry(api: &Api) -> Registry {
         "Newest generation",
         view.state.meta().generation,
     );
-    let now = clock::decide_ms(&view.state);
+    let now = clock::group_time_ms(&view.state);
     let license = view.state.license_status(now);
     gauge(
         "license_max_nodes",
@@ -249,7 +250,7 @@ fn registry(api: &Api) -> Registry {
     gauge(
         "nodes_waiting_for_seat",
         "Nodes that this leader refused a seat lately",
-        api.nodes.sessions.waiting().len() as u64,
+        api.nodes.sessions.waiter_names().len() as u64,
     );
     gauge(
         "nodes_gossip_blocked",
@@ -270,8 +271,8 @@ fn registry(api: &Api) -> Registry {
         "1 while scheduled backups fail",
         u64::from(backup.failing.is_some()),
     );
-    let mut counts = Counts::new();
-    requests(api, &view, &mut counts, &mut gauge);
+    let mut counts = CounterSamples::new();
+    collect_request_metrics(api, &view, &mut counts, &mut gauge);
     let counters = api.gossip.counters();
     counts.push((
         "gossip_packets_refused",

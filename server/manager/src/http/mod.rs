@@ -4,6 +4,7 @@ mod access;
 mod alarms;
 mod assets;
 mod audit;
+mod body_limit;
 mod bundles;
 mod clock;
 mod compression;
@@ -14,6 +15,7 @@ mod deadline;
 mod difference;
 mod discovery;
 mod document;
+mod duplicate_ids;
 mod ejected_hosts;
 mod endpoints;
 mod event_filter;
@@ -29,17 +31,16 @@ mod health;
 mod https;
 mod join_tokens;
 mod keyring;
-mod known;
-mod large;
-mod last_minutes;
 mod licensing;
+mod listener;
+mod live_statistics;
 mod managers;
 mod measurements;
 mod metrics;
 mod nodes;
 mod openapi;
 mod operations;
-mod present;
+mod peer_status;
 mod problem;
 mod problem_types;
 mod raft_metrics;
@@ -49,18 +50,17 @@ mod rollout;
 mod secret;
 mod shared;
 mod signed_out;
-mod size;
 mod snapshot;
 mod staged;
-mod stall;
 mod statistics;
-mod succession;
 #[cfg(test)]
 pub(crate) mod tests;
-mod threads;
 mod ticket;
+mod to_api;
 mod tokens;
-mod twins;
+mod transfer_intent;
+mod upload;
+mod workers;
 mod write;
 
 use std::{
@@ -85,62 +85,63 @@ use tokio_util::sync::CancellationToken;
 use tower_http::timeout::RequestBodyTimeoutLayer;
 
 use crate::{
-    licensing::Licensing, measure::Measure, nodes::NodePort, settings::Settings, trust::Trust,
-    watch::Watch,
+    group_metrics::MetricsCollector, licensing::LicenseService, nodes::NodeServiceContext,
+    settings::ManagerConfig, trust::TrustStore, watch::TopicWatch,
 };
 
 use staged::policy;
 
 pub use endpoints::impact;
 pub use group::all_alarms;
-pub use known::answer as answer_known;
-pub use last_minutes::answer as answer_last_minutes;
-pub use present::license_of;
-pub use shared::Shared;
-pub use stall::bind;
+pub use listener::bind;
+pub use live_statistics::handle_request as handle_live_statistics_request;
+pub use peer_status::handle_request as handle_peer_status_request;
+pub use shared::SharedHttpState;
+pub use to_api::license_from_claims;
 
 /// Largest request body, in bytes.
 pub const MAX_BODY_BYTES: usize = 2 << 20;
 
 /// What the handlers work with.
-pub struct Api {
-    pub settings: Arc<Settings>,
+pub struct ApiContext {
+    pub settings: Arc<ManagerConfig>,
     pub group: GroupHandle,
     pub gossip: GossipHandle,
-    pub trust: Arc<Trust>,
-    pub nodes: Arc<NodePort>,
-    pub licensing: Arc<Licensing>,
-    pub measure: Arc<Measure>,
-    pub watch: Arc<Watch>,
+    pub trust: Arc<TrustStore>,
+    pub nodes: Arc<NodeServiceContext>,
+    pub licensing: Arc<LicenseService>,
+    pub metrics: Arc<MetricsCollector>,
+    pub watch: Arc<TopicWatch>,
     /// The manager is not ready before this is set.
     pub has_admin_token: Arc<AtomicBool>,
-    pub shared: Shared,
+    pub shared: SharedHttpState,
     pub stop: CancellationToken,
 }
 
 /// Serves until the manager stops.
-pub async fn serve(api: Arc<Api>, listener: TcpListener) -> anyhow::Result<()> {
+pub async fn serve(api: Arc<ApiContext>, listener: TcpListener) -> anyhow::Result<()> {
     let stop = api.stop.clone();
-    let certificates = match api.settings.https.is_on() {
+    let certificates = match api.settings.https.is_enabled() {
         false => None,
-        true => Some(https::certificates(&api)?),
+        true => Some(https::load_tls_config(&api)?),
     };
     let service = router(api.clone());
-    let guests = ConnectionLimiter::from_open_file_limit();
-    threads::run(listener, stop.clone(), move |dealt| {
+    let limiter = ConnectionLimiter::from_open_file_limit();
+    workers::run(listener, stop.clone(), move |incoming| {
         let (api, service, certificates) = (api.clone(), service.clone(), certificates.clone());
-        let guests = guests.clone();
+        let limiter = limiter.clone();
         async move {
             let dropped = api.shared.counters.readers_dropped.clone();
-            let address = dealt.address();
+            let address = incoming.address();
             let listener = match certificates {
-                None => stall::Guarded::plain(dealt, guests, dropped),
+                None => listener::HttpListener::plain(incoming, limiter, dropped),
                 Some(certificates) => {
-                    let ready = https::start(&api, (dealt, guests), certificates);
-                    stall::Guarded::tls(ready, address, dropped)
+                    let connections =
+                        https::spawn_acceptor(&api, (incoming, limiter), certificates);
+                    listener::HttpListener::tls(connections, address, dropped)
                 }
             };
-            let service = service.into_make_service_with_connect_info::<stall::Peer>();
+            let service = service.into_make_service_with_connect_info::<listener::PeerInfo>();
             axum::serve(listener, service)
                 .with_graceful_shutdown(api.stop.clone().cancelled_owned())
                 .await
@@ -152,37 +153,37 @@ pub async fn serve(api: Arc<Api>, listener: TcpListener) -> anyhow::Result<()> {
 }
 
 /// A path with what is answered there.
-type Route = (&'static str, MethodRouter<Arc<Api>>);
+type ApiRoute = (&'static str, MethodRouter<Arc<ApiContext>>);
 
-fn router(api: Arc<Api>) -> Router {
-    let of = |routes: Vec<Route>| {
+fn router(api: Arc<ApiContext>) -> Router {
+    let router_from = |routes: Vec<ApiRoute>| {
         let routes = routes.into_iter();
         routes.fold(Router::new(), |all, (path, methods)| {
             all.route(path, methods)
         })
     };
-    size::at_most(of(routes()), MAX_BODY_BYTES)
-        .merge(size::at_most(
-            of(with_documents()),
+    body_limit::with_max_body_size(router_from(routes()), MAX_BODY_BYTES)
+        .merge(body_limit::with_max_body_size(
+            router_from(document_routes()),
             configuration::MAX_BODY_BYTES,
         ))
         .fallback(assets::serve)
         .method_not_allowed_fallback(problem::method_not_allowed)
-        .layer(middleware::from_fn(conditional::spare))
+        .layer(middleware::from_fn(conditional::handle_if_none_match))
         .layer(middleware::from_fn(security_headers))
         .layer(middleware::from_fn(compression::compress))
-        .layer(RequestBodyTimeoutLayer::new(stall::LIMIT))
-        .layer(middleware::from_fn(stall::attend))
+        .layer(RequestBodyTimeoutLayer::new(listener::STALL_TIMEOUT))
+        .layer(middleware::from_fn(listener::track_active_request))
         .with_state(api)
 }
 
 /// What takes a whole configuration.
-fn with_documents() -> Vec<Route> {
+fn document_routes() -> Vec<ApiRoute> {
     vec![
         (
             "/v1/fleets/{fleet}/versions",
             post(configuration::publish)
-                .layer(middleware::from_fn(deadline::for_all_steps))
+                .layer(middleware::from_fn(deadline::share_across_steps))
                 .get(configuration::list),
         ),
         (
@@ -193,14 +194,14 @@ fn with_documents() -> Vec<Route> {
         (
             "/v1/fleets/{fleet}/files/{sha256}",
             axum::routing::put(bundles::store)
-                .layer(middleware::from_fn(deadline::for_all_steps))
+                .layer(middleware::from_fn(deadline::share_across_steps))
                 .get(bundles::export),
         ),
         ("/v1/fleets/{fleet}/render", post(bundles::render)),
     ]
 }
 
-fn routes() -> Vec<Route> {
+fn routes() -> Vec<ApiRoute> {
     vec![
         ("/livez", get(group::livez)),
         ("/readyz", get(group::readyz)),
@@ -247,7 +248,7 @@ fn routes() -> Vec<Route> {
         ),
         (
             "/v1/fleets/{fleet}/rollback",
-            post(difference::rollback).layer(middleware::from_fn(deadline::for_all_steps)),
+            post(difference::rollback).layer(middleware::from_fn(deadline::share_across_steps)),
         ),
         ("/v1/fleets/{fleet}/rollout", get(rollout::show)),
         (
@@ -308,13 +309,13 @@ fn routes() -> Vec<Route> {
 }
 
 /// What pages may load and ask; the dashboard's own page adds the other managers.
-const SECURITY_POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
+const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; img-src 'self' data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
 
 async fn security_headers(request: Request, next: Next) -> Response {
-    let api = request.uri().path().starts_with("/v1");
+    let is_api = request.uri().path().starts_with("/v1");
     let mut response = next.run(request).await;
-    if api {
-        response = problem::worded(response).await;
+    if is_api {
+        response = problem::normalize_error_response(response).await;
     }
     let headers = response.headers_mut();
     let mut set = |name: HeaderName, value| {
@@ -322,10 +323,10 @@ async fn security_headers(request: Request, next: Next) -> Response {
             .entry(name)
             .or_insert(HeaderValue::from_static(value));
     };
-    set(header::CONTENT_SECURITY_POLICY, SECURITY_POLICY);
+    set(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
     set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
     set(header::REFERRER_POLICY, "no-referrer");
-    if api {
+    if is_api {
         set(header::CACHE_CONTROL, "no-store");
     }
     response

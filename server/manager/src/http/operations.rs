@@ -19,17 +19,17 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::{Admin, Caller, Operator},
-    nodes::parse_id,
+    ApiContext,
+    access::{ApiCaller, RequireAdmin, RequireOperator},
+    nodes::parse_node_id,
     openapi::common,
-    problem::Failure,
+    problem::ApiError,
     read, write,
 };
-use crate::{clock, nodes::ask_node, relay::AskNodeError};
+use crate::{clock, nodes::call_node, relay::NodeRequestError};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(8);
-const MAX_LINES: u32 = 2_000;
+const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+const MAX_LOG_LINES: u32 = 2_000;
 
 /// Query of a log.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -45,30 +45,30 @@ pub struct LogQuery {
 
 impl LogQuery {
     fn lines(&self) -> u32 {
-        self.lines.unwrap_or(200).min(MAX_LINES)
+        self.lines.unwrap_or(200).min(MAX_LOG_LINES)
     }
 
-    fn after(&self) -> Result<Option<LogCursor>, Failure> {
+    fn after(&self) -> Result<Option<LogCursor>, ApiError> {
         let after = self.after.as_deref().map(str::parse).transpose();
         after.map_err(|error: krakend_log::ParseCursorError| {
-            Failure::bad_request("bad-cursor", format!("after is {error}"))
+            ApiError::bad_request("bad-cursor", format!("after is {error}"))
         })
     }
 }
 
-impl From<AskNodeError> for Failure {
-    fn from(error: AskNodeError) -> Self {
+impl From<NodeRequestError> for ApiError {
+    fn from(error: NodeRequestError) -> Self {
         let (status, kind) = match &error {
-            AskNodeError::NoSession => (StatusCode::CONFLICT, "node-silent"),
-            AskNodeError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "node-busy"),
-            AskNodeError::Leader(_) => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
-            AskNodeError::Ended | AskNodeError::Late(_) => {
+            NodeRequestError::NoSession => (StatusCode::CONFLICT, "node-silent"),
+            NodeRequestError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "node-busy"),
+            NodeRequestError::Leader(_) => (StatusCode::SERVICE_UNAVAILABLE, "no-leader"),
+            NodeRequestError::SessionEnded | NodeRequestError::TimedOut(_) => {
                 (StatusCode::GATEWAY_TIMEOUT, "indeterminate")
             }
         };
-        let mut failure = Self::new(status, kind, error.to_string());
-        failure.0.indeterminate = status == StatusCode::GATEWAY_TIMEOUT;
-        failure
+        let mut api_error = Self::new(status, kind, error.to_string());
+        api_error.0.indeterminate = status == StatusCode::GATEWAY_TIMEOUT;
+        api_error
     }
 }
 
@@ -84,11 +84,11 @@ impl From<AskNodeError> for Failure {
     security(("bearer" = ["operator"])),
 )]
 pub async fn drain(
-    state: State<Arc<Api>>,
-    caller: Operator,
+    state: State<Arc<ApiContext>>,
+    caller: RequireOperator,
     path: Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     set_draining(state, caller, path, headers, true).await
 }
 
@@ -102,29 +102,29 @@ pub async fn drain(
     security(("bearer" = ["operator"])),
 )]
 pub async fn undrain(
-    state: State<Arc<Api>>,
-    caller: Operator,
+    state: State<Arc<ApiContext>>,
+    caller: RequireOperator,
     path: Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     set_draining(state, caller, path, headers, false).await
 }
 
 async fn set_draining(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(id): Path<String>,
     headers: HeaderMap,
     draining: bool,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::DrainNode {
-        node_id: parse_id(&id)?,
+        node_id: parse_node_id(&id)?,
         draining,
         by: caller.name.clone(),
     };
-    let what: &[u8] = if draining { b"drain" } else { b"undrain" };
-    let request: [&[u8]; 3] = [b"POST node", id.as_bytes(), what];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let action: &[u8] = if draining { b"drain" } else { b"undrain" };
+    let fingerprint: [&[u8]; 3] = [b"POST node", id.as_bytes(), action];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
@@ -144,22 +144,22 @@ async fn set_draining(
     security(("bearer" = ["operator"])),
 )]
 pub async fn log(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
     Query(query): Query<LogQuery>,
-) -> Result<Json<api::NodeLog>, Failure> {
-    let node_id = known(&api, &id).await?;
+) -> Result<Json<api::NodeLog>, ApiError> {
+    let node_id = require_node(&api, &id).await?;
     let after = query.after()?;
-    let question = Question::ReadLog(ReadLog {
+    let request = Question::ReadLog(ReadLog {
         lines: query.lines(),
         after: after.map_or_else(String::new, |it| it.to_string()),
     });
-    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
-    if !answer.problem.is_empty() {
-        return Err(refused(&answer.problem));
+    let response = call_node(&api.nodes, node_id, request, NODE_REQUEST_TIMEOUT).await?;
+    if !response.problem.is_empty() {
+        return Err(node_rejection_error(&response.problem));
     }
-    let lines = answer.lines.into_iter().map(|line| api::NodeLogLine {
+    let lines = response.lines.into_iter().map(|line| api::NodeLogLine {
         time: clock::rfc3339(line.time_ms),
         level: line.level,
         source: line.source,
@@ -168,8 +168,8 @@ pub async fn log(
     Ok(Json(api::NodeLog {
         node_id: node_id.0.to_string(),
         lines: lines.collect(),
-        last: (!answer.log_place.is_empty()).then_some(answer.log_place),
-        missed: answer.missed_lines,
+        last: (!response.log_place.is_empty()).then_some(response.log_place),
+        missed: response.missed_lines,
     }))
 }
 
@@ -183,27 +183,29 @@ pub async fn log(
     operation_id = "node_document",
     params(common::Node, common::Timeout),
     responses(
-        (status = 200, body = inline(common::Configuration), description = "A KrakenD configuration, version 3 or 4"),
+        (status = 200, body = inline(common::ConfigurationSchema), description = "A KrakenD configuration, version 3 or 4"),
         (status = 409),
     ),
     security(("bearer" = ["operator"])),
 )]
 pub async fn document(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
-) -> Result<Response, Failure> {
-    let node_id = known(&api, &id).await?;
-    let question = Question::ReadDocument(ReadDocument {});
-    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
-    if !answer.problem.is_empty() {
-        return Err(refused(&answer.problem));
+) -> Result<Response, ApiError> {
+    let node_id = require_node(&api, &id).await?;
+    let request = Question::ReadDocument(ReadDocument {});
+    let response = call_node(&api.nodes, node_id, request, NODE_REQUEST_TIMEOUT).await?;
+    if !response.problem.is_empty() {
+        return Err(node_rejection_error(&response.problem));
     }
-    if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&answer.document) {
-        return Err(refused(&format!("the node's file is not JSON: {error}")));
+    if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&response.document) {
+        return Err(node_rejection_error(&format!(
+            "the node's file is not JSON: {error}"
+        )));
     }
     let json = [(CONTENT_TYPE, "application/json")];
-    Ok((json, answer.document).into_response())
+    Ok((json, response.document).into_response())
 }
 
 /// What a node logs
@@ -222,17 +224,17 @@ pub async fn document(
     security(("bearer" = ["operator"])),
 )]
 pub async fn node_log_level(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Path(id): Path<String>,
-) -> Result<Json<api::LogLevel>, Failure> {
-    let node_id = known(&api, &id).await?;
-    let question = Question::ReadLogLevel(ReadLogLevel {});
-    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
-    if !answer.problem.is_empty() {
-        return Err(refused(&answer.problem));
+) -> Result<Json<api::LogLevel>, ApiError> {
+    let node_id = require_node(&api, &id).await?;
+    let request = Question::ReadLogLevel(ReadLogLevel {});
+    let response = call_node(&api.nodes, node_id, request, NODE_REQUEST_TIMEOUT).await?;
+    if !response.problem.is_empty() {
+        return Err(node_rejection_error(&response.problem));
     }
-    let level = Some(answer.level);
+    let level = Some(response.level);
     Ok(Json(api::LogLevel { level }))
 }
 
@@ -252,25 +254,25 @@ pub async fn node_log_level(
     security(("bearer" = ["operator"])),
 )]
 pub async fn set_node_log_level(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(id): Path<String>,
     headers: HeaderMap,
-    Json(wanted): Json<api::LogLevel>,
-) -> Result<Json<api::LogLevel>, Failure> {
-    let node_id = known(&api, &id).await?;
+    Json(params): Json<api::LogLevel>,
+) -> Result<Json<api::LogLevel>, ApiError> {
+    let node_id = require_node(&api, &id).await?;
     let state = api.group.stale().state;
-    caller.may_change_node(&state, node_id)?;
+    caller.authorize_node_change(&state, node_id)?;
     let name = state.node(node_id).map_or(id, |node| node.name.clone());
-    let level = wanted.level.unwrap_or_default();
-    let question = Question::SetLogLevel(SetLogLevel { level });
-    let answer = ask_node(&api.nodes, node_id, question, ANSWER_WITHIN).await?;
-    if !answer.problem.is_empty() {
-        return Err(Failure::bad_request("bad-log-level", answer.problem));
+    let level = params.level.unwrap_or_default();
+    let request = Question::SetLogLevel(SetLogLevel { level });
+    let response = call_node(&api.nodes, node_id, request, NODE_REQUEST_TIMEOUT).await?;
+    if !response.problem.is_empty() {
+        return Err(ApiError::bad_request("bad-log-level", response.problem));
     }
-    let level = answer.level;
+    let level = response.level;
     tracing::info!("{} set the log level of {name} to {level}", caller.name);
-    note_level(&api, &caller, &headers, (name, &level)).await;
+    audit_log_level(&api, &caller, &headers, (name, &level)).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
@@ -284,12 +286,12 @@ pub async fn set_node_log_level(
     security(("bearer" = ["operator"])),
 )]
 pub async fn manager_log(
-    State(api): State<Arc<Api>>,
-    Operator(_): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(_): RequireOperator,
     Query(query): Query<LogQuery>,
-) -> Result<Json<api::ManagerLog>, Failure> {
-    let part = krakend_log::read(query.after()?, query.lines() as usize);
-    let lines = part.lines.into_iter().map(|line| api::NodeLogLine {
+) -> Result<Json<api::ManagerLog>, ApiError> {
+    let page = krakend_log::read(query.after()?, query.lines() as usize);
+    let lines = page.lines.into_iter().map(|line| api::NodeLogLine {
         time: clock::rfc3339(line.time_ms),
         level: line.level.into(),
         source: line.source.into(),
@@ -298,8 +300,8 @@ pub async fn manager_log(
     Ok(Json(api::ManagerLog {
         manager: api.settings.name.clone(),
         lines: lines.collect(),
-        last: Some(part.cursor.to_string()),
-        missed: part.missed,
+        last: Some(page.cursor.to_string()),
+        missed: page.missed,
     }))
 }
 
@@ -311,7 +313,7 @@ pub async fn manager_log(
     responses((status = 200, body = api::LogLevel, description = "The level")),
     security(("bearer" = ["operator"])),
 )]
-pub async fn log_level(Operator(_): Operator) -> Json<api::LogLevel> {
+pub async fn log_level(RequireOperator(_): RequireOperator) -> Json<api::LogLevel> {
     let level = Some(krakend_log::level());
     Json(api::LogLevel { level })
 }
@@ -326,43 +328,51 @@ pub async fn log_level(Operator(_): Operator) -> Json<api::LogLevel> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn set_log_level(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
-    Json(wanted): Json<api::LogLevel>,
-) -> Result<Json<api::LogLevel>, Failure> {
-    caller.may_change_managers()?;
-    let level = krakend_log::set_level(&wanted.level.unwrap_or_default())
-        .map_err(|error| Failure::bad_request("bad-log-level", error.to_string()))?;
+    Json(params): Json<api::LogLevel>,
+) -> Result<Json<api::LogLevel>, ApiError> {
+    caller.authorize_manager_change()?;
+    let level = krakend_log::set_level(&params.level.unwrap_or_default())
+        .map_err(|error| ApiError::bad_request("bad-log-level", error.to_string()))?;
     tracing::info!("{} set the log level to {level}", caller.name);
     let manager = api.settings.name.clone();
-    note_level(&api, &caller, &headers, (manager, &level)).await;
+    audit_log_level(&api, &caller, &headers, (manager, &level)).await;
     Ok(Json(api::LogLevel { level: Some(level) }))
 }
 
 /// It is set already, so a trail that cannot be written now does not fail the request: levels are changed above all
 /// while something is wrong.
-async fn note_level(api: &Api, caller: &Caller, headers: &HeaderMap, (of, level): (String, &str)) {
-    let what = ("set-log-level", of.clone(), Some(level.to_owned()));
-    if let Err(failure) = write::note(api, caller, headers, what).await {
-        let reason = &failure.0.detail;
+async fn audit_log_level(
+    api: &ApiContext,
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+    (subject, level): (String, &str),
+) {
+    let audit_entry = ("set-log-level", subject.clone(), Some(level.to_owned()));
+    if let Err(api_error) = write::audit_action(api, caller, headers, audit_entry).await {
+        let reason = &api_error.0.detail;
         tracing::warn!(
-            "set the log level of {of} to {level}, but cannot record it in the audit trail: {reason}"
+            "set the log level of {subject} to {level}, but cannot record it in the audit trail: {reason}"
         );
     }
 }
 
-fn refused(problem: &str) -> Failure {
-    Failure::new(StatusCode::CONFLICT, "node-refuses", problem)
+fn node_rejection_error(problem: &str) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "node-refuses", problem)
 }
 
 /// A node that the group knows.
-pub(super) async fn known(api: &Api, id: &str) -> Result<NodeId, Failure> {
-    let node_id = parse_id(id)?;
-    let until = Instant::now() + ANSWER_WITHIN;
-    let found = read::find(api, until, |state| state.node(node_id).map(|node| node.id)).await?;
+pub(super) async fn require_node(api: &ApiContext, id: &str) -> Result<NodeId, ApiError> {
+    let node_id = parse_node_id(id)?;
+    let deadline = Instant::now() + NODE_REQUEST_TIMEOUT;
+    let found = read::find(api, deadline, |state| {
+        state.node(node_id).map(|node| node.id)
+    })
+    .await?;
     found.ok_or_else(|| {
-        Failure::new(
+        ApiError::new(
             StatusCode::NOT_FOUND,
             "no-such-node",
             format!("there is no node {id}"),

@@ -7,15 +7,15 @@ use krakend_domain::CommandError;
 use krakend_raft::{ProposeError, ReadError};
 
 use super::problem_types;
-use crate::limits::TooMany;
+use crate::rate_limit::RateLimitError;
 
 /// An error answer (RFC 9457).
 #[derive(Debug)]
-pub struct Failure(pub Box<Problem>);
+pub struct ApiError(pub Box<Problem>);
 
 const TYPE_PREFIX: &str = "urn:krakend-cluster-manager:problem:";
 
-impl Failure {
+impl ApiError {
     /// `kind` is one of `problem_types.rs`.
     pub fn new(status: StatusCode, kind: &str, detail: impl Into<String>) -> Self {
         debug_assert!(
@@ -41,7 +41,7 @@ impl Failure {
 }
 
 /// A refusal that came from below, for instance for a query that cannot be read, as a problem like all others.
-pub async fn worded(response: Response) -> Response {
+pub async fn normalize_error_response(response: Response) -> Response {
     let status = response.status();
     let kind = match status {
         StatusCode::BAD_REQUEST => "bad-request",
@@ -51,25 +51,25 @@ pub async fn worded(response: Response) -> Response {
         StatusCode::UNPROCESSABLE_ENTITY => "malformed",
         _ => return response,
     };
-    let told = response.headers().get(header::CONTENT_TYPE);
-    if told.is_some_and(|it| it.as_bytes() == PROBLEM_CONTENT_TYPE.as_bytes()) {
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|it| it.as_bytes() == PROBLEM_CONTENT_TYPE.as_bytes()) {
         return response;
     }
-    let body = axum::body::to_bytes(response.into_body(), MAX_WORDS).await;
+    let body = axum::body::to_bytes(response.into_body(), MAX_REJECTION_BYTES).await;
     let body = body.unwrap_or_default();
     let text = String::from_utf8_lossy(&body);
     let text = match text.trim() {
         "" => "the request cannot be read".to_owned(),
-        text => plain(text),
+        text => rewrite_rejection_message(text),
     };
-    Failure::new(status, kind, text).into_response()
+    ApiError::new(status, kind, text).into_response()
 }
 
 /// Without the names of Rust's types, which say nothing to whoever asks.
-fn plain(text: &str) -> String {
-    let unread = text.split_once("with value `");
-    if let Some((value, why)) = unread.and_then(|(_, rest)| rest.split_once('`')) {
-        let expected = match why.contains("UUID") {
+fn rewrite_rejection_message(text: &str) -> String {
+    let split = text.split_once("with value `");
+    if let Some((value, cause)) = split.and_then(|(_, rest)| rest.split_once('`')) {
+        let expected = match cause.contains("UUID") {
             true => "id: expected a UUID",
             false => "whole number",
         };
@@ -88,9 +88,9 @@ fn plain(text: &str) -> String {
 }
 
 /// Longest text of a refusal from below, in bytes.
-const MAX_WORDS: usize = 4 << 10;
+const MAX_REJECTION_BYTES: usize = 4 << 10;
 
-impl IntoResponse for Failure {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status =
             StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -115,9 +115,9 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<CommandError> for Failure {
-    fn from(rejected: CommandError) -> Self {
-        let (status, kind) = match &rejected {
+impl From<CommandError> for ApiError {
+    fn from(rejection: CommandError) -> Self {
+        let (status, kind) = match &rejection {
             CommandError::NoSuchNode(_) => (StatusCode::NOT_FOUND, "no-such-node"),
             CommandError::NoSuchFleet(_) => (StatusCode::NOT_FOUND, "no-such-fleet"),
             CommandError::NoSuchToken => (StatusCode::NOT_FOUND, "no-such-token"),
@@ -142,24 +142,27 @@ impl From<CommandError> for Failure {
             CommandError::RolloutState(_) => (StatusCode::CONFLICT, "rollout-state"),
             _ => (StatusCode::CONFLICT, "rejected"),
         };
-        Self::new(status, kind, rejected.to_string())
+        Self::new(status, kind, rejection.to_string())
     }
 }
 
-impl From<ProposeError> for Failure {
+impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::Rejected { rejected, .. } => rejected.into(),
+            ProposeError::Rejected {
+                rejected: rejection,
+                ..
+            } => rejection.into(),
             ProposeError::Indeterminate { .. } => {
-                let mut failure = Self::new(
+                let mut api_error = Self::new(
                     StatusCode::GATEWAY_TIMEOUT,
                     "indeterminate",
                     format!(
                         "{error}: the write may or may not have happened. Read before you repeat it, or repeat it with the same Idempotency-Key."
                     ),
                 );
-                failure.0.indeterminate = true;
-                failure
+                api_error.0.indeterminate = true;
+                api_error
             }
             ProposeError::TooLarge { .. } => Self::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -208,15 +211,15 @@ impl From<ProposeError> for Failure {
     }
 }
 
-impl From<TooMany> for Failure {
-    fn from(limit: TooMany) -> Self {
-        let mut failure = Self::new(StatusCode::TOO_MANY_REQUESTS, limit.kind, limit.detail);
-        failure.0.retry_after_s = Some(limit.retry_after_s);
-        failure
+impl From<RateLimitError> for ApiError {
+    fn from(limit: RateLimitError) -> Self {
+        let mut api_error = Self::new(StatusCode::TOO_MANY_REQUESTS, limit.kind, limit.detail);
+        api_error.0.retry_after_s = Some(limit.retry_after_s);
+        api_error
     }
 }
 
-impl From<ReadError> for Failure {
+impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         let (status, kind) = match error {
             ReadError::Timeout { .. } => (StatusCode::GATEWAY_TIMEOUT, "read-timeout"),
@@ -241,8 +244,8 @@ impl From<ReadError> for Failure {
     }
 }
 
-pub async fn method_not_allowed() -> Failure {
-    Failure::new(
+pub async fn method_not_allowed() -> ApiError {
+    ApiError::new(
         StatusCode::METHOD_NOT_ALLOWED,
         "method-not-allowed",
         "this path does not support that method: see /v1/openapi.json",
@@ -254,8 +257,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_cannot_be_read_is_told_without_types() {
-        for (from_below, told) in [
+    fn parse_errors_do_not_mention_rust_types() {
+        for (original, expected) in [
             (
                 "Invalid URL: Cannot parse value at index 1 with value `zz` to a `u64`",
                 "\"zz\" in the path is not a valid whole number",
@@ -274,16 +277,22 @@ mod tests {
             ),
             ("something else", "something else"),
         ] {
-            assert_eq!(plain(from_below), told);
+            assert_eq!(rewrite_rejection_message(original), expected);
         }
     }
 
     #[test]
-    fn a_write_that_was_never_begun_is_told_from_one_of_which_nothing_is_known() {
-        let never = Failure::from(ProposeError::NotBegun).0;
-        assert_eq!((never.status, never.indeterminate), (503, false));
+    fn a_write_that_never_started_is_distinguished_from_an_indeterminate_one() {
+        let not_started = ApiError::from(ProposeError::NotBegun).0;
+        assert_eq!(
+            (not_started.status, not_started.indeterminate),
+            (503, false)
+        );
         let reason = "no answer".to_owned();
-        let unknown = Failure::from(ProposeError::Indeterminate { reason }).0;
-        assert_eq!((unknown.status, unknown.indeterminate), (504, true));
+        let indeterminate = ApiError::from(ProposeError::Indeterminate { reason }).0;
+        assert_eq!(
+            (indeterminate.status, indeterminate.indeterminate),
+            (504, true)
+        );
     }
 }

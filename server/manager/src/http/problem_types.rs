@@ -1,7 +1,7 @@
 //! Every type of problem that an answer may have.
 
 /// By status, with spaces between them. Stable: none is renamed.
-const TYPES: &[(u16, &str)] = &[
+const PROBLEM_TYPES: &[(u16, &str)] = &[
     (
         400,
         "bad-consistency bad-cursor bad-event-id bad-fleet-name bad-gossip-key bad-id bad-idempotency-key \
@@ -46,7 +46,7 @@ const TYPES: &[(u16, &str)] = &[
 ];
 
 fn all() -> impl Iterator<Item = (&'static str, u16)> {
-    let types = TYPES.iter();
+    let types = PROBLEM_TYPES.iter();
     types.flat_map(|(status, kinds)| kinds.split(' ').map(|kind| (kind, *status)))
 }
 

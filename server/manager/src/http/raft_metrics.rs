@@ -9,35 +9,35 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::{Api, group};
+use super::{ApiContext, group};
 
-type Labels = Vec<(String, String)>;
+type MetricLabels = Vec<(String, String)>;
 
 /// Upper bounds of the buckets, in milliseconds; one more takes the rest.
-const BOUNDS_MS: [u64; 11] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 5_000];
+const BUCKET_BOUNDS_MS: [u64; 11] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 5_000];
 
 /// Log, members, leaders, fsyncs, alarms. What only the leader knows is left out elsewhere.
-pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
+pub fn register(api: &ApiContext, view: &StateView, registry: &mut Registry) {
     let status = api.group.status();
-    log(&status, registry);
-    members(&status, registry);
+    register_log_metrics(&status, registry);
+    register_member_metrics(&status, registry);
     registry.register(
         "log_fsync_seconds",
         "How long fsyncs of the log took",
-        Histogram(api.group.fsync_durations()),
+        PrometheusHistogram(api.group.fsync_durations()),
     );
     registry.register(
         "raft_commit_seconds",
         "How long commits of this manager as leader took",
-        Histogram(api.group.commit_durations()),
+        PrometheusHistogram(api.group.commit_durations()),
     );
-    number(
+    register_gauge(
         registry,
         "raft_state_bytes",
         "What the applied state's records take, uncompressed",
         api.group.state_bytes(),
     );
-    disk(&api.group.disk(), registry);
+    register_disk_metrics(&api.group.disk(), registry);
     let changes: Counter = Counter::default();
     changes.inc_by(api.group.leader_changes());
     registry.register(
@@ -46,7 +46,7 @@ pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
         changes,
     );
     let confirmations = api.group.confirmations();
-    let rounds = Family::<Labels, Counter>::default();
+    let rounds = Family::<MetricLabels, Counter>::default();
     for (by, count) in [
         ("votes", confirmations.by_votes),
         ("heartbeats", confirmations.by_heartbeats),
@@ -60,7 +60,7 @@ pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
         "How often this manager made certain for its readers that it leads; by heartbeats where votes could not tell it",
         rounds,
     );
-    let alarms = Family::<Labels, Gauge>::default();
+    let alarms = Family::<MetricLabels, Gauge>::default();
     for alarm in group::all_alarms(api, view) {
         alarms
             .get_or_create(&vec![("kind".into(), alarm.kind)])
@@ -69,13 +69,13 @@ pub fn register(api: &Api, view: &StateView, registry: &mut Registry) {
     registry.register("alarm", "1 for each alarm that this manager shows", alarms);
 }
 
-fn number(registry: &mut Registry, name: &str, help: &str, value: u64) {
+fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let gauge: Gauge = Gauge::default();
     gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
     registry.register(name, help, gauge);
 }
 
-fn log(status: &GroupStatus, registry: &mut Registry) {
+fn register_log_metrics(status: &GroupStatus, registry: &mut Registry) {
     for (name, help, index) in [
         (
             "raft_last_log_index",
@@ -93,13 +93,13 @@ fn log(status: &GroupStatus, registry: &mut Registry) {
             status.purged,
         ),
     ] {
-        number(registry, name, help, index.unwrap_or(0));
+        register_gauge(registry, name, help, index.unwrap_or(0));
     }
 }
 
-fn members(status: &GroupStatus, registry: &mut Registry) {
+fn register_member_metrics(status: &GroupStatus, registry: &mut Registry) {
     let voters = status.members.iter().filter(|it| it.voter);
-    number(
+    register_gauge(
         registry,
         "raft_voters",
         "Managers with a vote",
@@ -108,19 +108,19 @@ fn members(status: &GroupStatus, registry: &mut Registry) {
     if !status.members.iter().any(|it| it.reachable.is_some()) {
         return;
     }
-    let answering = voters
+    let reachable_voters = voters
         .clone()
         .filter(|it| it.reachable == Some(true))
         .count();
-    let needed = voters.count() / 2 + 1;
-    number(
+    let quorum = voters.count() / 2 + 1;
+    register_gauge(
         registry,
         "raft_failure_tolerance",
         "Managers that may be lost while writes go on; on the leader",
-        answering.saturating_sub(needed) as u64,
+        reachable_voters.saturating_sub(quorum) as u64,
     );
-    let lag = Family::<Labels, Gauge>::default();
-    let reachable = Family::<Labels, Gauge>::default();
+    let lag = Family::<MetricLabels, Gauge>::default();
+    let reachable = Family::<MetricLabels, Gauge>::default();
     let last = status.last_log_index.unwrap_or(0);
     for member in &status.members {
         let label = vec![("manager".to_owned(), member.node.name.clone())];
@@ -144,26 +144,26 @@ fn members(status: &GroupStatus, registry: &mut Registry) {
 }
 
 /// What is not known yet is left out: 0 would be a full disk.
-fn disk(figures: &DiskStats, registry: &mut Registry) {
-    if let Some(available) = figures.available_bytes {
-        number(
+fn register_disk_metrics(metrics: &DiskStats, registry: &mut Registry) {
+    if let Some(available) = metrics.available_bytes {
+        register_gauge(
             registry,
             "disk_available_bytes",
             "Room on the disk where the data directory lies",
             available,
         );
     }
-    let Some(snapshot) = figures.snapshot else {
+    let Some(snapshot) = metrics.snapshot else {
         return;
     };
-    number(
+    register_gauge(
         registry,
         "raft_snapshot_bytes",
         "Size of the newest snapshot file",
         snapshot.bytes,
     );
     let written = snapshot.written.duration_since(UNIX_EPOCH);
-    number(
+    register_gauge(
         registry,
         "raft_snapshot_timestamp_seconds",
         "When the newest snapshot file was written",
@@ -173,23 +173,28 @@ fn disk(figures: &DiskStats, registry: &mut Registry) {
 
 /// What was counted elsewhere, in seconds.
 #[derive(Debug)]
-struct Histogram(HistogramSnapshot);
+struct PrometheusHistogram(HistogramSnapshot);
 
-impl Histogram {
+impl PrometheusHistogram {
     /// Upper bounds, and how many lie between each and the one below.
     fn buckets(&self) -> Vec<(f64, u64)> {
-        let bounded = BOUNDS_MS.map(|ms| {
+        let bounded = BUCKET_BOUNDS_MS.map(|ms| {
             let bound = Duration::from_millis(ms);
             (bound.as_secs_f64(), self.0.count_at_most(bound))
         });
         let all = bounded.into_iter().chain([(f64::INFINITY, self.0.count())]);
         let mut below = 0;
-        all.map(|(bound, up_to)| (bound, up_to - std::mem::replace(&mut below, up_to)))
-            .collect()
+        all.map(|(bound, cumulative)| {
+            (
+                bound,
+                cumulative - std::mem::replace(&mut below, cumulative),
+            )
+        })
+        .collect()
     }
 }
 
-impl EncodeMetric for Histogram {
+impl EncodeMetric for PrometheusHistogram {
     fn encode(&self, mut encoder: MetricEncoder) -> Result<(), std::fmt::Error> {
         let sum = Duration::from_micros(self.0.sum_us).as_secs_f64();
         encoder.encode_histogram::<NoLabelSet>(sum, self.0.count(), &self.buckets(), None)
@@ -213,7 +218,7 @@ mod tests {
             meter.record(Duration::from_millis(ms));
         }
         let mut registry = Registry::default();
-        let histogram = Histogram(meter.snapshot());
+        let histogram = PrometheusHistogram(meter.snapshot());
         registry.register("log_fsync_seconds", "How long", histogram);
         let mut page = String::new();
         prometheus_client::encoding::text::encode(&mut page, &registry).expect("text");

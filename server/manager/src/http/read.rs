@@ -14,18 +14,20 @@ use krakend_domain::{ClusterState, WatchTopic};
 use krakend_raft::StateView;
 use serde::{Deserialize, Serialize};
 
-use super::{Api, conditional, deadline::deadline, problem::Failure, shared::count};
-use crate::watch::newest;
+use super::{
+    ApiContext, conditional, deadline::request_deadline, problem::ApiError, shared::increment,
+};
+use crate::watch::last_modified;
 
 /// How long a blocking read waits when it does not say.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5 * 60);
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
 /// Up to this part of the wait is added, so that readers that began together do not come back together.
-const JITTER: u32 = 16;
+const JITTER_DIVISOR: u32 = 16;
 
 /// How fresh an answer must be.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Consistency {
+pub enum ReadConsistency {
     #[default]
     Linearizable,
     Stale,
@@ -33,8 +35,8 @@ pub enum Consistency {
 
 /// What every read may ask for, beside its own parameters.
 #[derive(Clone, Copy, Debug)]
-pub struct Read {
-    consistency: Consistency,
+pub struct ReadOptions {
+    consistency: ReadConsistency,
     /// Answer when something has changed after this log index, or after `wait`.
     after: Option<u64>,
     wait: Duration,
@@ -42,38 +44,38 @@ pub struct Read {
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Asked {
+struct RawReadQuery {
     consistency: Option<String>,
     index: Option<String>,
     wait: Option<String>,
 }
 
-impl FromRequestParts<Arc<Api>> for Read {
-    type Rejection = Failure;
+impl FromRequestParts<Arc<ApiContext>> for ReadOptions {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &Arc<Api>) -> Result<Self, Failure> {
-        let asked = Query::<Asked>::try_from_uri(&parts.uri)
-            .map_err(|error| Failure::bad_request("bad-query", error.body_text()))?;
-        Self::parse(&asked.0, &parts.headers)
+    async fn from_request_parts(parts: &mut Parts, _: &Arc<ApiContext>) -> Result<Self, ApiError> {
+        let params = Query::<RawReadQuery>::try_from_uri(&parts.uri)
+            .map_err(|error| ApiError::bad_request("bad-query", error.body_text()))?;
+        Self::parse(&params.0, &parts.headers)
     }
 }
 
-impl Read {
-    fn parse(asked: &Asked, headers: &HeaderMap) -> Result<Self, Failure> {
-        let consistency = match asked.consistency.as_deref() {
-            None | Some("linearizable") => Consistency::Linearizable,
-            Some("stale") => Consistency::Stale,
+impl ReadOptions {
+    fn parse(params: &RawReadQuery, headers: &HeaderMap) -> Result<Self, ApiError> {
+        let consistency = match params.consistency.as_deref() {
+            None | Some("linearizable") => ReadConsistency::Linearizable,
+            Some("stale") => ReadConsistency::Stale,
             Some(other) => {
-                return Err(Failure::bad_request(
+                return Err(ApiError::bad_request(
                     "bad-consistency",
                     format!("consistency is {other:?}: expected `linearizable` or `stale`"),
                 ));
             }
         };
-        let index = asked.index.as_deref();
+        let index = params.index.as_deref();
         let after = index.map(|text| {
             text.parse().map_err(|_| {
-                Failure::bad_request(
+                ApiError::bad_request(
                     "bad-index",
                     format!(
                         "index is {text:?}: expected the X-Cluster-Index of an earlier response"
@@ -81,31 +83,31 @@ impl Read {
                 )
             })
         });
-        let wait = asked.wait.as_deref().map(parse_wait).transpose()?;
+        let wait = params.wait.as_deref().map(parse_wait).transpose()?;
         Ok(Self {
             consistency,
             after: after.transpose()?,
             wait: wait.unwrap_or(DEFAULT_WAIT),
-            deadline: deadline(headers)?,
+            deadline: request_deadline(headers)?,
         })
     }
 
     /// Whether old data will do.
     pub fn is_stale(&self) -> bool {
-        self.consistency == Consistency::Stale
+        self.consistency == ReadConsistency::Stale
     }
 
     /// The same without waiting for a change, after a wait of its own.
-    pub fn now(self) -> Self {
+    pub fn non_blocking(self) -> Self {
         Self {
             after: None,
-            deadline: self.deadline.max(Instant::now() + MIN_LAST_LOOK),
+            deadline: self.deadline.max(Instant::now() + MIN_FINAL_READ_TIMEOUT),
             ..self
         }
     }
 }
 
-pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
+pub fn parse_wait(text: &str) -> Result<Duration, ApiError> {
     let parsed = [("ms", 1), ("s", 1_000), ("m", 60_000)]
         .into_iter()
         .find_map(|(unit, ms)| {
@@ -113,7 +115,7 @@ pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
             Some(Duration::from_millis(number.checked_mul(ms)?))
         });
     parsed.filter(|wait| *wait <= MAX_WAIT).ok_or_else(|| {
-        Failure::bad_request(
+        ApiError::bad_request(
             "bad-wait",
             format!("wait is {text:?}: expected a duration such as 500ms, 30s or 5m, at most 10m"),
         )
@@ -121,105 +123,109 @@ pub fn parse_wait(text: &str) -> Result<Duration, Failure> {
 }
 
 /// The state to answer from: as fresh as asked, and changed in one of `topics` since the reader's index.
-pub async fn view(api: &Api, read: &Read, topics: &[WatchTopic]) -> Result<StateView, Failure> {
+pub async fn read_state(
+    api: &ApiContext,
+    read: &ReadOptions,
+    topics: &[WatchTopic],
+) -> Result<StateView, ApiError> {
     let Some(after) = read.after else {
-        return fresh(api, read.consistency, read.deadline).await;
+        return view_with_consistency(api, read.consistency, read.deadline).await;
     };
     // Followed before the first look, so that nothing falls in between.
-    let changed = api.watch.beyond(topics, after);
-    let view = fresh(api, read.consistency, read.deadline).await?;
-    if newest(&view, topics) > after {
+    let changed = api.watch.changed_after(topics, after);
+    let view = view_with_consistency(api, read.consistency, read.deadline).await?;
+    if last_modified(&view, topics) > after {
         return Ok(view);
     }
-    if read.consistency == Consistency::Linearizable && view.applied_index < after {
-        return Err(ahead(after, view.applied_index));
+    if read.consistency == ReadConsistency::Linearizable && view.applied_index < after {
+        return Err(index_ahead_error(after, view.applied_index));
     }
     drop(view);
-    let _place = api.shared.waiting.enter().ok_or_else(|| {
-        Failure::new(
+    let _permit = api.shared.blocking_reads.try_acquire().ok_or_else(|| {
+        ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
                 "this manager already has {} blocking reads: try another one, or retry later",
-                api.shared.waiting.limit()
+                api.shared.blocking_reads.limit()
             ),
         )
     })?;
-    let wait = read.wait + read.wait.mul_f64(rand::random::<f64>()) / JITTER;
+    let wait = read.wait + read.wait.mul_f64(rand::random::<f64>()) / JITTER_DIVISOR;
     tokio::select! {
-        () = changed => here(api),
+        () = changed => local_view(api),
         () = tokio::time::sleep(wait) => {
-            let deadline = Instant::now() + read.deadline.saturating_duration_since(Instant::now()).max(MIN_LAST_LOOK);
-            let view = fresh(api, read.consistency, deadline).await?;
+            let deadline = Instant::now() + read.deadline.saturating_duration_since(Instant::now()).max(MIN_FINAL_READ_TIMEOUT);
+            let view = view_with_consistency(api, read.consistency, deadline).await?;
             match view.applied_index < after {
-                true => Err(behind(after, view.applied_index)),
+                true => Err(manager_behind_error(after, view.applied_index)),
                 false => Ok(view),
             }
         }
-        () = api.stop.cancelled() => Err(stopping()),
+        () = api.stop.cancelled() => Err(stopping_error()),
     }
 }
 
 /// What remains at least for the look after a wait that changed nothing.
-const MIN_LAST_LOOK: Duration = Duration::from_secs(5);
+const MIN_FINAL_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state with everything that was acknowledged before.
-pub async fn linearizable(api: &Api, deadline: Instant) -> Result<StateView, Failure> {
-    fresh(api, Consistency::Linearizable, deadline).await
+pub async fn linearizable(api: &ApiContext, deadline: Instant) -> Result<StateView, ApiError> {
+    view_with_consistency(api, ReadConsistency::Linearizable, deadline).await
 }
 
 /// What this manager's state has of something, or else the group's newest one: another manager may have made it a moment ago, so
 /// nothing is called unknown before.
 pub async fn find<T>(
-    api: &Api,
-    until: Instant,
-    look: impl Fn(&ClusterState) -> Option<T>,
-) -> Result<Option<T>, Failure> {
-    let known = api.group.inspect(&look);
-    if known.is_some() {
-        return Ok(known);
+    api: &ApiContext,
+    deadline: Instant,
+    lookup: impl Fn(&ClusterState) -> Option<T>,
+) -> Result<Option<T>, ApiError> {
+    let local = api.group.inspect(&lookup);
+    if local.is_some() {
+        return Ok(local);
     }
-    linearizable(api, until).await?;
-    Ok(api.group.inspect(&look))
+    linearizable(api, deadline).await?;
+    Ok(api.group.inspect(&lookup))
 }
 
 /// The state as this manager has it, unless it is known to be wrong.
-pub fn here(api: &Api) -> Result<StateView, Failure> {
+pub fn local_view(api: &ApiContext) -> Result<StateView, ApiError> {
     match api.group.is_quarantined() {
         true => Err(krakend_raft::ReadError::Quarantined.into()),
         false => Ok(api.group.stale()),
     }
 }
 
-async fn fresh(
-    api: &Api,
-    consistency: Consistency,
+async fn view_with_consistency(
+    api: &ApiContext,
+    consistency: ReadConsistency,
     deadline: Instant,
-) -> Result<StateView, Failure> {
+) -> Result<StateView, ApiError> {
     let counters = &api.shared.counters;
-    if consistency == Consistency::Stale {
-        let view = here(api)?;
-        count(&counters.reads_stale);
+    if consistency == ReadConsistency::Stale {
+        let view = local_view(api)?;
+        increment(&counters.reads_stale);
         return Ok(view);
     }
     if !api.group.leadership().borrow().is_me {
-        count(&counters.reads_forwarded);
+        increment(&counters.reads_forwarded);
     }
     match api.group.linearizable(deadline).await {
         Ok(view) => {
-            count(&counters.reads_linearizable);
+            increment(&counters.reads_linearizable);
             Ok(view)
         }
         Err(error) => {
-            count(&counters.reads_failed);
+            increment(&counters.reads_failed);
             Err(error.into())
         }
     }
 }
 
 /// The reader has seen an index that the group has not: it was restored, or it is another one.
-pub fn ahead(after: u64, index: u64) -> Failure {
-    Failure::bad_request(
+pub fn index_ahead_error(after: u64, index: u64) -> ApiError {
+    ApiError::bad_request(
         "index-ahead",
         format!(
             "the group is at index {index}, you have seen {after}: it was restored from a backup, or the index is another group's. Read without `index` and go on from there."
@@ -227,8 +233,8 @@ pub fn ahead(after: u64, index: u64) -> Failure {
     )
 }
 
-fn behind(after: u64, index: u64) -> Failure {
-    Failure::new(
+fn manager_behind_error(after: u64, index: u64) -> ApiError {
+    ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "behind",
         format!(
@@ -237,8 +243,8 @@ fn behind(after: u64, index: u64) -> Failure {
     )
 }
 
-fn stopping() -> Failure {
-    Failure::new(
+fn stopping_error() -> ApiError {
+    ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "stopping",
         "this manager is stopping: ask another one",
@@ -246,18 +252,18 @@ fn stopping() -> Failure {
 }
 
 /// JSON with the headers that say how old it is, under a tag that changes with whatever it shows.
-pub fn answer<T: Serialize>(view: &StateView, body: T) -> Response {
+pub fn json_response<T: Serialize>(view: &StateView, body: T) -> Response {
     // These types always serialise.
     let body = serde_json::to_vec(&body).unwrap_or_default();
-    let tag = conditional::tag_of_body(&body);
+    let tag = conditional::etag_for_body(&body);
     let json = [(header::CONTENT_TYPE, "application/json")];
-    let mut response = (labels(view), json, body).into_response();
+    let mut response = (freshness_headers(view), json, body).into_response();
     conditional::set_etag(&mut response, &tag);
     response
 }
 
 /// The headers that say how old an answer is.
-pub fn labels(view: &StateView) -> HeaderMap {
+pub fn freshness_headers(view: &StateView) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut set = |name: &'static str, value: String| {
         if let Ok(value) = value.parse() {
@@ -278,10 +284,10 @@ pub fn labels(view: &StateView) -> HeaderMap {
 mod tests {
     use super::*;
 
-    fn parse(query: &str) -> Result<Read, Failure> {
+    fn parse(query: &str) -> Result<ReadOptions, ApiError> {
         let uri = format!("http://h/?{query}").parse().expect("a URI");
-        let asked = Query::<Asked>::try_from_uri(&uri).expect("a query");
-        Read::parse(&asked.0, &HeaderMap::new())
+        let params = Query::<RawReadQuery>::try_from_uri(&uri).expect("a query");
+        ReadOptions::parse(&params.0, &HeaderMap::new())
     }
 
     #[test]
@@ -289,18 +295,18 @@ mod tests {
         let read = parse("").expect("a read");
         assert_eq!(
             (read.consistency, read.after),
-            (Consistency::Linearizable, None)
+            (ReadConsistency::Linearizable, None)
         );
         let read = parse("index=7&wait=30s&consistency=stale&limit=3").expect("a read");
         assert_eq!(
             (read.consistency, read.after),
-            (Consistency::Stale, Some(7))
+            (ReadConsistency::Stale, Some(7))
         );
         assert_eq!(read.wait, Duration::from_secs(30));
     }
 
     #[test]
-    fn what_cannot_be_asked_for_is_refused_by_name() {
+    fn each_invalid_parameter_has_its_own_problem_type() {
         for (query, kind) in [
             ("consistency=fresh", "bad-consistency"),
             ("index=-1", "bad-index"),
@@ -309,12 +315,8 @@ mod tests {
             ("wait=11m", "bad-wait"),
             ("wait=99999999999999999999s", "bad-wait"),
         ] {
-            let failure = parse(query).expect_err(query);
-            assert!(
-                failure.0.kind.ends_with(kind),
-                "{query}: {}",
-                failure.0.kind
-            );
+            let error = parse(query).expect_err(query);
+            assert!(error.0.kind.ends_with(kind), "{query}: {}", error.0.kind);
         }
     }
 }

@@ -13,18 +13,18 @@ use krakend_domain::{Command, EventKind, NodeId};
 use krakend_proto::node::{Restart, question::Question};
 
 use super::{
-    Api,
-    access::{Caller, Operator},
-    nodes::parse_id,
+    ApiContext,
+    access::{ApiCaller, RequireOperator},
+    nodes::parse_node_id,
     openapi::common,
-    operations::known,
-    problem::Failure,
+    operations::require_node,
+    problem::ApiError,
     write,
 };
-use crate::{nodes::ask_node, relay::AskNodeError};
+use crate::{nodes::call_node, relay::NodeRequestError};
 
 /// A restart waits until the new gateway is healthy.
-const WITHIN: Duration = Duration::from_secs(45);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Start a node's gateway anew without losing a request
 ///
@@ -38,26 +38,28 @@ const WITHIN: Duration = Duration::from_secs(45);
     security(("bearer" = ["operator"])),
 )]
 pub async fn restart(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(id): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let node_id = parse_id(&id)?;
-    write::check(&caller, &headers)?;
+) -> Result<Response, ApiError> {
+    let node_id = parse_node_id(&id)?;
+    write::validate_headers(&caller, &headers)?;
     let subject = node_id.0.to_string();
-    if let Some(first) = write::first(&api, &caller, &headers, &request(&subject)).await {
-        let first = first.map_err(Failure::from)?;
-        let restarted = restarted_at(&api, node_id, first.index)?;
-        return Ok(first.label(Json(restarted).into_response()));
+    if let Some(replayed) =
+        write::previous_result(&api, &caller, &headers, &fingerprint(&subject)).await
+    {
+        let replayed = replayed.map_err(ApiError::from)?;
+        let restarted = restart_result_at(&api, node_id, replayed.index)?;
+        return Ok(replayed.with_headers(Json(restarted).into_response()));
     }
-    known(&api, &id).await?;
-    caller.may_change_node(&api.group.stale().state, node_id)?;
+    require_node(&api, &id).await?;
+    caller.authorize_node_change(&api.group.stale().state, node_id)?;
     // Not in the caller's task: one that hangs up must not come between the restart and the entry that tells of it.
-    let done = tokio::spawn(restart_and_tell(api, caller, headers, node_id)).await;
-    let took_ms = done.map_err(|error| {
+    let result = tokio::spawn(restart_and_record(api, caller, headers, node_id)).await;
+    let took_ms = result.map_err(|error| {
         let kind = "unexpected";
-        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, kind, error.to_string())
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, kind, error.to_string())
     })??;
     let restarted = api::NodeRestart {
         node_id: subject,
@@ -66,52 +68,58 @@ pub async fn restart(
     Ok(Json(restarted).into_response())
 }
 
-fn request(subject: &str) -> [&[u8]; 2] {
+fn fingerprint(subject: &str) -> [&[u8]; 2] {
     [b"POST restart", subject.as_bytes()]
 }
 
 /// How long it took, in milliseconds.
-async fn restart_and_tell(
-    api: Arc<Api>,
-    caller: Caller,
+async fn restart_and_record(
+    api: Arc<ApiContext>,
+    caller: ApiCaller,
     mut headers: HeaderMap,
     node_id: NodeId,
-) -> Result<u64, Failure> {
-    let asked = ask_node(&api.nodes, node_id, Question::Restart(Restart {}), WITHIN).await;
-    let problem = match &asked {
-        Ok(answer) => (!answer.problem.is_empty()).then(|| answer.problem.clone()),
+) -> Result<u64, ApiError> {
+    let result = call_node(
+        &api.nodes,
+        node_id,
+        Question::Restart(Restart {}),
+        RESTART_TIMEOUT,
+    )
+    .await;
+    let problem = match &result {
+        Ok(response) => (!response.problem.is_empty()).then(|| response.problem.clone()),
         Err(error) => Some(error.to_string()),
     };
-    if asked.as_ref().is_err_and(|error| !may_have_begun(error)) {
+    if result.as_ref().is_err_and(|error| !may_have_started(error)) {
         // The key is not used up: a retry is to restart it.
         headers.remove("idempotency-key");
     }
-    tell(&api, node_id, &caller, &headers, problem.clone()).await;
-    let answer = asked?;
+    record_restart(&api, node_id, &caller, &headers, problem.clone()).await;
+    let response = result?;
     match problem {
-        None => Ok(answer.took_ms),
-        Some(problem) => Err(not_restarted(format!(
+        None => Ok(response.took_ms),
+        Some(problem) => Err(not_restarted_error(format!(
             "the gateway was not restarted, and serves as before: {problem}"
         ))),
     }
 }
 
-fn may_have_begun(error: &AskNodeError) -> bool {
+fn may_have_started(error: &NodeRequestError) -> bool {
     match error {
-        AskNodeError::Ended | AskNodeError::Late(_) => true,
-        AskNodeError::NoSession | AskNodeError::Busy | AskNodeError::Leader(_) => false,
+        NodeRequestError::SessionEnded | NodeRequestError::TimedOut(_) => true,
+        NodeRequestError::NoSession | NodeRequestError::Busy | NodeRequestError::Leader(_) => false,
     }
 }
 
-fn not_restarted(detail: String) -> Failure {
-    Failure::new(StatusCode::CONFLICT, "not-restarted", detail)
+fn not_restarted_error(detail: String) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, "not-restarted", detail)
 }
 
 /// The event. It says what happened already: when it cannot be written, the log has it.
-async fn tell(
-    api: &Api,
+async fn record_restart(
+    api: &ApiContext,
     node_id: NodeId,
-    caller: &Caller,
+    caller: &ApiCaller,
     headers: &HeaderMap,
     problem: Option<String>,
 ) {
@@ -123,9 +131,9 @@ async fn tell(
         problem,
     };
     let id = node_id.0.to_string();
-    let written = write::propose(api, caller, headers, &request(&id), command).await;
-    if let Err(failure) = written {
-        let reason = &failure.0.detail;
+    let written = write::propose(api, caller, headers, &fingerprint(&id), command).await;
+    if let Err(error) = written {
+        let reason = &error.0.detail;
         tracing::warn!(
             "{by} restarted the gateway of {id}, but the event was not recorded: {reason}"
         );
@@ -133,26 +141,30 @@ async fn tell(
 }
 
 /// What came of the restart that the entry at `index` tells of.
-fn restarted_at(api: &Api, node_id: NodeId, index: u64) -> Result<api::NodeRestart, Failure> {
-    let told = api.group.inspect(|state| {
-        let mut told = state
+fn restart_result_at(
+    api: &ApiContext,
+    node_id: NodeId,
+    index: u64,
+) -> Result<api::NodeRestart, ApiError> {
+    let recorded = api.group.inspect(|state| {
+        let mut recorded = state
             .events_after((index - 1, u32::MAX))
             .take_while(|it| it.index == index);
-        told.find_map(|it| match it.kind {
+        recorded.find_map(|it| match it.kind {
             EventKind::GatewayRestarted => Some(Ok(())),
             EventKind::GatewayRestartFailed => Some(Err(it.message.clone())),
             _ => None,
         })
     });
-    match told {
+    match recorded {
         Some(Ok(())) => Ok(api::NodeRestart {
             node_id: node_id.0.to_string(),
             took_ms: None,
         }),
-        Some(Err(message)) => Err(not_restarted(format!(
+        Some(Err(message)) => Err(not_restarted_error(format!(
             "the first request with this Idempotency-Key failed, so retry with a new key: {message}"
         ))),
-        None => Err(Failure::new(
+        None => Err(ApiError::new(
             StatusCode::GONE,
             "events-gone",
             format!("this was done at index {index}; its result is no longer kept"),

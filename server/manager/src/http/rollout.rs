@@ -23,14 +23,14 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::Viewer,
-    configuration::{existing, fleet_name},
+    ApiContext,
+    access::RequireViewer,
+    configuration::{parse_fleet_name, require_fleet},
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, parse_wait, view},
-    staged::shown,
+    problem::ApiError,
+    read::{ReadOptions, json_response, parse_wait, read_state},
+    staged::rollout_view,
+    to_api,
 };
 use crate::clock::rfc3339;
 
@@ -62,79 +62,85 @@ pub struct RolloutQuery {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
     Query(query): Query<RolloutQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
     const TOPICS: [WatchTopic; 3] = [WatchTopic::Versions, WatchTopic::Nodes, WatchTopic::Fleets];
-    let fleet = fleet_name(&fleet)?;
-    let until = match (&query.wait, query.index) {
+    let fleet = parse_fleet_name(&fleet)?;
+    let deadline = match (&query.wait, query.index) {
         (Some(wait), None) => Some(Instant::now() + parse_wait(wait)?),
         _ => None,
     };
     let number = query.version;
-    let seen = view(&api, &read, &TOPICS).await?;
-    existing(&seen.state, &fleet)?;
-    let found = |view: &StateView| {
+    let initial_view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&initial_view.state, &fleet)?;
+    let find_rollout = |view: &StateView| {
         let newest = view.state.fleet(&fleet).map_or(0, |fleet| fleet.newest);
         let number = number.unwrap_or(newest);
         let version = view.state.version(&fleet, number);
         let version = version.ok_or_else(|| match number {
-            0 => Failure::not_found(format!("fleet {fleet} has no version yet")),
-            number => Failure::not_found(format!("fleet {fleet} has no version {number}")),
+            0 => ApiError::not_found(format!("fleet {fleet} has no version yet")),
+            number => ApiError::not_found(format!("fleet {fleet} has no version {number}")),
         })?;
-        Ok::<_, Failure>(rollout(&view.state, version))
+        Ok::<_, ApiError>(to_api_rollout(&view.state, version))
     };
-    let mut shown = found(&seen)?;
+    let mut body = find_rollout(&initial_view)?;
     // The newest at the beginning is what is waited for, also when another is published meanwhile.
-    let number = shown.version;
-    let Some(until) = until.filter(|_| shown.state == api::RolloutState::InProgress) else {
-        return Ok(answer(&seen, with_seat_waiters(&api, shown).await));
+    let number = body.version;
+    let Some(deadline) = deadline.filter(|_| body.state == api::RolloutState::InProgress) else {
+        return Ok(json_response(
+            &initial_view,
+            with_seat_waiters(&api, body).await,
+        ));
     };
-    let _place = api.shared.waiting.enter().ok_or_else(|| {
-        Failure::new(
+    let _permit = api.shared.blocking_reads.try_acquire().ok_or_else(|| {
+        ApiError::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too-many-waiting",
             format!(
                 "this manager already has {} blocking reads: try another one, or retry later",
-                api.shared.waiting.limit()
+                api.shared.blocking_reads.limit()
             ),
         )
     })?;
-    let mut last = seen.applied_index;
-    drop(seen);
-    while shown.state == api::RolloutState::InProgress {
-        let changed = api.watch.beyond(&TOPICS, last);
-        let left = until.saturating_duration_since(Instant::now());
+    let mut last_index = initial_view.applied_index;
+    drop(initial_view);
+    while body.state == api::RolloutState::InProgress {
+        let changed = api.watch.changed_after(&TOPICS, last_index);
+        let remaining = deadline.saturating_duration_since(Instant::now());
         tokio::select! {
             () = changed => {}
-            () = tokio::time::sleep(left) => {}
+            () = tokio::time::sleep(remaining) => {}
             () = api.stop.cancelled() => break,
         }
         // Nodes come in crowds; a look at each of them would be as many looks as nodes.
-        tokio::time::sleep(TOGETHER).await;
+        tokio::time::sleep(DEBOUNCE_DELAY).await;
         let view = api.group.stale();
         let version = view.state.version(&fleet, number);
         let Some(version) = version else { break };
-        shown = rollout(&view.state, version);
-        last = view.applied_index;
-        if Instant::now() >= until {
+        body = to_api_rollout(&view.state, version);
+        last_index = view.applied_index;
+        if Instant::now() >= deadline {
             break;
         }
     }
     // Linearizable once more where it was asked for: what is reported as done must be.
-    let end = view(&api, &read.now(), &TOPICS).await?;
-    let version = end.state.version(&fleet, number);
+    let final_view = read_state(&api, &read.non_blocking(), &TOPICS).await?;
+    let version = final_view.state.version(&fleet, number);
     if let Some(version) = version {
-        shown = rollout(&end.state, version);
+        body = to_api_rollout(&final_view.state, version);
     }
-    Ok(answer(&end, with_seat_waiters(&api, shown).await))
+    Ok(json_response(
+        &final_view,
+        with_seat_waiters(&api, body).await,
+    ))
 }
 
-async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout {
-    for waiter in super::known::seat_waiters(api).await {
+async fn with_seat_waiters(api: &ApiContext, mut rollout: api::Rollout) -> api::Rollout {
+    for waiter in super::peer_status::fetch_seat_waiters(api).await {
         let serves = waiter.serves.filter(|it| it.0.as_str() == rollout.fleet);
         let has_same_content = serves.as_ref().is_some_and(|(fleet, number)| {
             let digest = api
@@ -151,10 +157,10 @@ async fn with_seat_waiters(api: &Api, mut rollout: api::Rollout) -> api::Rollout
     rollout
 }
 
-const TOGETHER: Duration = Duration::from_millis(20);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
 
 /// What one node did with a version.
-enum Standing<'a> {
+enum NodeVersionStatus<'a> {
     Applied(Millis),
     Pending,
     Refused(Cow<'a, str>),
@@ -162,10 +168,10 @@ enum Standing<'a> {
 
 /// Of the nodes that are not gone. The nodes that tried a version whose staged rollout failed count as refusing it, for programs that
 /// know nothing of stages.
-fn standings<'a>(
+fn node_statuses<'a>(
     state: &'a ClusterState,
     version: &'a VersionRecord,
-) -> impl Iterator<Item = (&'a NodeRecord, Standing<'a>)> {
+) -> impl Iterator<Item = (&'a NodeRecord, NodeVersionStatus<'a>)> {
     let failed = state.rollout_of(&version.fleet, version.number);
     let failed =
         failed.filter(|it| it.has_failed() || (it.barred && it.phase != RolloutPhase::Complete));
@@ -185,10 +191,10 @@ fn standings<'a>(
     let nodes = nodes.filter(is_awaited);
     let nodes: Vec<_> = nodes.collect();
     let is_refused = state.version_status(&version.fleet, version.number) == VersionStatus::Refused;
-    let nobody_tried = !nodes.iter().any(|node| tried.contains(&node.id));
+    let none_tried = !nodes.iter().any(|node| tried.contains(&node.id));
     nodes.into_iter().map(move |node| {
         // A canary that went back has a newer generation, and an older number.
-        let has_it = |it: &&AppliedVersion| {
+        let has_version = |it: &&AppliedVersion| {
             // After a restore or a loss of the managers' data, a node's number may be that of another history.
             let is_known = (state.version(&version.fleet, it.number))
                 .is_some_and(|known| known.digest == it.digest);
@@ -197,22 +203,22 @@ fn standings<'a>(
                 && it.number >= version.number
                 && it.generation >= version.generation
         };
-        let standing = match (reason, node.applied.as_ref().filter(has_it)) {
-            (Some(reason), _) if nobody_tried || tried.contains(&node.id) => {
-                Standing::Refused(reason.to_string().into())
+        let status = match (reason, node.applied.as_ref().filter(has_version)) {
+            (Some(reason), _) if none_tried || tried.contains(&node.id) => {
+                NodeVersionStatus::Refused(reason.to_string().into())
             }
-            (Some(_), _) => Standing::Pending,
-            (None, Some(applied)) => Standing::Applied(applied.at_ms),
+            (Some(_), _) => NodeVersionStatus::Pending,
+            (None, Some(applied)) => NodeVersionStatus::Applied(applied.at_ms),
             (None, None) => match node.refusal_of(version.number) {
-                Some(refusal) => Standing::Refused(refusal.text.as_str().into()),
+                Some(refusal) => NodeVersionStatus::Refused(refusal.text.as_str().into()),
                 // It joined after the fleet had fallen back, and was never sent the version.
                 None if is_refused && state.order(node).version != version.number => {
-                    Standing::Refused("the nodes that tried it refused it".into())
+                    NodeVersionStatus::Refused("the nodes that tried it refused it".into())
                 }
-                None => Standing::Pending,
+                None => NodeVersionStatus::Pending,
             },
         };
-        (node, standing)
+        (node, status)
     })
 }
 
@@ -220,15 +226,15 @@ fn standings<'a>(
 pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutProgress {
     let mut progress = api::RolloutProgress::default();
     let mut last_ms = version.published_ms;
-    for (_, standing) in standings(state, version) {
+    for (_, status) in node_statuses(state, version) {
         progress.total += 1;
-        match standing {
-            Standing::Applied(at_ms) => {
+        match status {
+            NodeVersionStatus::Applied(at_ms) => {
                 progress.applied += 1;
                 last_ms = last_ms.max(at_ms);
             }
-            Standing::Pending => progress.pending += 1,
-            Standing::Refused(_) => progress.refused += 1,
+            NodeVersionStatus::Pending => progress.pending += 1,
+            NodeVersionStatus::Refused(_) => progress.refused += 1,
         }
     }
     let complete = progress.total > 0 && progress.applied == progress.total;
@@ -236,11 +242,11 @@ pub fn progress(state: &ClusterState, version: &VersionRecord) -> api::RolloutPr
     progress
 }
 
-fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
+fn to_api_rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
     let progress = progress(state, version);
     let newest = state.fleet(&version.fleet).map_or(0, |fleet| fleet.newest);
     let staged = state.rollout_of(&version.fleet, version.number);
-    let mut nodes: Vec<_> = standings(state, version).map(node).collect();
+    let mut nodes: Vec<_> = node_statuses(state, version).map(node).collect();
     nodes.sort_by(|a, b| {
         let rank = |it: &api::NodeRollout| match it.state {
             api::NodeRolloutState::Refused => 0,
@@ -264,23 +270,25 @@ fn rollout(state: &ClusterState, version: &VersionRecord) -> api::Rollout {
         superseded_by: (newest > version.number).then_some(newest),
         progress,
         nodes,
-        staged: staged.map(|it| shown::summary(state, it)),
+        staged: staged.map(|it| rollout_view::summary(state, it)),
         waiting_for_seat: Vec::new(),
         sent_without_seat: Vec::new(),
     }
 }
 
-fn node((node, standing): (&NodeRecord, Standing<'_>)) -> api::NodeRollout {
+fn node((node, status): (&NodeRecord, NodeVersionStatus<'_>)) -> api::NodeRollout {
     let applied = node.applied.as_ref();
-    let (state, refusal) = match standing {
-        Standing::Applied(_) => (api::NodeRolloutState::Applied, None),
-        Standing::Pending => (api::NodeRolloutState::Pending, None),
-        Standing::Refused(text) => (api::NodeRolloutState::Refused, Some(text.into_owned())),
+    let (state, refusal) = match status {
+        NodeVersionStatus::Applied(_) => (api::NodeRolloutState::Applied, None),
+        NodeVersionStatus::Pending => (api::NodeRolloutState::Pending, None),
+        NodeVersionStatus::Refused(text) => {
+            (api::NodeRolloutState::Refused, Some(text.into_owned()))
+        }
     };
     api::NodeRollout {
         id: node.id.to_string(),
         name: node.name.clone(),
-        node_state: present::node_state(node.state),
+        node_state: to_api::node_state(node.state),
         state,
         applied_version: applied.map(|it| it.number),
         applied_at: applied.map(|it| rfc3339(it.at_ms)),

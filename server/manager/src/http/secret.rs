@@ -19,21 +19,21 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::{
-    Api,
-    access::{Admin, Viewer},
-    known,
+    ApiContext,
+    access::{RequireAdmin, RequireViewer},
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, view},
+    peer_status,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
     write,
 };
 use crate::{
     clock::{self, rfc3339},
-    trust::Held,
+    trust::SecretKeys,
 };
 
 /// Nodes that are listed by name.
-const MAX_NAMED: usize = 20;
+const MAX_LISTED_NODES: usize = 20;
 
 #[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -53,19 +53,19 @@ struct Rotate {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    read: Read,
-) -> Result<Response, Failure> {
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
     let topics = [WatchTopic::Managers, WatchTopic::Nodes, WatchTopic::Tokens];
-    let view = view(&api, &read, &topics).await?;
-    let told = known::secrets(&api).await;
-    let body = told.unwrap_or_else(|| status(&api, &view.state));
-    Ok(answer(&view, body))
+    let view = read_state(&api, &read, &topics).await?;
+    let from_leader = peer_status::fetch_secret_status(&api).await;
+    let body = from_leader.unwrap_or_else(|| status(&api, &view.state));
+    Ok(json_response(&view, body))
 }
 
 /// As this manager sees them. Only the leader hears from all.
-pub fn status(api: &Api, state: &ClusterState) -> api::SecretStatus {
+pub fn status(api: &ApiContext, state: &ClusterState) -> api::SecretStatus {
     let ring = api.trust.ring();
     let record = state.secret();
     let in_use = record.in_use.unwrap_or(ring.in_use().id);
@@ -73,28 +73,28 @@ pub fn status(api: &Api, state: &ClusterState) -> api::SecretStatus {
     let step = next_secret_step(in_use, ring.newest(), &managers, |id| {
         dependents(api, state, in_use, id)
     });
-    let mut known: Vec<SecretId> = ring.ids();
+    let mut secret_ids: Vec<SecretId> = ring.ids();
     for id in managers.iter().flat_map(|it| it.secrets.iter().flatten()) {
-        if !known.contains(id) {
-            known.push(*id);
+        if !secret_ids.contains(id) {
+            secret_ids.push(*id);
         }
     }
     api::SecretStatus {
         in_use: in_use.to_string(),
         since: (record.since_ms > 0).then(|| rfc3339(record.since_ms)),
-        next: no_answer(api, &managers).unwrap_or_else(|| text(&step)),
+        next: no_leader_message(api, &managers).unwrap_or_else(|| describe_step(&step)),
         managers: managers.iter().map(|it| manager(api, it)).collect(),
-        secrets: known
+        secrets: secret_ids
             .into_iter()
-            .map(|id| secret(api, state, in_use, id))
+            .map(|id| to_api_secret(api, state, in_use, id))
             .collect(),
     }
 }
 
 /// Where this manager is alone with what it knows.
-fn no_answer(api: &Api, managers: &[ManagerSecrets]) -> Option<String> {
-    let leads = api.group.leadership().borrow().is_me;
-    if leads || managers.iter().all(|it| it.secrets.is_some()) {
+fn no_leader_message(api: &ApiContext, managers: &[ManagerSecrets]) -> Option<String> {
+    let is_leader = api.group.leadership().borrow().is_me;
+    if is_leader || managers.iter().all(|it| it.secrets.is_some()) {
         return None;
     }
     Some(format!(
@@ -103,7 +103,7 @@ fn no_answer(api: &Api, managers: &[ManagerSecrets]) -> Option<String> {
     ))
 }
 
-fn manager(api: &Api, manager: &ManagerSecrets) -> api::ManagerSecrets {
+fn manager(api: &ApiContext, manager: &ManagerSecrets) -> api::ManagerSecrets {
     let used = api.group.secrets_used();
     api::ManagerSecrets {
         id: manager.id.to_string(),
@@ -117,10 +117,15 @@ fn manager(api: &Api, manager: &ManagerSecrets) -> api::ManagerSecrets {
     }
 }
 
-fn secret(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> api::Secret {
+fn to_api_secret(
+    api: &ApiContext,
+    state: &ClusterState,
+    in_use: SecretId,
+    id: SecretId,
+) -> api::Secret {
     let ring = api.trust.ring();
-    let held = ring.all().find(|it| it.id == id);
-    let nodes: Vec<_> = nodes_on(state, in_use, id).collect();
+    let keys = ring.all().find(|it| it.id == id);
+    let nodes: Vec<_> = dependent_nodes(state, in_use, id).collect();
     let managers = api.group.secret_holders();
     let holds = |it: &&ManagerSecrets| it.secrets.as_ref().is_some_and(|it| it.contains(&id));
     api::Secret {
@@ -130,16 +135,16 @@ fn secret(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> ap
         nodes: nodes.len() as u32,
         node_names: nodes
             .iter()
-            .take(MAX_NAMED)
+            .take(MAX_LISTED_NODES)
             .map(|it| it.name.clone())
             .collect(),
-        join_tokens: held.map(|it| join_tokens(state, it) as u32),
-        api_tokens: held.map(|it| api_tokens(state, it) as u32),
+        join_tokens: keys.map(|it| count_join_tokens(state, it) as u32),
+        api_tokens: keys.map(|it| count_api_tokens(state, it) as u32),
     }
 }
 
 /// Nodes whose certificate stands on a secret. One that nobody has looked at yet counts for every old one.
-fn nodes_on(
+fn dependent_nodes(
     state: &ClusterState,
     in_use: SecretId,
     id: SecretId,
@@ -153,42 +158,47 @@ fn nodes_on(
         })
 }
 
-fn dependents(api: &Api, state: &ClusterState, in_use: SecretId, id: SecretId) -> SecretDependents {
+fn dependents(
+    api: &ApiContext,
+    state: &ClusterState,
+    in_use: SecretId,
+    id: SecretId,
+) -> SecretDependents {
     let ring = api.trust.ring();
-    let held = ring.all().find(|it| it.id == id);
+    let keys = ring.all().find(|it| it.id == id);
     SecretDependents {
-        gossip_keys: gossip_keys(state, id),
-        nodes: nodes_on(state, in_use, id).count(),
-        join_tokens: held.map_or(0, |it| join_tokens(state, it)),
+        gossip_keys: count_gossip_keys(state, id),
+        nodes: dependent_nodes(state, in_use, id).count(),
+        join_tokens: keys.map_or(0, |it| count_join_tokens(state, it)),
     }
 }
 
 /// Gossip keys that nobody can derive without this secret.
-fn gossip_keys(state: &ClusterState, id: SecretId) -> usize {
+fn count_gossip_keys(state: &ClusterState, id: SecretId) -> usize {
     let keys = state.keyring().keys.iter();
     keys.filter(|key| key.secret == id).count()
 }
 
 /// Join tokens that can still be used and pin this secret's authority.
-fn join_tokens(state: &ClusterState, held: &Held) -> usize {
-    let now_ms = clock::decide_ms(state);
+fn count_join_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
+    let now_ms = clock::group_time_ms(state);
     let usable = state.join_tokens().filter(|it| it.is_usable(now_ms));
     usable
-        .filter(|it| held.join_token(it.id).secret_sha256() == it.secret_sha256)
+        .filter(|it| keys.join_token(it.id).secret_sha256() == it.secret_sha256)
         .count()
 }
 
 /// API tokens whose text derives from this secret. They stay valid without it.
-fn api_tokens(state: &ClusterState, held: &Held) -> usize {
+fn count_api_tokens(state: &ClusterState, keys: &SecretKeys) -> usize {
     let sha256 = |text: String| Digest(Sha256::digest(text.as_bytes()).into());
     let derived = state.tokens().filter(|token| {
-        token.sha256 == sha256(held.token_text(token.id))
-            || token.sha256 == sha256(held.first_token_text(token.id))
+        token.sha256 == sha256(keys.token_text(token.id))
+            || token.sha256 == sha256(keys.first_token_text(token.id))
     });
     derived.count()
 }
 
-fn text(step: &SecretRotationStep) -> String {
+fn describe_step(step: &SecretRotationStep) -> String {
     match step {
         SecretRotationStep::Nothing => {
             "nothing to do: every manager holds the one secret in use".into()
@@ -225,35 +235,35 @@ fn text(step: &SecretRotationStep) -> String {
     security(("bearer" = ["admin"])),
 )]
 pub async fn rotate(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: Rotate = match body.is_empty() {
+) -> Result<Response, ApiError> {
+    let params: Rotate = match body.is_empty() {
         true => Rotate::default(),
-        false => super::tokens::parse(&body, "{\"to\"?: NAME}")?,
+        false => super::tokens::parse_json(&body, "{\"to\"?: NAME}")?,
     };
     let ring = api.trust.ring();
-    let id = match &asked.to {
+    let id = match &params.to {
         None => ring.newest(),
         Some(name) => name.parse().map_err(|_| {
-            Failure::bad_request(
+            ApiError::bad_request(
                 "bad-secret",
                 "`to` is 16 hexadecimal digits, see `secret status`",
             )
         })?,
     };
-    let request: [&[u8]; 2] = [b"POST secret rotate", &body];
+    let fingerprint: [&[u8]; 2] = [b"POST secret rotate", &body];
     let in_use = api.group.stale().state.secret().in_use;
-    if asked.to.is_none() && in_use.unwrap_or(ring.in_use().id) == id {
-        return match write::first(&api, &caller, &headers, &request).await {
-            Some(first) => {
-                let written = first.map_err(Failure::from)?;
+    if params.to.is_none() && in_use.unwrap_or(ring.in_use().id) == id {
+        return match write::previous_result(&api, &caller, &headers, &fingerprint).await {
+            Some(replayed) => {
+                let written = replayed.map_err(ApiError::from)?;
                 let in_use = id.to_string();
-                Ok(written.label(Json(api::SecretInUse { in_use }).into_response()))
+                Ok(written.with_headers(Json(api::SecretInUse { in_use }).into_response()))
             }
-            None => Err(Failure::new(
+            None => Err(ApiError::new(
                 StatusCode::CONFLICT,
                 "no-newer-secret",
                 format!(
@@ -267,22 +277,22 @@ pub async fn rotate(
         id,
         by: caller.name.clone(),
     };
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     let in_use = id.to_string();
     let body = api::SecretInUse { in_use };
-    Ok(written.label((StatusCode::OK, Json(body)).into_response()))
+    Ok(written.with_headers((StatusCode::OK, Json(body)).into_response()))
 }
 
 /// Nodes that have not renewed their certificates in time. Managers tell of their own.
-pub fn alarm(api: &Api, state: &ClusterState) -> Option<api::Alarm> {
-    let now_ms = clock::decide_ms(state);
-    let late: Vec<_> = late_nodes(state, api.trust.life, now_ms).collect();
-    let first = late.first()?;
+pub fn certificate_alarm(api: &ApiContext, state: &ClusterState) -> Option<api::Alarm> {
+    let now_ms = clock::group_time_ms(state);
+    let overdue: Vec<_> = overdue_nodes(state, api.trust.lifetime, now_ms).collect();
+    let first = overdue.first()?;
     Some(api::Alarm {
         kind: "certificate-expiring".into(),
         message: format!(
             "certificates are expiring or have expired on {}, such as {}: renewal needs a session with the leader, so check the connection",
-            plural(late.len(), "node"),
+            plural(overdue.len(), "node"),
             first.name
         ),
         since: rfc3339(now_ms),
@@ -291,28 +301,33 @@ pub fn alarm(api: &Api, state: &ClusterState) -> Option<api::Alarm> {
 }
 
 /// Nodes that should run and have not renewed in time.
-fn late_nodes(
+fn overdue_nodes(
     state: &ClusterState,
-    life: CertificateLifetime,
+    lifetime: CertificateLifetime,
     now_ms: u64,
 ) -> impl Iterator<Item = &NodeRecord> {
     state.nodes().filter(move |node| {
-        let runs = matches!(node.state, NodeState::Active | NodeState::Unreachable);
+        let is_running = matches!(node.state, NodeState::Active | NodeState::Unreachable);
         let certificate = state.certificate(node.id);
-        runs && certificate.is_some_and(|it| life.is_renewal_overdue(it.not_after_ms, now_ms))
+        is_running
+            && certificate.is_some_and(|it| lifetime.is_renewal_overdue(it.not_after_ms, now_ms))
     })
 }
 
 /// For the metrics: seconds until this manager's certificate ends, until the first node's does, and how many secrets
 /// are held.
-pub fn figures(api: &Api, state: &ClusterState) -> (u64, Option<u64>, u64) {
-    let now_ms = clock::decide_ms(state);
+pub fn certificate_metrics(api: &ApiContext, state: &ClusterState) -> (u64, Option<u64>, u64) {
+    let now_ms = clock::group_time_ms(state);
     let left_s = |end_ms: u64| end_ms.saturating_sub(now_ms) / 1000;
     let running = state
         .nodes()
         .filter(|it| matches!(it.state, NodeState::Active | NodeState::Unreachable));
-    let ends = running.filter_map(|it| state.certificate(it.id));
-    let first = ends.map(|it| it.not_after_ms).min();
-    let held = api.trust.ring().ids().len() as u64;
-    (left_s(api.trust.not_after_ms()), first.map(left_s), held)
+    let certificates = running.filter_map(|it| state.certificate(it.id));
+    let earliest_expiry_ms = certificates.map(|it| it.not_after_ms).min();
+    let secret_count = api.trust.ring().ids().len() as u64;
+    (
+        left_s(api.trust.not_after_ms()),
+        earliest_expiry_ms.map(left_s),
+        secret_count,
+    )
 }

@@ -7,45 +7,45 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{health, signed_out::SignedOut};
-use crate::limits::Limits;
+use super::{health, signed_out::SignedOutSessions};
+use crate::rate_limit::RateLimiter;
 
 /// Writes at a time that wait for their answer.
-const MAX_WRITES: usize = 4_096;
+const MAX_PENDING_WRITES: usize = 4_096;
 /// Blocking reads at a time.
-const MAX_WAITING: usize = 1_000;
+const MAX_BLOCKING_READS: usize = 1_000;
 /// Event streams at a time.
-const MAX_STREAMS: usize = 1_000;
+const MAX_EVENT_STREAMS: usize = 1_000;
 /// Documents at a time whose pieces are being forgotten.
 const MAX_DISCARDS: usize = 64;
 
 /// Requests at a time whose token the group is asked about.
-const MAX_JUDGING: usize = 1_000;
+const MAX_TOKEN_LOOKUPS: usize = 1_000;
 
 /// Shared by all requests.
 #[derive(Debug)]
-pub struct Shared {
-    pub writes: Bound,
-    pub waiting: Bound,
-    pub streams: Bound,
-    pub discards: Bound,
-    pub judging: Bound,
-    pub limits: Limits,
-    pub signed_out: SignedOut,
-    pub health: health::Cached,
-    pub counters: Counters,
+pub struct SharedHttpState {
+    pub writes: ConcurrencyLimit,
+    pub blocking_reads: ConcurrencyLimit,
+    pub streams: ConcurrencyLimit,
+    pub discards: ConcurrencyLimit,
+    pub token_lookups: ConcurrencyLimit,
+    pub rate_limiter: RateLimiter,
+    pub signed_out: SignedOutSessions,
+    pub health: health::HealthCache,
+    pub counters: RequestCounters,
 }
 
 /// At most so many of something at a time.
 #[derive(Debug)]
-pub struct Bound {
+pub struct ConcurrencyLimit {
     permits: Arc<Semaphore>,
     limit: usize,
 }
 
 /// Requests by what became of them, since the start.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct RequestCounters {
     pub reads_linearizable: AtomicU64,
     pub reads_stale: AtomicU64,
     pub reads_failed: AtomicU64,
@@ -60,23 +60,23 @@ pub struct Counters {
     pub streams_gone: AtomicU64,
 }
 
-impl Default for Shared {
+impl Default for SharedHttpState {
     fn default() -> Self {
         Self {
-            writes: Bound::new(MAX_WRITES),
-            waiting: Bound::new(MAX_WAITING),
-            streams: Bound::new(MAX_STREAMS),
-            discards: Bound::new(MAX_DISCARDS),
-            judging: Bound::new(MAX_JUDGING),
-            limits: Limits::default(),
-            signed_out: SignedOut::default(),
-            health: health::Cached::default(),
-            counters: Counters::default(),
+            writes: ConcurrencyLimit::new(MAX_PENDING_WRITES),
+            blocking_reads: ConcurrencyLimit::new(MAX_BLOCKING_READS),
+            streams: ConcurrencyLimit::new(MAX_EVENT_STREAMS),
+            discards: ConcurrencyLimit::new(MAX_DISCARDS),
+            token_lookups: ConcurrencyLimit::new(MAX_TOKEN_LOOKUPS),
+            rate_limiter: RateLimiter::default(),
+            signed_out: SignedOutSessions::default(),
+            health: health::HealthCache::default(),
+            counters: RequestCounters::default(),
         }
     }
 }
 
-impl Bound {
+impl ConcurrencyLimit {
     pub fn new(limit: usize) -> Self {
         Self {
             permits: Arc::new(Semaphore::new(limit)),
@@ -85,7 +85,7 @@ impl Bound {
     }
 
     /// A place, given back when it is dropped; `None` when all are taken.
-    pub fn enter(&self) -> Option<OwnedSemaphorePermit> {
+    pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().try_acquire_owned().ok()
     }
 
@@ -93,13 +93,13 @@ impl Bound {
         self.limit
     }
 
-    pub fn taken(&self) -> usize {
+    pub fn in_use(&self) -> usize {
         self.limit - self.permits.available_permits()
     }
 }
 
 /// Counts one more.
-pub fn count(counter: &AtomicU64) {
+pub fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -108,13 +108,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_that_is_left_is_free_again_and_there_is_none_beyond_the_limit() {
-        let bound = Bound::new(2);
-        let first = bound.enter().expect("a place");
-        let _second = bound.enter().expect("a place");
-        assert!(bound.enter().is_none());
+    fn permits_are_limited_and_released_on_drop() {
+        let limit = ConcurrencyLimit::new(2);
+        let first = limit.try_acquire().expect("a place");
+        let _second = limit.try_acquire().expect("a place");
+        assert!(limit.try_acquire().is_none());
         drop(first);
-        assert_eq!(bound.taken(), 1);
-        assert!(bound.enter().is_some());
+        assert_eq!(limit.in_use(), 1);
+        assert!(limit.try_acquire().is_some());
     }
 }

@@ -10,18 +10,18 @@ use krakend_domain::{ClusterState, Digest};
 use sha2::{Digest as _, Sha256};
 
 /// Of the record that tells of it.
-pub const ACTION: &str = "log-out";
+pub const AUDIT_ACTION: &str = "log-out";
 
 /// What a session is known by. It tells nothing of the token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct SessionName(String);
+pub struct BrowserSessionId(String);
 
-impl SessionName {
+impl BrowserSessionId {
     /// Of the token's session that ends then.
     pub fn new(sha256: &Digest, expires_s: u64) -> Self {
-        let whole = Sha256::digest(format!("{sha256}-{expires_s}"));
+        let hash = Sha256::digest(format!("{sha256}-{expires_s}"));
         let mut short = [0; 16];
-        short.copy_from_slice(&whole[..16]);
+        short.copy_from_slice(&hash[..16]);
         Self(format!("session {:032x}", u128::from_be_bytes(short)))
     }
 
@@ -33,61 +33,62 @@ impl SessionName {
 
 /// Those that this manager knows of.
 #[derive(Debug, Default)]
-pub struct SignedOut(Mutex<Seen>);
+pub struct SignedOutSessions(Mutex<SignOutState>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct SignOutState {
     /// The trail was read up to here.
-    index: u64,
+    last_read_index: u64,
     /// With the time at which the trail told it, in milliseconds.
-    over: HashMap<SessionName, u64>,
+    sessions: HashMap<BrowserSessionId, u64>,
     /// When the last session that began here ends.
-    last_end_s: u64,
+    last_expiry_s: u64,
 }
 
-impl SignedOut {
+impl SignedOutSessions {
     /// Whether the session was ended.
-    pub fn has(&self, state: &ClusterState, session: &SessionName) -> bool {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.read(state);
-        seen.over.contains_key(session)
+    pub fn contains(&self, state: &ClusterState, session: &BrowserSessionId) -> bool {
+        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.read_audit_trail(state);
+        inner.sessions.contains_key(session)
     }
 
     /// Ends it here, also where the trail cannot be written.
-    pub fn end(&self, session: SessionName, now_ms: u64) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.over.insert(session, now_ms);
+    pub fn insert(&self, session: BrowserSessionId, now_ms: u64) {
+        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.sessions.insert(session, now_ms);
     }
 
     /// The end of a new session, in Unix seconds: about `wanted_s`, and of no other that began here, as it is known by its end.
-    pub fn new_end(&self, wanted_s: u64) -> u64 {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.last_end_s = wanted_s.max(seen.last_end_s + 1);
-        seen.last_end_s
+    pub fn unique_expiry(&self, wanted_s: u64) -> u64 {
+        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        inner.last_expiry_s = wanted_s.max(inner.last_expiry_s + 1);
+        inner.last_expiry_s
     }
 }
 
-impl Seen {
+impl SignOutState {
     /// Longer than any session lasts.
-    const KEEP_MS: u64 = 2 * 86_400_000;
+    const RETENTION_MS: u64 = 2 * 86_400_000;
 
-    fn read(&mut self, state: &ClusterState) {
+    fn read_audit_trail(&mut self, state: &ClusterState) {
         let newest = state.audit().next_back().map_or(0, |record| record.index);
-        if newest <= self.index {
+        if newest <= self.last_read_index {
             return;
         }
         let mut now_ms = 0;
-        for record in state.audit_from(self.index + 1) {
+        for record in state.audit_from(self.last_read_index + 1) {
             now_ms = record.time_ms;
-            if record.action == ACTION
+            if record.action == AUDIT_ACTION
                 && let Some(name) = &record.after
             {
-                self.over.insert(SessionName(name.clone()), record.time_ms);
+                self.sessions
+                    .insert(BrowserSessionId(name.clone()), record.time_ms);
             }
         }
-        self.index = newest;
-        self.over
-            .retain(|_, at| now_ms.saturating_sub(*at) < Self::KEEP_MS);
+        self.last_read_index = newest;
+        self.sessions
+            .retain(|_, at| now_ms.saturating_sub(*at) < Self::RETENTION_MS);
     }
 }
 
@@ -96,9 +97,9 @@ mod tests {
     use krakend_domain::{AuditActor, AuditChannel, Command, GatewayKind};
 
     use super::*;
-    use crate::tested::Group;
+    use crate::test_support::TestGroup;
 
-    fn sign_out(group: &mut Group, session: &SessionName) {
+    fn sign_out(group: &mut TestGroup, session: &BrowserSessionId) {
         group.apply(Command::Audited {
             actor: AuditActor {
                 token_id: None,
@@ -110,7 +111,7 @@ mod tests {
                 action: None,
             },
             command: Box::new(Command::RecordAction {
-                action: ACTION.into(),
+                action: AUDIT_ACTION.into(),
                 subject: "reader".into(),
                 after: Some(session.as_str().into()),
             }),
@@ -119,25 +120,29 @@ mod tests {
 
     #[test]
     fn every_manager_learns_from_the_trail_which_sessions_are_over() {
-        let mut group = Group::begun(GatewayKind::Embedded);
-        let (here, there) = (SignedOut::default(), SignedOut::default());
-        let [one, two, three] = [1, 2, 3].map(|end| SessionName::new(&Digest([1; 32]), end));
-        assert!(!here.has(&group.state, &one));
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        let (local, remote) = (SignedOutSessions::default(), SignedOutSessions::default());
+        let [one, two, three] =
+            [1, 2, 3].map(|expires_s| BrowserSessionId::new(&Digest([1; 32]), expires_s));
+        assert!(!local.contains(&group.state, &one));
         sign_out(&mut group, &one);
-        for manager in [&here, &there] {
-            assert!(manager.has(&group.state, &one) && !manager.has(&group.state, &two));
+        for manager in [&local, &remote] {
+            assert!(manager.contains(&group.state, &one) && !manager.contains(&group.state, &two));
         }
         sign_out(&mut group, &two);
-        assert!(here.has(&group.state, &two) && here.has(&group.state, &one));
+        assert!(local.contains(&group.state, &two) && local.contains(&group.state, &one));
         // Without a group that writes.
-        here.end(three.clone(), group.now);
-        assert!(here.has(&group.state, &three) && !there.has(&group.state, &three));
-        assert_ne!(one, SessionName::new(&Digest([2; 32]), 1));
+        local.insert(three.clone(), group.now);
+        assert!(local.contains(&group.state, &three) && !remote.contains(&group.state, &three));
+        assert_ne!(one, BrowserSessionId::new(&Digest([2; 32]), 1));
     }
 
     #[test]
-    fn no_two_sessions_that_begin_here_end_together() {
-        let sessions = SignedOut::default();
-        assert_eq!([1, 1, 1, 9].map(|at| sessions.new_end(at)), [1, 2, 3, 9]);
+    fn sessions_created_on_one_manager_have_distinct_expiry_times() {
+        let sessions = SignedOutSessions::default();
+        assert_eq!(
+            [1, 1, 1, 9].map(|at| sessions.unique_expiry(at)),
+            [1, 2, 3, 9]
+        );
     }
 }

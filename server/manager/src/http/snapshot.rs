@@ -22,20 +22,20 @@ use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 
 use super::{
-    Api,
-    access::Admin,
+    ApiContext,
+    access::RequireAdmin,
     openapi::common,
-    problem::Failure,
-    read::{Read, view},
+    problem::ApiError,
+    read::{ReadOptions, read_state},
 };
-use crate::headroom::{Careful, Headroom};
+use crate::headroom::{DiskHeadroom, SpaceCheckedWriter};
 
 /// Backups that are written or sent at the same time, over all callers. Each costs a file as large as itself.
-static AT_ONCE: Semaphore = Semaphore::const_new(2);
-const PIECE_BYTES: usize = 64 * 1024;
+static BACKUP_PERMITS: Semaphore = Semaphore::const_new(2);
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A backup in a file that has no name any more: gone when it is closed, or when the process ends.
-struct Spooled {
+struct SpooledBackup {
     file: File,
     meta: BackupMeta,
     written: WrittenBackup,
@@ -60,21 +60,21 @@ struct Spooled {
     security(("bearer" = ["admin"])),
 )]
 pub async fn save(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
-    read: Read,
-) -> Result<Response, Failure> {
-    let permit = AT_ONCE.try_acquire().map_err(|_| {
-        Failure::new(
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let permit = BACKUP_PERMITS.try_acquire().map_err(|_| {
+        ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "busy",
             "this manager is already sending other backups: retry later, or ask another manager",
         )
     })?;
-    view(&api, &read, &[]).await?;
-    let frozen = api.group.backup_source();
-    let Some(meta) = frozen.meta() else {
-        return Err(Failure::new(
+    read_state(&api, &read, &[]).await?;
+    let source = api.group.backup_source();
+    let Some(meta) = source.meta() else {
+        return Err(ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "not-formed",
             "the group has not formed yet, so there is nothing to back up",
@@ -84,33 +84,37 @@ pub async fn save(
     let reserve_bytes = api.settings.disk_reserve_bytes;
     // Both are compressed, and the state as it is in memory is not.
     let snapshot = api.group.disk().snapshot;
-    let about_bytes = snapshot.map_or_else(|| api.group.state_bytes(), |it| it.bytes);
+    let estimated_bytes = snapshot.map_or_else(|| api.group.state_bytes(), |it| it.bytes);
     let spooled = tokio::task::spawn_blocking(move || {
-        let room = Headroom::look(dir, reserve_bytes)?;
-        room.check(about_bytes)?;
-        spool(room, &frozen, meta)
+        let headroom = DiskHeadroom::measure(dir, reserve_bytes)?;
+        headroom.check(estimated_bytes)?;
+        spool(headroom, &source, meta)
     });
     let spooled = spooled.await;
-    let spooled = spooled.map_err(|error| failed(&error.to_string()))?;
-    let spooled = spooled.map_err(|error| failed(&error.to_string()))?;
+    let spooled = spooled.map_err(|error| backup_error(&error.to_string()))?;
+    let spooled = spooled.map_err(|error| backup_error(&error.to_string()))?;
     tracing::info!(
         "{} is downloading a backup of {} bytes, index {}",
         caller.name,
         spooled.written.bytes,
         spooled.meta.index
     );
-    let answer = head(&spooled, &api)?;
+    let headers = response_headers(&spooled, &api)?;
     let file = tokio::fs::File::from_std(spooled.file);
-    let pieces = ReaderStream::with_capacity(file, PIECE_BYTES).map(move |piece| {
+    let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).map(move |chunk| {
         // Held until the last piece is sent or the reader is gone.
-        let _held = &permit;
-        piece
+        let _permit = &permit;
+        chunk
     });
-    Ok((answer, Body::from_stream(pieces)).into_response())
+    Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
-fn spool(room: Headroom, frozen: &BackupSource, meta: BackupMeta) -> io::Result<Spooled> {
-    let path = room
+fn spool(
+    headroom: DiskHeadroom,
+    source: &BackupSource,
+    meta: BackupMeta,
+) -> io::Result<SpooledBackup> {
+    let path = headroom
         .dir()
         .join(format!("backup-{}.part", uuid::Uuid::new_v4().simple()));
     let file = OpenOptions::new()
@@ -120,20 +124,20 @@ fn spool(room: Headroom, frozen: &BackupSource, meta: BackupMeta) -> io::Result<
         .mode(0o600)
         .open(&path)?;
     fs::remove_file(&path)?;
-    let careful = Careful::new(file, Some(room));
-    let (out, written) = frozen.write(BufWriter::new(careful), &meta)?;
+    let writer = SpaceCheckedWriter::new(file, Some(headroom));
+    let (out, written) = source.write(BufWriter::new(writer), &meta)?;
     let out = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     let mut file = out.into_file();
     file.seek(SeekFrom::Start(0))?;
-    Ok(Spooled {
+    Ok(SpooledBackup {
         file,
         meta,
         written,
     })
 }
 
-fn failed(reason: &str) -> Failure {
-    Failure::new(
+fn backup_error(reason: &str) -> ApiError {
+    ApiError::new(
         StatusCode::INSUFFICIENT_STORAGE,
         "backup-not-written",
         format!(
@@ -142,10 +146,10 @@ fn failed(reason: &str) -> Failure {
     )
 }
 
-fn head(spooled: &Spooled, api: &Api) -> Result<HeaderMap, Failure> {
+fn response_headers(spooled: &SpooledBackup, api: &ApiContext) -> Result<HeaderMap, ApiError> {
     let meta = &spooled.meta;
     let sha256 = Digest(spooled.written.sha256);
-    let lines: [(HeaderName, String); 7] = [
+    let pairs: [(HeaderName, String); 7] = [
         (header::CONTENT_TYPE, "application/octet-stream".into()),
         (header::CONTENT_LENGTH, spooled.written.bytes.to_string()),
         (header::ETAG, format!("\"{sha256}\"")),
@@ -175,8 +179,9 @@ fn head(spooled: &Spooled, api: &Api) -> Result<HeaderMap, Failure> {
         ),
     ];
     let mut headers = HeaderMap::new();
-    for (name, value) in lines {
-        let value = HeaderValue::try_from(value).map_err(|error| failed(&error.to_string()))?;
+    for (name, value) in pairs {
+        let value =
+            HeaderValue::try_from(value).map_err(|error| backup_error(&error.to_string()))?;
         headers.insert(name, value);
     }
     Ok(headers)

@@ -1,6 +1,6 @@
 //! Statistics: what was asked, and the answer in the API's shapes. What is found and how is `krakend_domain`'s.
 
-mod asked;
+mod params;
 
 use std::sync::Arc;
 
@@ -11,168 +11,177 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{
     ClusterState, FleetName, LatencySketch, MINUTE_MS, MergedSeries, NodeId, NodeRow, NodeState,
-    PackedSeries, SampleSummary, StatisticsQuery as Asked, StatisticsResult, StepTotals,
+    PackedSeries, SampleSummary, StatisticsQuery as ParsedQuery, StatisticsResult, StepTotals,
     TimeSeriesRow, TotalsRow, WatchTopic, query_statistics,
 };
 
 use super::{
-    Api,
-    access::Viewer,
-    last_minutes,
+    ApiContext,
+    access::RequireViewer,
+    live_statistics,
     openapi::common,
-    present::latency,
-    problem::Failure,
-    read::{Read, answer, view},
-    threads::blocking,
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    to_api::latency,
+    workers::run_blocking,
 };
 use crate::clock::{self, rfc3339};
 
-pub use asked::{StatisticsQuery, bad_range, understood};
+pub use params::{StatisticsParams, bad_range, parse_query};
 
 /// A node that has not reported for this long is left out of the live figures.
-const LIVE_WITHIN_MS: u64 = 60_000;
+const MAX_LIVE_SAMPLE_AGE_MS: u64 = 60_000;
 
 /// Statistics of a range
 #[utoipa::path(
     get,
     path = "/v1/statistics",
     operation_id = "get_statistics",
-    params(StatisticsQuery, common::Read),
+    params(StatisticsParams, common::Read),
     responses((status = 200, body = api::Statistics), (status = 500)),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn query(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
-    Query(mut query): Query<StatisticsQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
+    Query(mut query): Query<StatisticsParams>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
     let now = clock::now_ms();
-    let view = view(&api, &read, &[WatchTopic::Statistics]).await?;
-    query.settle(&view.state);
-    let mut asked = understood(query.clone(), now)?;
+    let view = read_state(&api, &read, &[WatchTopic::Statistics]).await?;
+    query.infer_fleet(&view.state);
+    let mut parsed = parse_query(query.clone(), now)?;
     let state = view.state.clone();
-    let from_leader = match asked.fit_to_retention(&state, query.step.is_some()) {
-        Ok(()) if asked.needs_leader() => last_minutes::ask(&api, &query).await.map(Some),
+    let from_leader = match parsed.fit_to_retention(&state, query.step.is_some()) {
+        Ok(()) if parsed.needs_leader() => {
+            live_statistics::query_leader(&api, &query).await.map(Some)
+        }
         fits => fits.map(|()| None).map_err(bad_range),
     };
     let from_leader = match from_leader {
         // Whoever takes old data gets minutes instead.
-        Err(_) if read.is_stale() && asked.step_ms < MINUTE_MS => {
-            asked.step_ms = MINUTE_MS;
+        Err(_) if read.is_stale() && parsed.step_ms < MINUTE_MS => {
+            parsed.step_ms = MINUTE_MS;
             None
         }
-        known => known?,
+        result => result?,
     };
     let body = match from_leader {
         Some(body) => body,
         None => {
             // Whoever asks for one row draws the fleet alone.
-            let in_detail = asked.step_ms < MINUTE_MS && asked.top != Some(1);
-            let work = move || shown(&state, &asked, &query_statistics(&state, &asked), now);
-            match (blocking(work).await?, in_detail) {
-                (body, true) => last_minutes::add_rows(&api, &query, body).await,
+            let needs_leader_series = parsed.step_ms < MINUTE_MS && parsed.top != Some(1);
+            let work =
+                move || to_api_statistics(&state, &parsed, &query_statistics(&state, &parsed), now);
+            match (run_blocking(work).await?, needs_leader_series) {
+                (body, true) => live_statistics::add_leader_series(&api, &query, body).await,
                 (body, false) => body,
             }
         }
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// Figures of the newest samples over the fleet: rate, errors, latency.
-pub fn live(
+pub fn current_rates(
     state: &ClusterState,
     fleet: &FleetName,
     now: u64,
 ) -> (Option<f64>, Option<f64>, LatencySketch) {
-    live_of(state, fleet, None, now)
+    current_rates_for(state, fleet, None, now)
 }
 
-fn live_of(
+fn current_rates_for(
     state: &ClusterState,
     fleet: &FleetName,
-    only: Option<NodeId>,
+    only_node: Option<NodeId>,
     now: u64,
 ) -> (Option<f64>, Option<f64>, LatencySketch) {
-    let (mut requests, mut errors, mut any) = (0.0, 0.0, false);
+    let (mut requests, mut errors, mut has_samples) = (0.0, 0.0, false);
     let mut sketch = LatencySketch::default();
     let newest = state
         .nodes()
         .filter(|node| node.fleet == *fleet && node.state == NodeState::Active)
-        .filter(|node| only.is_none_or(|only| only == node.id))
+        .filter(|node| only_node.is_none_or(|only_node| only_node == node.id))
         .filter_map(|node| state.recent_samples(node.id)?.back())
-        .filter(|sample: &&SampleSummary| now.saturating_sub(sample.end_ms) < LIVE_WITHIN_MS);
+        .filter(|sample: &&SampleSummary| {
+            now.saturating_sub(sample.end_ms) < MAX_LIVE_SAMPLE_AGE_MS
+        });
     for sample in newest {
         let seconds = sample.end_ms.saturating_sub(sample.start_ms).max(1) as f64 / 1000.0;
         requests += sample.requests as f64 / seconds;
         errors += sample.errors as f64 / seconds;
         sketch.merge(&sample.latency.decode());
-        any = true;
+        has_samples = true;
     }
-    (any.then_some(requests), any.then_some(errors), sketch)
+    (
+        has_samples.then_some(requests),
+        has_samples.then_some(errors),
+        sketch,
+    )
 }
 
-pub(super) fn shown(
+pub(super) fn to_api_statistics(
     state: &ClusterState,
-    asked: &Asked,
-    found: &StatisticsResult,
+    query: &ParsedQuery,
+    result: &StatisticsResult,
     now: u64,
 ) -> api::Statistics {
     let (now_requests_per_s, now_errors_per_s, now_sketch) =
-        live_of(state, &asked.fleet, asked.node, now);
-    let reported = Reported::of(state, asked);
-    let counted = match asked.node {
+        current_rates_for(state, &query.fleet, query.node, now);
+    let progress = ReportingProgress::for_query(state, query);
+    let has_timeouts = match query.node {
         Some(node) => counts_timeouts(state, node),
-        None => state.counts_timeouts(&asked.fleet),
+        None => state.counts_timeouts(&query.fleet),
     };
-    let process = found.process.iter().map(|(start, it)| api::ProcessPoint {
+    let process = result.process.iter().map(|(start, it)| api::ProcessPoint {
         start: rfc3339(*start),
         cpu_percent: Some(it.cpu_percent),
         memory_bytes: (it.memory_bytes > 0).then_some(it.memory_bytes),
         connections: Some(it.connections),
         restarts: u32::try_from(it.restarts).unwrap_or(u32::MAX),
     });
-    let errors = found.top_errors.iter().map(|row| api::ErrorTotals {
+    let errors = result.top_errors.iter().map(|row| api::ErrorTotals {
         status: u16::try_from(row.status).unwrap_or(0),
         endpoint: row.endpoint.clone(),
         method: row.method.clone(),
         requests: row.requests,
     });
     api::Statistics {
-        fleet: asked.fleet.to_string(),
-        from: rfc3339(asked.from_ms),
-        to: rfc3339(asked.to_ms),
+        fleet: query.fleet.to_string(),
+        from: rfc3339(query.from_ms),
+        to: rfc3339(query.to_ms),
         now_requests_per_s,
         now_errors_per_s,
         now_latency: latency(&now_sketch),
-        totals: totals(&found.total),
-        latency: merged_latency(&found.total),
-        points: (found.steps.iter())
-            .map(|(start, step)| point(&reported, *start, found.step_ms, step, now))
+        totals: totals(&result.total),
+        latency: merged_latency(&result.total),
+        points: (result.steps.iter())
+            .map(|(start, step)| statistics_point(&progress, *start, result.step_ms, step, now))
             .collect(),
-        endpoints: found.endpoints.iter().map(endpoint).collect(),
-        backends: (found.backends.iter())
+        endpoints: result.endpoints.iter().map(endpoint_totals).collect(),
+        backends: (result.backends.iter())
             .map(|row| api::BackendTotals {
-                points: points_of(row, &found.backend_series),
-                ..backend(row, counted)
+                points: backend_series_points(row, &result.backend_series),
+                ..backend_totals(row, has_timeouts)
             })
             .collect(),
-        backend_points: (found.backend_steps.iter())
-            .map(|(start, merged)| backend_point(*start, merged, counted))
+        backend_points: (result.backend_steps.iter())
+            .map(|(start, merged)| backend_point(*start, merged, has_timeouts))
             .collect(),
-        nodes: (found.nodes.iter())
-            .filter_map(|row| node(state, row, (asked.from_ms, asked.to_ms.min(now))))
+        nodes: (result.nodes.iter())
+            .filter_map(|row| node_totals(state, row, (query.from_ms, query.to_ms.min(now))))
             .collect(),
-        step_ms: found.step_ms,
-        endpoint_series: found.endpoint_series.iter().map(series).collect(),
+        step_ms: result.step_ms,
+        endpoint_series: result.endpoint_series.iter().map(endpoint_series).collect(),
         top_errors: errors.collect(),
         process: process.collect(),
         detail: api::StatisticsDetail {
-            series_step_ms: found.series_step_ms,
-            endpoints_from: found.detail_from_ms.map(rfc3339),
-            other: found.has_other,
-            endpoints: found.counts[0] as u64,
-            backends: found.counts[1] as u64,
+            series_step_ms: result.series_step_ms,
+            endpoints_from: result.detail_from_ms.map(rfc3339),
+            other: result.has_other,
+            endpoints: result.counts[0] as u64,
+            backends: result.counts[1] as u64,
         },
     }
 }
@@ -198,7 +207,7 @@ fn totals(merged: &MergedSeries) -> api::Totals {
     }
 }
 
-fn endpoint(row: &TotalsRow) -> api::EndpointTotals {
+fn endpoint_totals(row: &TotalsRow) -> api::EndpointTotals {
     api::EndpointTotals {
         endpoint: row.first.clone(),
         method: row.second.clone(),
@@ -214,23 +223,23 @@ fn counts_timeouts(state: &ClusterState, node: NodeId) -> bool {
         .is_some_and(|node| node.gateway.counts_timeouts())
 }
 
-fn backend(row: &TotalsRow, counted: bool) -> api::BackendTotals {
+fn backend_totals(row: &TotalsRow, has_timeouts: bool) -> api::BackendTotals {
     api::BackendTotals {
         host: row.first.clone(),
         url_pattern: row.second.clone(),
         calls: row.merged.counter(PackedSeries::CALLS),
         errors: row.merged.counter(PackedSeries::ERRORS),
-        timeouts: row.merged.timeouts(counted),
+        timeouts: row.merged.timeouts(has_timeouts),
         latency: merged_latency(&row.merged),
         points: Vec::new(),
     }
 }
 
 /// The row over time, if it is among those of which that is told.
-fn points_of(row: &TotalsRow, series: &[TimeSeriesRow]) -> Vec<api::SeriesPoint> {
+fn backend_series_points(row: &TotalsRow, series: &[TimeSeriesRow]) -> Vec<api::SeriesPoint> {
     let names = (&row.first, &row.second);
-    let found = series.iter().find(|it| (&it.first, &it.second) == names);
-    let steps = found.into_iter().flat_map(|it| &it.steps);
+    let result = series.iter().find(|it| (&it.first, &it.second) == names);
+    let steps = result.into_iter().flat_map(|it| &it.steps);
     let point = |(start, merged): (&u64, &MergedSeries)| api::SeriesPoint {
         start: rfc3339(*start),
         requests: merged.counter(PackedSeries::CALLS),
@@ -240,17 +249,17 @@ fn points_of(row: &TotalsRow, series: &[TimeSeriesRow]) -> Vec<api::SeriesPoint>
     steps.map(point).collect()
 }
 
-fn backend_point(start_ms: u64, merged: &MergedSeries, counted: bool) -> api::BackendPoint {
+fn backend_point(start_ms: u64, merged: &MergedSeries, has_timeouts: bool) -> api::BackendPoint {
     api::BackendPoint {
         start: rfc3339(start_ms),
         calls: merged.counter(PackedSeries::CALLS),
         errors: merged.counter(PackedSeries::ERRORS),
-        timeouts: merged.timeouts(counted),
+        timeouts: merged.timeouts(has_timeouts),
         latency: merged_latency(merged),
     }
 }
 
-fn series(row: &TimeSeriesRow) -> api::EndpointSeries {
+fn endpoint_series(row: &TimeSeriesRow) -> api::EndpointSeries {
     let point = |(start, merged): (&u64, &MergedSeries)| api::SeriesPoint {
         start: rfc3339(*start),
         requests: merged.requests(),
@@ -265,15 +274,15 @@ fn series(row: &TimeSeriesRow) -> api::EndpointSeries {
 }
 
 /// When the nodes that should report joined, and up to when they have reported.
-struct Reported(Vec<(u64, u64)>);
+struct ReportingProgress(Vec<(u64, u64)>);
 
-impl Reported {
-    fn of(state: &ClusterState, asked: &Asked) -> Self {
+impl ReportingProgress {
+    fn for_query(state: &ClusterState, query: &ParsedQuery) -> Self {
         let nodes = state.nodes();
         let nodes = nodes.filter(|node| {
-            node.fleet == asked.fleet
+            node.fleet == query.fleet
                 && node.state == NodeState::Active
-                && asked.node.is_none_or(|only| only == node.id)
+                && query.node.is_none_or(|only_node| only_node == node.id)
         });
         Self(
             nodes
@@ -289,8 +298,8 @@ impl Reported {
     }
 }
 
-fn point(
-    reported: &Reported,
+fn statistics_point(
+    progress: &ReportingProgress,
     start_ms: u64,
     step_ms: u64,
     step: &StepTotals,
@@ -298,7 +307,7 @@ fn point(
 ) -> api::StatisticsPoint {
     let end_ms = start_ms + step_ms;
     let totals = totals(&step.merged);
-    let late = reported.is_late(end_ms);
+    let late = progress.is_late(end_ms);
     let elapsed_ms = now.min(end_ms).saturating_sub(start_ms).max(1);
     api::StatisticsPoint {
         start: rfc3339(start_ms),
@@ -309,11 +318,15 @@ fn point(
         error_ratio: (totals.requests > 0)
             .then(|| totals.status_5xx as f64 / totals.requests as f64),
         latency: merged_latency(&step.merged),
-        gap: now > end_ms + LIVE_WITHIN_MS / 2 && late,
+        gap: now > end_ms + MAX_LIVE_SAMPLE_AGE_MS / 2 && late,
     }
 }
 
-fn node(state: &ClusterState, row: &NodeRow, (from, to): (u64, u64)) -> Option<api::NodeTotals> {
+fn node_totals(
+    state: &ClusterState,
+    row: &NodeRow,
+    (from, to): (u64, u64),
+) -> Option<api::NodeTotals> {
     let id = row.id?;
     let record = state.node(id);
     let reported = record.and_then(|record| record.reported_until_ms);
@@ -326,9 +339,9 @@ fn node(state: &ClusterState, row: &NodeRow, (from, to): (u64, u64)) -> Option<a
         name: state.node_name(id).map(Into::into),
         totals: totals(&row.merged),
         latency: merged_latency(&row.merged),
-        endpoints: row.endpoints.iter().map(endpoint).collect(),
+        endpoints: row.endpoints.iter().map(endpoint_totals).collect(),
         backends: (row.backends.iter())
-            .map(|row| backend(row, counts_timeouts(state, id)))
+            .map(|row| backend_totals(row, counts_timeouts(state, id)))
             .collect(),
         missing_ms,
         reported_until: reported.map(rfc3339),
@@ -346,15 +359,15 @@ mod tests {
     use krakend_domain::{GatewayKind, RowSortOrder};
 
     use super::*;
-    use crate::tested::{Group, NODE, START};
+    use crate::test_support::{NODE, START, TestGroup};
 
     /// The backend's time-outs: of the fleet, over time, of the node beside it, and of the node that is asked for alone.
     fn timeouts(gateway: GatewayKind) -> Vec<Option<u64>> {
-        let mut group = Group::begun(gateway);
+        let mut group = TestGroup::bootstrapped(gateway);
         let from_ms = START - START % MINUTE_MS;
-        group.record(1, from_ms, 10);
-        let answered = |node| {
-            let asked = Asked {
+        group.record_sample(1, from_ms, 10);
+        let run_query = |node| {
+            let query = ParsedQuery {
                 fleet: FleetName::default_fleet(),
                 node,
                 endpoint: None,
@@ -366,12 +379,16 @@ mod tests {
                 top: None,
                 order: RowSortOrder::Requests,
             };
-            let found = query_statistics(&group.state, &asked);
-            shown(&group.state, &asked, &found, group.now)
+            let result = query_statistics(&group.state, &query);
+            to_api_statistics(&group.state, &query, &result, group.now)
         };
-        let (fleet, alone) = (answered(None), answered(Some(NODE)));
-        let of_nodes = fleet.nodes.iter().flat_map(|node| &node.backends);
-        let all = fleet.backends.iter().chain(of_nodes).chain(&alone.backends);
+        let (fleet, single_node) = (run_query(None), run_query(Some(NODE)));
+        let per_node = fleet.nodes.iter().flat_map(|node| &node.backends);
+        let all = fleet
+            .backends
+            .iter()
+            .chain(per_node)
+            .chain(&single_node.backends);
         let over_time = fleet.backend_points.iter().map(|point| point.timeouts);
         over_time.chain(all.map(|row| row.timeouts)).collect()
     }

@@ -6,35 +6,45 @@
 
 use krakend_domain::{ClusterState, Digest, TokenId};
 
-use super::{access::Caller, cookie};
-use crate::trust::Ring;
+use super::{access::ApiCaller, cookie};
+use crate::trust::SecretRing;
 
-const PURPOSE: &str = "browser-ticket";
+const SIGNING_PURPOSE: &str = "browser-ticket";
 /// Long enough to notice that a manager is gone and to find another one; clocks of managers differ by far less.
-const LIFETIME_S: u64 = 300;
+const TICKET_LIFETIME_S: u64 = 300;
 
 /// For the page of a browser's session; who has a token needs none.
-pub fn issue(ring: &Ring, caller: &Caller, now_ms: u64) -> Option<String> {
-    let session_s = caller.expires_ms.filter(|_| caller.origin.web)? / 1000;
-    let end_s = session_s.min(now_ms / 1000 + LIFETIME_S);
-    let payload = format!("{}_{session_s}_{end_s}", caller.id.simple());
-    Some(cookie::seal(ring, PURPOSE, &payload))
+pub fn issue(ring: &SecretRing, caller: &ApiCaller, now_ms: u64) -> Option<String> {
+    let session_expires_s = caller.expires_ms.filter(|_| caller.origin.web)? / 1000;
+    let ticket_expires_s = session_expires_s.min(now_ms / 1000 + TICKET_LIFETIME_S);
+    let payload = format!(
+        "{}_{session_expires_s}_{ticket_expires_s}",
+        caller.id.simple()
+    );
+    Some(cookie::sign(ring, SIGNING_PURPOSE, &payload))
 }
 
 /// Whether a manager of the group has made this as a ticket, however long ago.
-pub fn is_one(ring: &Ring, text: &str) -> bool {
-    cookie::open(ring, PURPOSE, text).is_some()
+pub fn is_ticket(ring: &SecretRing, text: &str) -> bool {
+    cookie::verify(ring, SIGNING_PURPOSE, text).is_some()
 }
 
 /// The token of the session that a ticket goes on with, and when that ends in Unix seconds. `None` where the text is no
 /// ticket, or too old, or of a token that was revoked.
-pub fn redeem(ring: &Ring, state: &ClusterState, text: &str, now_ms: u64) -> Option<(Digest, u64)> {
-    let mut parts = cookie::open(ring, PURPOSE, text)?.split('_');
+pub fn redeem(
+    ring: &SecretRing,
+    state: &ClusterState,
+    text: &str,
+    now_ms: u64,
+) -> Option<(Digest, u64)> {
+    let mut parts = cookie::verify(ring, SIGNING_PURPOSE, text)?.split('_');
     let id: TokenId = parts.next()?.parse().ok()?;
-    let session_s = parts.next()?.parse().ok()?;
-    let end_s: u64 = parts.next()?.parse().ok()?;
-    let token = state.token(id).filter(|_| now_ms / 1000 < end_s)?;
-    Some((token.sha256, session_s))
+    let session_expires_s = parts.next()?.parse().ok()?;
+    let ticket_expires_s: u64 = parts.next()?.parse().ok()?;
+    let token = state
+        .token(id)
+        .filter(|_| now_ms / 1000 < ticket_expires_s)?;
+    Some((token.sha256, session_expires_s))
 }
 
 #[cfg(test)]
@@ -44,22 +54,22 @@ mod tests {
 
     use super::*;
     use crate::{
-        http::access::Origin,
-        tested::{Group, START},
+        http::access::RequestOrigin,
+        test_support::{START, TestGroup},
         trust::GroupSecret,
     };
 
     const HOUR_MS: u64 = 3_600_000;
     const READER: TokenId = Uuid::from_u128(21);
 
-    fn ring(digits: &[&str]) -> Ring {
+    fn ring(digits: &[&str]) -> SecretRing {
         let secrets = digits.iter().map(|digit| digit.repeat(64));
         let secrets = secrets.map(|text| GroupSecret::parse(&text, "the test").expect("a secret"));
-        Ring::new(secrets.collect(), &SecretRecord::default()).expect("a ring")
+        SecretRing::new(secrets.collect(), &SecretRecord::default()).expect("a ring")
     }
 
-    fn group() -> Group {
-        let mut group = Group::begun(GatewayKind::Embedded);
+    fn group() -> TestGroup {
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         group.apply(Command::CreateToken(TokenRecord {
             id: READER,
             name: "reader".into(),
@@ -72,27 +82,27 @@ mod tests {
     }
 
     /// Of a session that ends so long after the start.
-    fn session(group: &Group, left_ms: u64) -> Caller {
+    fn session(group: &TestGroup, lifetime_ms: u64) -> ApiCaller {
         let sha256 = Digest([9; 32]);
         let found = group.state.authenticate(&sha256, START).expect("a token");
-        let origin = Origin {
+        let origin = RequestOrigin {
             web: true,
-            ..Origin::default()
+            ..RequestOrigin::default()
         };
-        Caller::new(&group.state, found, Some(START + left_ms), origin)
+        ApiCaller::new(&group.state, found, Some(START + lifetime_ms), origin)
     }
 
     #[test]
-    fn a_ticket_leads_to_its_session_s_token_and_end_for_minutes() {
+    fn a_ticket_yields_the_session_token_and_expiry_until_it_expires() {
         let (group, ring) = (group(), ring(&["a"]));
         let ticket = issue(&ring, &session(&group, HOUR_MS), START).expect("a ticket");
-        let at = |now_ms| redeem(&ring, &group.state, &ticket, now_ms);
-        let found = Some((Digest([9; 32]), (START + HOUR_MS) / 1000));
-        assert_eq!(at(START), found);
+        let redeem_at = |now_ms| redeem(&ring, &group.state, &ticket, now_ms);
+        let expected = Some((Digest([9; 32]), (START + HOUR_MS) / 1000));
+        assert_eq!(redeem_at(START), expected);
         // By a clock that is behind, and by one that is before.
-        assert_eq!(at(START - 10_000), found);
-        assert_eq!(at(START + 10_000), found);
-        assert_eq!(at(START + LIFETIME_S * 1000), None);
+        assert_eq!(redeem_at(START - 10_000), expected);
+        assert_eq!(redeem_at(START + 10_000), expected);
+        assert_eq!(redeem_at(START + TICKET_LIFETIME_S * 1000), None);
     }
 
     #[test]
@@ -118,11 +128,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_manager_of_the_group_sealed_as_a_ticket_is_one() {
+    fn only_tickets_signed_by_the_group_are_valid() {
         let (group, ours) = (group(), ring(&["a"]));
         let ticket = issue(&ours, &session(&group, HOUR_MS), START).expect("a ticket");
-        let is_one = |ring: &Ring, text: &str| redeem(ring, &group.state, text, START).is_some();
-        assert!(is_one(&ours, &ticket));
+        let is_valid =
+            |ring: &SecretRing, text: &str| redeem(ring, &group.state, text, START).is_some();
+        assert!(is_valid(&ours, &ticket));
         let (payload, tag) = ticket.split_once('.').expect("a tag");
         let forged = [
             // Ends later.
@@ -132,12 +143,15 @@ mod tests {
             payload.to_owned(),
         ];
         for text in forged {
-            assert!(!is_one(&ours, &text), "{text:?}");
+            assert!(!is_valid(&ours, &text), "{text:?}");
         }
-        assert!(!is_one(&ring(&["b"]), &ticket), "another group");
-        assert!(is_one(&ring(&["b", "a"]), &ticket), "during a rotation");
-        let cookie = cookie::seal(&ours, cookie::PURPOSE, payload);
-        assert!(!is_one(&ours, &cookie), "sealed for another purpose");
-        assert_eq!(cookie::open(&ours, cookie::PURPOSE, &ticket), None);
+        assert!(!is_valid(&ring(&["b"]), &ticket), "another group");
+        assert!(is_valid(&ring(&["b", "a"]), &ticket), "during a rotation");
+        let cookie = cookie::sign(&ours, cookie::SIGNING_PURPOSE, payload);
+        assert!(!is_valid(&ours, &cookie), "sealed for another purpose");
+        assert_eq!(
+            cookie::verify(&ours, cookie::SIGNING_PURPOSE, &ticket),
+            None
+        );
     }
 }

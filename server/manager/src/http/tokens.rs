@@ -18,22 +18,22 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{
-    Api,
-    access::Admin,
-    configuration::fleet_name,
-    deadline::deadline,
+    ApiContext,
+    access::RequireAdmin,
+    configuration::parse_fleet_name,
+    deadline::request_deadline,
     openapi::common,
-    present,
-    problem::Failure,
-    read::{Read, answer, view},
-    write::{self, Written},
+    problem::ApiError,
+    read::{ReadOptions, json_response, read_state},
+    to_api,
+    write::{self, CommittedWrite},
 };
 use crate::clock::{self, rfc3339};
 
 const MAX_TTL_S: u64 = 366 * 86_400;
 
 /// Fleets that a token may be bound to.
-const MAX_SCOPE: usize = 100;
+const MAX_SCOPE_FLEETS: usize = 100;
 
 /// Name, role, and what narrows them
 #[derive(Deserialize, ToSchema)]
@@ -59,13 +59,13 @@ struct Create {
 
 /// Query of a list whose records have ids of the type `I`.
 #[derive(Debug, Deserialize)]
-pub struct ListQuery<I = Uuid> {
+pub struct IdCursorQuery<I = Uuid> {
     /// Id after which the page begins.
     cursor: Option<I>,
     limit: Option<usize>,
 }
 
-impl<I: PartialOrd + ToString> ListQuery<I> {
+impl<I: PartialOrd + ToString> IdCursorQuery<I> {
     /// One page of records that come in the order of their ids, and the cursor of the next.
     pub fn page<R>(
         &self,
@@ -96,28 +96,32 @@ impl<I: PartialOrd + ToString> ListQuery<I> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Admin(_): Admin,
-    Query(query): Query<ListQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let view = view(&api, &read, &[WatchTopic::Tokens]).await?;
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(_): RequireAdmin,
+    Query(query): Query<IdCursorQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let view = read_state(&api, &read, &[WatchTopic::Tokens]).await?;
     let (page, next_cursor) = query.page(view.state.tokens(), |token| token.id);
     let tokens = page.into_iter();
-    let tokens = tokens.map(|token| shown(token, view.state.token_scope(token.id), None));
+    let tokens = tokens.map(|token| to_api_token(token, view.state.token_scope(token.id), None));
     let body = api::TokenList {
         tokens: tokens.collect(),
         next_cursor,
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
-fn shown(token: &TokenRecord, scope: Option<&TokenScope>, text: Option<String>) -> api::Token {
+fn to_api_token(
+    token: &TokenRecord,
+    scope: Option<&TokenScope>,
+    text: Option<String>,
+) -> api::Token {
     let scope = scope.cloned().unwrap_or_default();
     api::Token {
         id: token.id.to_string(),
         name: token.name.clone(),
-        role: present::role(token.role),
+        role: to_api::role(token.role),
         created_by: token.created_by.clone(),
         expires_at: token.expires_ms.map(rfc3339),
         fleets: scope.fleets.iter().map(ToString::to_string).collect(),
@@ -128,28 +132,28 @@ fn shown(token: &TokenRecord, scope: Option<&TokenScope>, text: Option<String>) 
 }
 
 /// What is asked for beside the role; `None` where nothing is.
-fn scope(asked: &Create) -> Result<Option<TokenScope>, Failure> {
-    let limits = [asked.requests_per_s, asked.concurrent];
-    if asked.fleets.is_empty() && limits == [None, None] {
+fn parse_scope(params: &Create) -> Result<Option<TokenScope>, ApiError> {
+    let limits = [params.requests_per_s, params.concurrent];
+    if params.fleets.is_empty() && limits == [None, None] {
         return Ok(None);
     }
-    if asked.fleets.len() > MAX_SCOPE || limits.contains(&Some(0)) {
-        return Err(Failure::bad_request(
+    if params.fleets.len() > MAX_SCOPE_FLEETS || limits.contains(&Some(0)) {
+        return Err(ApiError::bad_request(
             "bad-limits",
-            format!("a token has at most {MAX_SCOPE} fleets, and limits of at least 1"),
+            format!("a token has at most {MAX_SCOPE_FLEETS} fleets, and limits of at least 1"),
         ));
     }
     if limits[1].is_some_and(|it| it > 100_000) || limits[0].is_some_and(|it| it > 1_000_000) {
-        return Err(Failure::bad_request(
+        return Err(ApiError::bad_request(
             "bad-limits",
             "requests_per_s is at most 1000000, concurrent at most 100000",
         ));
     }
-    let fleets = asked.fleets.iter().map(|name| fleet_name(name));
+    let fleets = params.fleets.iter().map(|name| parse_fleet_name(name));
     Ok(Some(TokenScope {
         fleets: fleets.collect::<Result<_, _>>()?,
-        requests_per_s: asked.requests_per_s,
-        concurrent: asked.concurrent,
+        requests_per_s: params.requests_per_s,
+        concurrent: params.concurrent,
     }))
 }
 
@@ -164,36 +168,39 @@ fn scope(asked: &Create) -> Result<Option<TokenScope>, Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn create(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: Create = parse(
+) -> Result<Response, ApiError> {
+    let params: Create = parse_json(
         &body,
         "{\"name\", \"role\": viewer|operator|admin, \"ttl_s\"?, \"fleets\"?, \"requests_per_s\"?, \"concurrent\"?}",
     )?;
-    if !(1..=100).contains(&asked.name.chars().count()) {
-        return Err(Failure::bad_request(
+    if !(1..=100).contains(&params.name.chars().count()) {
+        return Err(ApiError::bad_request(
             "bad-name",
             "a name must have 1 to 100 characters",
         ));
     }
-    let scope = scope(&asked)?;
+    let scope = parse_scope(&params)?;
     let id = Uuid::new_v4();
     let ring = api.trust.ring();
     let text = ring.in_use().token_text(id);
     let mut record = TokenRecord {
         id,
-        name: asked.name,
-        role: match asked.role {
+        name: params.name,
+        role: match params.role {
             api::Role::Viewer => TokenRole::Viewer,
             api::Role::Operator => TokenRole::Operator,
             api::Role::Admin => TokenRole::Admin,
         },
         sha256: Digest(sha2::Sha256::digest(text.as_bytes()).into()),
         created_by: caller.name.clone(),
-        expires_ms: asked.ttl_s.map(|ttl_s| expiry(&api, ttl_s)).transpose()?,
+        expires_ms: params
+            .ttl_s
+            .map(|ttl_s| expiry_from_ttl(&api, ttl_s))
+            .transpose()?,
     };
     let command = match scope.clone() {
         None => Command::CreateToken(record.clone()),
@@ -202,34 +209,38 @@ pub async fn create(
             scope,
         },
     };
-    let request: [&[u8]; 2] = [b"POST token", &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    let (made, expires_ms) = created(&written)?;
-    let text = match made == id {
+    let fingerprint: [&[u8]; 2] = [b"POST token", &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let (created_id, expires_ms) = created_token(&written)?;
+    let text = match created_id == id {
         true => text,
-        false => text_again(&api, &headers, made).await?,
+        false => rederive_token_text(&api, &headers, created_id).await?,
     };
-    (record.id, record.expires_ms) = (made, expires_ms);
-    let answer = shown(&record, scope.as_ref(), Some(text));
-    Ok(written.label((StatusCode::CREATED, Json(answer)).into_response()))
+    (record.id, record.expires_ms) = (created_id, expires_ms);
+    let response = to_api_token(&record, scope.as_ref(), Some(text));
+    Ok(written.with_headers((StatusCode::CREATED, Json(response)).into_response()))
 }
 
 /// The text of a token that an earlier request made: whichever secret it derives from, that one is still held or not.
-async fn text_again(api: &Api, headers: &HeaderMap, id: Uuid) -> Result<String, Failure> {
-    let view = api.group.linearizable(deadline(headers)?).await?;
-    let kept = view.state.token(id).map(|token| token.sha256);
+async fn rederive_token_text(
+    api: &ApiContext,
+    headers: &HeaderMap,
+    id: Uuid,
+) -> Result<String, ApiError> {
+    let view = api.group.linearizable(request_deadline(headers)?).await?;
+    let stored_sha256 = view.state.token(id).map(|token| token.sha256);
     let ring = api.trust.ring();
-    let texts = ring.all().map(|held| held.token_text(id));
+    let texts = ring.all().map(|keys| keys.token_text(id));
     let sha256 = |text: &String| Digest(sha2::Sha256::digest(text.as_bytes()).into());
     texts
         .into_iter()
-        .find(|text| Some(sha256(text)) == kept)
-        .ok_or_else(|| text_gone(id))
+        .find(|text| Some(sha256(text)) == stored_sha256)
+        .ok_or_else(|| token_text_gone_error(id))
 }
 
 /// The refusal of a repeated request whose token is there, or was.
-pub fn text_gone(id: Uuid) -> Failure {
-    Failure::new(
+pub fn token_text_gone_error(id: Uuid) -> ApiError {
+    ApiError::new(
         StatusCode::CONFLICT,
         "token-text-gone",
         format!(
@@ -239,10 +250,10 @@ pub fn text_gone(id: Uuid) -> Failure {
 }
 
 /// Id and expiry of the token that was made: of the first one, when the request was repeated.
-pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
-    match written.applied {
+pub fn created_token(written: &CommittedWrite) -> Result<(Uuid, Option<u64>), ApiError> {
+    match written.output {
         CommandOutput::TokenCreated { id, expires_ms } => Ok((id, expires_ms)),
-        _ => Err(Failure::new(
+        _ => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
             "unexpected result of creating a token",
@@ -260,18 +271,18 @@ pub fn created(written: &Written) -> Result<(Uuid, Option<u64>), Failure> {
     security(("bearer" = ["admin"])),
 )]
 pub async fn revoke(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path(id): Path<Uuid>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let is_provisioned =
         |it: &TokenRecord| it.id == id && it.created_by == crate::provision::TOKEN_AUTHOR;
     if api
         .group
         .inspect(|state| state.tokens().any(is_provisioned))
     {
-        return Err(Failure::bad_request(
+        return Err(ApiError::bad_request(
             "token-provisioned",
             "this token comes from `fleet_token_file` and would be created again: remove it there on every manager, which revokes it",
         ));
@@ -280,54 +291,64 @@ pub async fn revoke(
         id,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"DELETE token", id.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"DELETE token", id.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
-pub fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
-    let read = serde_json::from_slice(body).or_else(|error| {
-        let value = serde_json::from_slice(body).map(whole);
+pub fn parse_json<T: DeserializeOwned>(body: &[u8], expected_shape: &str) -> Result<T, ApiError> {
+    let parsed = serde_json::from_slice(body).or_else(|error| {
+        let value = serde_json::from_slice(body).map(normalize_integers);
         value.and_then(serde_json::from_value).map_err(|_| error)
     });
-    read.map_err(|error| {
-        Failure::bad_request("malformed", format!("the body must be {form}: {error}"))
+    parsed.map_err(|error| {
+        ApiError::bad_request(
+            "malformed",
+            format!("the body must be {expected_shape}: {error}"),
+        )
     })
 }
 
 /// For bodies whose members are all optional: serde would fill them from an array by position.
-pub fn parse_object<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
+pub fn parse_json_object<T: DeserializeOwned>(
+    body: &[u8],
+    expected_shape: &str,
+) -> Result<T, ApiError> {
     if body.trim_ascii_start().starts_with(b"[") {
-        let text = format!("the body must be {form}, not an array");
-        return Err(Failure::bad_request("malformed", text));
+        let text = format!("the body must be {expected_shape}, not an array");
+        return Err(ApiError::bad_request("malformed", text));
     }
-    parse(body, form)
+    parse_json(body, expected_shape)
 }
 
 /// To JSON `60.0` is a whole number, and some languages write them so.
-fn whole(value: Value) -> Value {
+fn normalize_integers(value: Value) -> Value {
     /// Beyond it not every whole number can be told from the next.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
-    let as_whole = |number: f64| (number.fract() == 0.0 && number.abs() < EXACT).then_some(number);
+    const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
+    let as_integer =
+        |number: f64| (number.fract() == 0.0 && number.abs() < MAX_EXACT_INTEGER).then_some(number);
     match value {
-        Value::Number(number) => match number.as_f64().and_then(as_whole) {
-            Some(whole) if number.is_f64() => (whole as i64).into(),
+        Value::Number(number) => match number.as_f64().and_then(as_integer) {
+            Some(integer) if number.is_f64() => (integer as i64).into(),
             _ => Value::Number(number),
         },
-        Value::Array(items) => items.into_iter().map(whole).collect(),
-        Value::Object(map) => map.into_iter().map(|(key, it)| (key, whole(it))).collect(),
+        Value::Array(items) => items.into_iter().map(normalize_integers).collect(),
+        Value::Object(map) => map
+            .into_iter()
+            .map(|(key, it)| (key, normalize_integers(it)))
+            .collect(),
         other => other,
     }
 }
 
-pub fn expiry(api: &Api, ttl_s: u64) -> Result<u64, Failure> {
+pub fn expiry_from_ttl(api: &ApiContext, ttl_s: u64) -> Result<u64, ApiError> {
     if !(1..=MAX_TTL_S).contains(&ttl_s) {
-        return Err(Failure::bad_request(
+        return Err(ApiError::bad_request(
             "bad-ttl",
             format!("ttl_s must be 1 to {MAX_TTL_S} seconds"),
         ));
     }
-    Ok(clock::decide_ms(&api.group.stale().state) + ttl_s * 1000)
+    Ok(clock::group_time_ms(&api.group.stale().state) + ttl_s * 1000)
 }
 
 #[cfg(test)]
@@ -336,14 +357,14 @@ mod tests {
 
     #[test]
     fn a_whole_number_may_have_a_point_and_any_other_may_not() {
-        let read = |ttl: &str| {
+        let parse_ttl = |ttl: &str| {
             let body = format!("{{\"name\": \"a\", \"role\": \"viewer\", \"ttl_s\": {ttl}}}");
-            parse::<Create>(body.as_bytes(), "").ok()?.ttl_s
+            parse_json::<Create>(body.as_bytes(), "").ok()?.ttl_s
         };
-        assert_eq!((read("60"), read("60.0")), (Some(60), Some(60)));
-        assert_eq!(read("6e1"), Some(60));
+        assert_eq!((parse_ttl("60"), parse_ttl("60.0")), (Some(60), Some(60)));
+        assert_eq!(parse_ttl("6e1"), Some(60));
         assert_eq!(
-            (read("60.5"), read("-60.0"), read("1e30")),
+            (parse_ttl("60.5"), parse_ttl("-60.0"), parse_ttl("1e30")),
             (None, None, None)
         );
     }

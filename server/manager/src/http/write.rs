@@ -10,45 +10,48 @@ use krakend_domain::{Command, CommandError, CommandOutput, Digest};
 use krakend_raft::ProposeError;
 use sha2::{Digest as _, Sha256};
 
-use super::{Api, access::Caller, deadline::deadline, problem::Failure, read, shared::count};
+use super::{
+    ApiContext, access::ApiCaller, deadline::request_deadline, problem::ApiError, read,
+    shared::increment,
+};
 
-const MAX_KEY: usize = 255;
+const MAX_IDEMPOTENCY_KEY_LEN: usize = 255;
 
 /// What a write did, and the log index that did it.
 #[derive(Debug)]
-pub struct Written {
+pub struct CommittedWrite {
     pub index: u64,
-    pub applied: CommandOutput,
+    pub output: CommandOutput,
     /// The first answer to this Idempotency-Key, given again.
     pub replayed: bool,
 }
 
 /// A write that did nothing, or may not have.
 #[derive(Debug)]
-pub enum Refused {
+pub enum WriteError {
     /// Decided by the state.
     Rejected(CommandError),
-    Failure(Failure),
+    Other(ApiError),
 }
 
-impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::Rejected(rejected) => rejected.into(),
-            Refused::Failure(failure) => failure,
+impl From<WriteError> for ApiError {
+    fn from(write_error: WriteError) -> Self {
+        match write_error {
+            WriteError::Rejected(rejection) => rejection.into(),
+            WriteError::Other(api_error) => api_error,
         }
     }
 }
 
-impl From<Failure> for Refused {
-    fn from(failure: Failure) -> Self {
-        Self::Failure(failure)
+impl From<ApiError> for WriteError {
+    fn from(api_error: ApiError) -> Self {
+        Self::Other(api_error)
     }
 }
 
-impl Written {
+impl CommittedWrite {
     /// Adds the index, and that it is a repetition where it is one.
-    pub fn label(&self, mut response: Response) -> Response {
+    pub fn with_headers(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         headers.insert(
             HeaderName::from_static("x-cluster-index"),
@@ -64,45 +67,45 @@ impl Written {
     }
 
     pub fn no_content(&self) -> Response {
-        self.label(StatusCode::NO_CONTENT.into_response())
+        self.with_headers(StatusCode::NO_CONTENT.into_response())
     }
 }
 
 /// Proposes `command`. `request` is everything that makes the request what it is, for noticing a reused key.
 pub async fn propose(
-    api: &Api,
-    caller: &Caller,
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
-    request: &[&[u8]],
+    fingerprint: &[&[u8]],
     command: Command,
-) -> Result<Written, Failure> {
-    let submitted = submit(api, caller, headers, request, command).await;
-    submitted.map_err(Failure::from)
+) -> Result<CommittedWrite, ApiError> {
+    let submitted = submit(api, caller, headers, fingerprint, command).await;
+    submitted.map_err(ApiError::from)
 }
 
 /// As [`propose`], for who has more to say about a rejection.
 pub async fn submit(
-    api: &Api,
-    caller: &Caller,
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
-    request: &[&[u8]],
+    fingerprint: &[&[u8]],
     command: Command,
-) -> Result<Written, Refused> {
-    let deadline = deadline(headers)?;
+) -> Result<CommittedWrite, WriteError> {
+    let deadline = request_deadline(headers)?;
     if caller.scope.is_some() {
-        allowed(api, caller, &command, deadline).await?;
+        authorize(api, caller, &command, deadline).await?;
     }
-    let command = audited(caller, command);
-    let command = match key(caller, headers)? {
+    let command = with_audit(caller, command);
+    let command = match idempotency_key(caller, headers)? {
         None => command,
         Some(key) => Command::Idempotent {
             key,
-            request: digest(request),
+            request: fingerprint_digest(fingerprint),
             command: Box::new(command),
         },
     };
-    let _place = api.shared.writes.enter().ok_or_else(|| {
-        Failure::new(
+    let _permit = api.shared.writes.try_acquire().ok_or_else(|| {
+        ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "overloaded",
             format!(
@@ -112,34 +115,37 @@ pub async fn submit(
         )
     })?;
     if !api.group.leadership().borrow().is_me {
-        count(&api.shared.counters.writes_forwarded);
+        increment(&api.shared.counters.writes_forwarded);
     }
     let proposed = api.group.propose(command, deadline).await;
     let written = match proposed {
-        Ok(proposed) => replayed(proposed.index, proposed.applied),
-        Err(ProposeError::Rejected { rejected, .. }) => Err(Refused::Rejected(rejected)),
-        Err(error) => Err(Refused::Failure(error.into())),
+        Ok(proposed) => unwrap_replay(proposed.index, proposed.applied),
+        Err(ProposeError::Rejected {
+            rejected: rejection,
+            ..
+        }) => Err(WriteError::Rejected(rejection)),
+        Err(error) => Err(WriteError::Other(error.into())),
     };
-    tally(api, &written);
+    count_outcome(api, &written);
     written
 }
 
 /// Refuses what is outside of the caller's fleets. Whose node or token it is this manager may not know yet.
-async fn allowed(
-    api: &Api,
-    caller: &Caller,
+async fn authorize(
+    api: &ApiContext,
+    caller: &ApiCaller,
     command: &Command,
-    until: Instant,
-) -> Result<(), Failure> {
+    deadline: Instant,
+) -> Result<(), ApiError> {
     if api
         .group
-        .inspect(|state| caller.may(state, command))
+        .inspect(|state| caller.authorize_command(state, command))
         .is_ok()
     {
         return Ok(());
     }
-    let newest = read::linearizable(api, until).await?;
-    caller.may(&newest.state, command)
+    let latest = read::linearizable(api, deadline).await?;
+    caller.authorize_command(&latest.state, command)
 }
 
 /// Writes into the audit trail what is done that is not in the group's state, also for who is bound to fleets: whether it may was
@@ -147,12 +153,12 @@ async fn allowed(
 ///
 /// # Errors
 /// As any write.
-pub async fn note(
-    api: &Api,
-    caller: &Caller,
+pub async fn audit_action(
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
     (action, subject, after): (&str, String, Option<String>),
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     if !caller.audited {
         return Ok(());
     }
@@ -161,108 +167,113 @@ pub async fn note(
         subject: subject.clone(),
         after,
     };
-    let caller = Caller {
+    let caller = ApiCaller {
         scope: None,
         ..caller.clone()
     };
-    let request: [&[u8]; 2] = [action.as_bytes(), subject.as_bytes()];
-    propose(api, &caller, headers, &request, command)
+    let fingerprint: [&[u8]; 2] = [action.as_bytes(), subject.as_bytes()];
+    propose(api, &caller, headers, &fingerprint, command)
         .await
         .map(drop)
 }
 
 /// The command as the audit trail takes it, in a group that has one.
-pub fn audited(caller: &Caller, command: Command) -> Command {
+pub fn with_audit(caller: &ApiCaller, command: Command) -> Command {
     if !caller.audited {
         return command;
     }
     Command::Audited {
-        actor: caller.actor(),
+        actor: caller.audit_actor(),
         command: Box::new(command),
     }
 }
 
-fn replayed(index: u64, applied: CommandOutput) -> Result<Written, Refused> {
-    match applied {
+fn unwrap_replay(index: u64, output: CommandOutput) -> Result<CommittedWrite, WriteError> {
+    match output {
         CommandOutput::Replayed { index, result } => match *result {
-            Ok(applied) => Ok(Written {
+            Ok(output) => Ok(CommittedWrite {
                 index,
-                applied,
+                output,
                 replayed: true,
             }),
-            Err(rejected) => Err(Refused::Rejected(rejected)),
+            Err(rejection) => Err(WriteError::Rejected(rejection)),
         },
-        applied => Ok(Written {
+        output => Ok(CommittedWrite {
             index,
-            applied,
+            output,
             replayed: false,
         }),
     }
 }
 
-fn tally(api: &Api, written: &Result<Written, Refused>) {
+fn count_outcome(api: &ApiContext, written: &Result<CommittedWrite, WriteError>) {
     let counters = &api.shared.counters;
-    count(match written {
+    increment(match written {
         Ok(written) if written.replayed => &counters.writes_replayed,
         Ok(_) => &counters.writes_done,
-        Err(Refused::Rejected(_)) => &counters.writes_rejected,
-        Err(Refused::Failure(failure)) if failure.0.indeterminate => &counters.writes_indeterminate,
-        Err(Refused::Failure(_)) => &counters.writes_failed,
+        Err(WriteError::Rejected(_)) => &counters.writes_rejected,
+        Err(WriteError::Other(api_error)) if api_error.0.indeterminate => {
+            &counters.writes_indeterminate
+        }
+        Err(WriteError::Other(_)) => &counters.writes_failed,
     });
 }
 
 /// The first answer to this request, when it had one: for a retry that would no longer pass the checks before the
 /// proposal. Without a key, or when the group cannot say, there is none.
-pub async fn first(
-    api: &Api,
-    caller: &Caller,
+pub async fn previous_result(
+    api: &ApiContext,
+    caller: &ApiCaller,
     headers: &HeaderMap,
-    request: &[&[u8]],
-) -> Option<Result<Written, Refused>> {
-    let key = key(caller, headers).ok()??;
-    let deadline = deadline(headers).ok()?;
+    fingerprint: &[&[u8]],
+) -> Option<Result<CommittedWrite, WriteError>> {
+    let key = idempotency_key(caller, headers).ok()??;
+    let deadline = request_deadline(headers).ok()?;
     let view = api.group.linearizable(deadline).await.ok()?;
-    let first = view.state.idempotency_record(&key)?;
-    if first.request != digest(request) {
-        let index = first.index;
-        return Some(Err(Refused::Rejected(CommandError::IdempotencyKeyReused {
-            index,
-        })));
+    let record = view.state.idempotency_record(&key)?;
+    if record.request != fingerprint_digest(fingerprint) {
+        let index = record.index;
+        return Some(Err(WriteError::Rejected(
+            CommandError::IdempotencyKeyReused { index },
+        )));
     }
-    let answer = CommandOutput::Replayed {
-        index: first.index,
-        result: Box::new(first.result.clone()),
+    let output = CommandOutput::Replayed {
+        index: record.index,
+        result: Box::new(record.result.clone()),
     };
-    let written = replayed(first.index, answer);
-    tally(api, &written);
+    let written = unwrap_replay(record.index, output);
+    count_outcome(api, &written);
     Some(written)
 }
 
 /// Refuses headers that a write would refuse: for what is done first and written down afterwards.
-pub fn check(caller: &Caller, headers: &HeaderMap) -> Result<(), Failure> {
-    key(caller, headers)?;
-    deadline(headers)?;
+pub fn validate_headers(caller: &ApiCaller, headers: &HeaderMap) -> Result<(), ApiError> {
+    idempotency_key(caller, headers)?;
+    request_deadline(headers)?;
     Ok(())
 }
 
 /// Keys are the caller's own: two callers with the same key do not meet.
-pub fn key(caller: &Caller, headers: &HeaderMap) -> Result<Option<String>, Failure> {
+pub fn idempotency_key(
+    caller: &ApiCaller,
+    headers: &HeaderMap,
+) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get("idempotency-key") else {
         return Ok(None);
     };
     let text = value.to_str().unwrap_or_default();
-    if text.is_empty() || text.len() > MAX_KEY {
-        return Err(Failure::bad_request(
+    if text.is_empty() || text.len() > MAX_IDEMPOTENCY_KEY_LEN {
+        return Err(ApiError::bad_request(
             "bad-idempotency-key",
             format!(
-                "Idempotency-Key must be 1 to {MAX_KEY} printable ASCII characters, ideally a UUID"
+                "Idempotency-Key must be 1 to {MAX_IDEMPOTENCY_KEY_LEN} printable ASCII characters, ideally a UUID"
             ),
         ));
     }
     Ok(Some(format!("{}:{text}", caller.id)))
 }
 
-fn digest(parts: &[&[u8]]) -> Digest {
+fn fingerprint_digest(parts: &[&[u8]]) -> Digest {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update((part.len() as u64).to_be_bytes());
@@ -276,37 +287,46 @@ mod tests {
     use super::*;
     use uuid::Uuid;
 
-    fn caller(id: u128) -> Caller {
-        Caller {
+    fn caller(id: u128) -> ApiCaller {
+        ApiCaller {
             id: Uuid::from_u128(id),
             name: "same".into(),
             role: krakend_domain::TokenRole::Admin,
             expires_ms: None,
-            origin: super::super::access::Origin::default(),
+            origin: super::super::access::RequestOrigin::default(),
             scope: None,
             audited: true,
             session: None,
-            place: None,
+            permit: None,
         }
     }
 
     #[test]
-    fn two_callers_with_one_key_do_not_meet() {
+    fn idempotency_keys_of_different_callers_do_not_collide() {
         let mut headers = HeaderMap::new();
-        assert_eq!(key(&caller(1), &headers).ok(), Some(None));
+        assert_eq!(idempotency_key(&caller(1), &headers).ok(), Some(None));
         headers.insert("idempotency-key", HeaderValue::from_static("k"));
-        let one = key(&caller(1), &headers).expect("a key");
-        let two = key(&caller(2), &headers).expect("a key");
+        let one = idempotency_key(&caller(1), &headers).expect("a key");
+        let two = idempotency_key(&caller(2), &headers).expect("a key");
         assert_ne!(one, two);
-        assert_eq!(one, key(&caller(1), &headers).expect("a key"));
+        assert_eq!(one, idempotency_key(&caller(1), &headers).expect("a key"));
         headers.insert("idempotency-key", HeaderValue::from_static(""));
-        assert!(key(&caller(1), &headers).is_err());
+        assert!(idempotency_key(&caller(1), &headers).is_err());
     }
 
     #[test]
-    fn a_request_is_told_apart_by_all_its_parts_and_their_bounds() {
-        assert_eq!(digest(&[b"a", b"b"]), digest(&[b"a", b"b"]));
-        assert_ne!(digest(&[b"a", b"b"]), digest(&[b"ab"]));
-        assert_ne!(digest(&[b"a", b"b"]), digest(&[b"a", b"c"]));
+    fn the_fingerprint_depends_on_all_parts_and_their_boundaries() {
+        assert_eq!(
+            fingerprint_digest(&[b"a", b"b"]),
+            fingerprint_digest(&[b"a", b"b"])
+        );
+        assert_ne!(
+            fingerprint_digest(&[b"a", b"b"]),
+            fingerprint_digest(&[b"ab"])
+        );
+        assert_ne!(
+            fingerprint_digest(&[b"a", b"b"]),
+            fingerprint_digest(&[b"a", b"c"])
+        );
     }
 }

@@ -2,8 +2,8 @@
 //! there. A minute that a late sample changed is passed on again; InfluxDB replaces a point with the same time and tags,
 //! so nothing is counted twice there either.
 
-mod line;
-mod send;
+mod client;
+mod line_protocol;
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use krakend_raft::GroupHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::{propose::propose, settings::InfluxSettings};
-use send::{Later, Sender};
+use client::{InfluxClient, RetryAfterError};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minutes in one request, and late ones.
-const MINUTES_AT_ONCE: usize = 10;
+const MAX_MINUTES_PER_BATCH: usize = 10;
 /// Where it begins when nothing was passed on yet.
-const FIRST_BACK_MS: Millis = 60 * MINUTE_MS;
+const INITIAL_BACKFILL_MS: Millis = 60 * MINUTE_MS;
 
 /// Passes on whenever this manager leads.
 pub async fn run(
@@ -31,34 +31,34 @@ pub async fn run(
         stop.cancelled().await;
         return Ok(());
     };
-    let every = settings.every;
-    let mut sender = Sender::new(settings)?;
-    let mut wait = LOOK_EVERY;
+    let interval = settings.interval;
+    let mut client = InfluxClient::new(settings)?;
+    let mut delay = POLL_INTERVAL;
     let mut failing = false;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(delay) => {}
             () = stop.cancelled() => return Ok(()),
         }
-        wait = LOOK_EVERY;
+        delay = POLL_INTERVAL;
         if !group.leadership().borrow().is_me {
             continue;
         }
-        let done = tokio::select! {
-            done = step(&group, &mut sender) => done,
+        let result = tokio::select! {
+            result = export_batch(&group, &mut client) => result,
             () = stop.cancelled() => return Ok(()),
         };
-        match done {
-            Ok(true) => wait = Duration::ZERO,
-            Ok(false) => wait = every,
+        match result {
+            Ok(true) => delay = Duration::ZERO,
+            Ok(false) => delay = interval,
             Err(error) => {
                 // Once for each outage; the metric tells the rest.
                 if !failing {
                     tracing::warn!("cannot send statistics to InfluxDB, retrying: {error:#}");
                 }
                 failing = true;
-                let later = error.downcast_ref::<Later>();
-                wait = later.map_or(every, |it| it.after.max(every));
+                let retry = error.downcast_ref::<RetryAfterError>();
+                delay = retry.map_or(interval, |it| it.after.max(interval));
                 continue;
             }
         }
@@ -70,34 +70,34 @@ pub async fn run(
 }
 
 /// What is to be passed on next: minutes in order, late ones first, and up to where it is done afterwards.
-struct Plan {
+struct ExportPlan {
     minutes: Vec<Millis>,
     late: Vec<Millis>,
     until_ms: Millis,
 }
 
-fn plan(state: &ClusterState) -> Option<Plan> {
+fn plan(state: &ClusterState) -> Option<ExportPlan> {
     let meta = state.series_meta();
     let folded = meta.folded_until_ms;
     let from = match meta.exported_until_ms {
-        0 => folded.saturating_sub(FIRST_BACK_MS),
+        0 => folded.saturating_sub(INITIAL_BACKFILL_MS),
         until => until,
     };
-    let late = meta.late.iter().take(MINUTES_AT_ONCE);
+    let late = meta.late.iter().take(MAX_MINUTES_PER_BATCH);
     let late: Vec<_> = late.map(|(minute, _)| *minute).collect();
     let windows = state.windows_from(WindowTier::FleetMinute, from);
     let starts = windows.map(|(key, _)| key.start_ms);
     let mut minutes: Vec<_> = starts.take_while(|start| *start < folded).collect();
     minutes.dedup();
-    minutes.truncate(MINUTES_AT_ONCE);
-    let until_ms = match minutes.len() == MINUTES_AT_ONCE {
+    minutes.truncate(MAX_MINUTES_PER_BATCH);
+    let until_ms = match minutes.len() == MAX_MINUTES_PER_BATCH {
         true => minutes.last().map_or(folded, |last| last + MINUTE_MS),
         false => folded,
     };
     // The first word also makes the group remember what comes late.
-    let begins = meta.exported_until_ms == 0 && folded > 0;
-    let news = !late.is_empty() || !minutes.is_empty() || begins;
-    news.then_some(Plan {
+    let is_first_export = meta.exported_until_ms == 0 && folded > 0;
+    let has_work = !late.is_empty() || !minutes.is_empty() || is_first_export;
+    has_work.then_some(ExportPlan {
         minutes,
         late,
         until_ms,
@@ -105,7 +105,7 @@ fn plan(state: &ClusterState) -> Option<Plan> {
 }
 
 /// Whether there was something, so that more may wait.
-async fn step(group: &GroupHandle, sender: &mut Sender) -> Result<bool> {
+async fn export_batch(group: &GroupHandle, client: &mut InfluxClient) -> Result<bool> {
     let view = group.stale();
     let state = view.state;
     let Some(plan) = plan(&state) else {
@@ -113,9 +113,9 @@ async fn step(group: &GroupHandle, sender: &mut Sender) -> Result<bool> {
     };
     let mut text = String::new();
     for minute in plan.late.iter().chain(&plan.minutes) {
-        text.push_str(&line::minute(&state, *minute));
+        text.push_str(&line_protocol::format_minute(&state, *minute));
     }
-    sender.send(&text).await?;
+    client.send(&text).await?;
     let command = Command::ReportExport {
         until_ms: plan.until_ms,
         late: plan.late,

@@ -7,19 +7,19 @@ use krakend_domain::GatewayKind;
 use super::*;
 use crate::{
     settings::InfluxSettings,
-    tested::{Group, START},
+    test_support::{START, TestGroup},
 };
 
-impl Group {
+impl TestGroup {
     /// What a leader does once: sends the next minutes and writes down how far it is.
-    async fn push(&mut self, sender: &mut Sender) -> Option<Vec<Millis>> {
+    async fn export_next(&mut self, client: &mut InfluxClient) -> Option<Vec<Millis>> {
         let plan = plan(&self.state)?;
         let minutes: Vec<_> = plan.late.iter().chain(&plan.minutes).copied().collect();
         let text: String = minutes
             .iter()
-            .map(|it| line::minute(&self.state, *it))
+            .map(|it| line_protocol::format_minute(&self.state, *it))
             .collect();
-        sender.send(&text).await.expect("taken");
+        client.send(&text).await.expect("taken");
         self.apply(Command::ReportExport {
             until_ms: plan.until_ms,
             late: plan.late,
@@ -30,24 +30,25 @@ impl Group {
 }
 
 /// A point's fields by measurement, tags and time: what InfluxDB keeps, the later of two with the same.
-type Points = BTreeMap<(String, u64), BTreeMap<String, f64>>;
+type StoredPoints = BTreeMap<(String, u64), BTreeMap<String, f64>>;
 
 #[derive(Clone, Default)]
-struct Receiver(Arc<Mutex<(Points, Vec<String>)>>);
+struct MockInfluxServer(Arc<Mutex<(StoredPoints, Vec<String>)>>);
 
-async fn take(
-    State(receiver): State<Receiver>,
+async fn handle_write(
+    State(server): State<MockInfluxServer>,
     headers: HeaderMap,
     uri: Uri,
     body: String,
 ) -> Result<StatusCode, (StatusCode, String)> {
-    let mut kept = receiver.0.lock().expect("not poisoned");
+    let mut stored = server.0.lock().expect("not poisoned");
     let authorization = headers.get("authorization").and_then(|it| it.to_str().ok());
-    kept.1
+    stored
+        .1
         .push(format!("{uri} {}", authorization.unwrap_or("nobody")));
     for line in body.lines() {
         let (key, fields) = parse(line).map_err(|it| (StatusCode::BAD_REQUEST, it))?;
-        kept.0.insert(key, fields);
+        stored.0.insert(key, fields);
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -78,30 +79,30 @@ fn parse(line: &str) -> Result<(PointKey, BTreeMap<String, f64>), String> {
     Ok(((series, time), out))
 }
 
-async fn receiver() -> (Receiver, String) {
-    let (receiver, url) = receiver_with(|router| router);
-    (receiver, url.await)
+async fn mock_server() -> (MockInfluxServer, String) {
+    let (mock_server, url) = mock_server_with(|router| router);
+    (mock_server, url.await)
 }
 
-fn sender(url: String) -> Sender {
+fn client(url: String) -> InfluxClient {
     let settings = InfluxSettings {
         url,
         ca_file: None,
         token_file: None,
-        every: Duration::from_secs(1),
+        interval: Duration::from_secs(1),
     };
-    Sender::new(settings).expect("a client")
+    InfluxClient::new(settings).expect("a client")
 }
 
-fn receiver_with(
+fn mock_server_with(
     change: impl FnOnce(Router) -> Router,
-) -> (Receiver, impl Future<Output = String>) {
-    let receiver = Receiver::default();
+) -> (MockInfluxServer, impl Future<Output = String>) {
+    let server = MockInfluxServer::default();
     let router = Router::new()
-        .route("/api/v2/write", post(take))
-        .with_state(receiver.clone());
+        .route("/api/v2/write", post(handle_write))
+        .with_state(server.clone());
     let url = serve(change(router));
-    (receiver, url)
+    (server, url)
 }
 
 async fn serve(router: Router) -> String {
@@ -113,8 +114,8 @@ async fn serve(router: Router) -> String {
 }
 
 #[tokio::test]
-async fn closed_minutes_are_passed_on_once_and_changed_ones_again() {
-    let (receiver, url) = receiver().await;
+async fn completed_minutes_are_exported_once_and_changed_ones_again() {
+    let (server, url) = mock_server().await;
     let dir = tempfile::tempdir().expect("a directory");
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, "very-secret\n").expect("written");
@@ -124,50 +125,59 @@ async fn closed_minutes_are_passed_on_once_and_changed_ones_again() {
         url,
         ca_file: None,
         token_file: Some(token_file),
-        every: Duration::from_secs(1),
+        interval: Duration::from_secs(1),
     };
-    let mut sender = Sender::new(settings).expect("a client");
-    let mut group = Group::begun(GatewayKind::Embedded);
+    let mut client = InfluxClient::new(settings).expect("a client");
+    let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
     let first = START - START % MINUTE_MS;
     for minute in 0..25 {
-        group.record(minute + 1, first + minute * MINUTE_MS, 10);
-        group.pass(1);
+        group.record_sample(minute + 1, first + minute * MINUTE_MS, 10);
+        group.advance_minutes(1);
     }
-    group.pass(5);
-    let mut passed = Vec::new();
-    while let Some(minutes) = group.push(&mut sender).await {
-        assert!(minutes.len() <= MINUTES_AT_ONCE);
-        passed.extend(minutes);
+    group.advance_minutes(5);
+    let mut exported = Vec::new();
+    while let Some(minutes) = group.export_next(&mut client).await {
+        assert!(minutes.len() <= MAX_MINUTES_PER_BATCH);
+        exported.extend(minutes);
     }
     let all: Vec<_> = (0..25).map(|minute| first + minute * MINUTE_MS).collect();
-    assert_eq!(passed, all, "each minute once, in order");
-    let total = |receiver: &Receiver, of: &str, field: &str| -> f64 {
-        let kept = receiver.0.lock().expect("not poisoned");
-        let points = kept
+    assert_eq!(exported, all, "each minute once, in order");
+    let total = |server: &MockInfluxServer, measurement: &str, field: &str| -> f64 {
+        let stored = server.0.lock().expect("not poisoned");
+        let points = stored
             .0
             .iter()
-            .filter(|((series, _), _)| series.starts_with(of));
+            .filter(|((series, _), _)| series.starts_with(measurement));
         points.map(|(_, fields)| fields[field]).sum()
     };
-    for of in ["krakend_fleet", "krakend_endpoint", "krakend_node"] {
-        assert_eq!(total(&receiver, of, "requests"), 275.0, "{of}");
-        assert_eq!(total(&receiver, of, "bytes_sent"), 25_000.0, "{of}");
+    for measurement in ["krakend_fleet", "krakend_endpoint", "krakend_node"] {
+        assert_eq!(
+            total(&server, measurement, "requests"),
+            275.0,
+            "{measurement}"
+        );
+        assert_eq!(
+            total(&server, measurement, "bytes_sent"),
+            25_000.0,
+            "{measurement}"
+        );
     }
-    group.record(26, first + 30_000, 4);
-    assert_eq!(group.push(&mut sender).await, Some(vec![first]));
-    assert_eq!(group.push(&mut sender).await, None);
+    group.record_sample(26, first + 30_000, 4);
+    assert_eq!(group.export_next(&mut client).await, Some(vec![first]));
+    assert_eq!(group.export_next(&mut client).await, None);
     assert_eq!(
-        total(&receiver, "krakend_fleet", "requests"),
+        total(&server, "krakend_fleet", "requests"),
         280.0,
         "nothing is doubled"
     );
-    let kept = receiver.0.lock().expect("not poisoned");
+    let stored = server.0.lock().expect("not poisoned");
     assert!(
-        kept.1
+        stored
+            .1
             .iter()
             .all(|it| it.ends_with("precision=ms Token very-secret"))
     );
-    let series: Vec<_> = kept.0.keys().map(|(series, _)| series.as_str()).collect();
+    let series: Vec<_> = stored.0.keys().map(|(series, _)| series.as_str()).collect();
     assert!(series.contains(&"krakend_endpoint,fleet=default,endpoint=/a\\ b,method=GET"));
     assert!(
         series
@@ -180,20 +190,20 @@ async fn closed_minutes_are_passed_on_once_and_changed_ones_again() {
 #[test]
 fn time_outs_are_a_field_only_where_a_gateway_counts_them() {
     for (gateway, counted) in [(GatewayKind::Krakend, false), (GatewayKind::Embedded, true)] {
-        let mut group = Group::begun(gateway);
+        let mut group = TestGroup::bootstrapped(gateway);
         let minute = START - START % MINUTE_MS;
-        group.record(1, minute, 10);
-        let text = line::minute(&group.state, minute);
+        group.record_sample(1, minute, 10);
+        let text = line_protocol::format_minute(&group.state, minute);
         assert!(text.contains("calls=10i,errors=1i"), "{text}");
         assert_eq!(text.contains("timeouts="), counted, "{text}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_in_the_receivers_words_and_nothing_is_written_down() {
-    let (_, url) = receiver().await;
-    let refused = sender(url).send("no line protocol at all").await;
-    let text = refused.expect_err("refused").to_string();
+async fn a_rejected_write_reports_the_status_and_not_the_token() {
+    let (_, url) = mock_server().await;
+    let error = client(url).send("no line protocol at all").await;
+    let text = error.expect_err("refused").to_string();
     assert!(text.contains("400"), "{text}");
     assert!(!text.contains("very-secret"));
 }
@@ -201,26 +211,31 @@ async fn a_refusal_is_told_in_the_receivers_words_and_nothing_is_written_down() 
 /// As InfluxDB behind a proxy: at most so many bytes at a time, and nobody twice within its time.
 #[tokio::test]
 async fn a_request_that_is_too_large_is_halved_until_it_is_taken() {
-    const MOST: usize = 700;
-    let (receiver, url) =
-        receiver_with(|router| router.layer(axum::extract::DefaultBodyLimit::max(MOST)));
-    let mut sender = sender(url.await);
+    const MAX_BODY_BYTES: usize = 700;
+    let (server, url) = mock_server_with(|router| {
+        router.layer(axum::extract::DefaultBodyLimit::max(MAX_BODY_BYTES))
+    });
+    let mut client = client(url.await);
     let line = |at: u64| format!("krakend_fleet,fleet=default requests={at}i {at}\n");
     let lines: String = (0..100).map(line).collect();
-    assert!(lines.len() > 5 * MOST);
-    sender.send(&lines).await.expect("taken");
-    let asked = {
-        let kept = receiver.0.lock().expect("not poisoned");
-        assert_eq!(kept.0.len(), 100, "every point");
-        kept.1.len()
+    assert!(lines.len() > 5 * MAX_BODY_BYTES);
+    client.send(&lines).await.expect("taken");
+    let request_count = {
+        let stored = server.0.lock().expect("not poisoned");
+        assert_eq!(stored.0.len(), 100, "every point");
+        stored.1.len()
     };
-    sender.send(&lines).await.expect("taken");
-    let kept = receiver.0.lock().expect("not poisoned");
-    assert_eq!(kept.1.len(), 2 * asked, "what was learned is kept");
+    client.send(&lines).await.expect("taken");
+    let stored = server.0.lock().expect("not poisoned");
+    assert_eq!(
+        stored.1.len(),
+        2 * request_count,
+        "what was learned is kept"
+    );
 }
 
 #[tokio::test]
-async fn who_wants_to_be_left_alone_for_a_while_is() {
+async fn a_retry_after_header_is_returned_with_the_error() {
     let busy = || async {
         (
             StatusCode::TOO_MANY_REQUESTS,
@@ -228,33 +243,35 @@ async fn who_wants_to_be_left_alone_for_a_while_is() {
             "busy",
         )
     };
-    let (_, url) = receiver_with(move |_| Router::new().route("/api/v2/write", post(busy)));
-    let refused = sender(url.await)
+    let (_, url) = mock_server_with(move |_| Router::new().route("/api/v2/write", post(busy)));
+    let error = client(url.await)
         .send("a b=1 1\n")
         .await
         .expect_err("refused");
-    let later = refused.downcast_ref::<Later>().expect("a time");
-    assert_eq!(later.after, Duration::from_secs(77));
+    let retry = error.downcast_ref::<RetryAfterError>().expect("a time");
+    assert_eq!(retry.after, Duration::from_secs(77));
 }
 
 /// The receiver behind TLS: its address, and the file with the authority that certifies it.
-async fn receiver_with_tls(dir: &std::path::Path) -> (Receiver, String, std::path::PathBuf) {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("made");
+async fn mock_server_with_tls(
+    dir: &std::path::Path,
+) -> (MockInfluxServer, String, std::path::PathBuf) {
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("made");
     let ca_file = dir.join("ca.pem");
-    std::fs::write(&ca_file, made.cert.pem()).expect("written");
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    std::fs::write(&ca_file, generated.cert.pem()).expect("written");
+    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![generated.cert.der().clone()], key)
         .expect("a certificate");
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
-    let receiver = Receiver::default();
+    let server = MockInfluxServer::default();
     let router = Router::new()
-        .route("/api/v2/write", post(take))
-        .with_state(receiver.clone());
+        .route("/api/v2/write", post(handle_write))
+        .with_state(server.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a port");
     let port = listener.local_addr().expect("an address").port();
@@ -272,27 +289,27 @@ async fn receiver_with_tls(dir: &std::path::Path) -> (Receiver, String, std::pat
         }
     });
     let url = format!("https://localhost:{port}/api/v2/write?org=a&bucket=b&precision=ms");
-    (receiver, url, ca_file)
+    (server, url, ca_file)
 }
 
 #[tokio::test]
-async fn statistics_go_over_https_to_whom_the_named_authority_certifies_and_to_nobody_else() {
+async fn statistics_go_over_https_only_to_a_server_signed_by_the_configured_ca() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (receiver, url, ca_file) = receiver_with_tls(dir.path()).await;
+    let (server, url, ca_file) = mock_server_with_tls(dir.path()).await;
     let mut settings = InfluxSettings {
         url,
         ca_file: None,
         token_file: None,
-        every: Duration::from_secs(1),
+        interval: Duration::from_secs(1),
     };
     let line = "krakend_fleet,fleet=default requests=4i 1000";
-    let mut stranger = Sender::new(settings.clone()).expect("a client");
-    let refused = stranger.send(line).await;
-    let text = format!("{:#}", refused.expect_err("not trusted"));
+    let mut client_without_ca = InfluxClient::new(settings.clone()).expect("a client");
+    let error = client_without_ca.send(line).await;
+    let text = format!("{:#}", error.expect_err("not trusted"));
     assert!(text.contains("influx_ca_file"), "{text}");
-    assert!(receiver.0.lock().expect("not poisoned").1.is_empty());
+    assert!(server.0.lock().expect("not poisoned").1.is_empty());
     settings.ca_file = Some(ca_file);
-    let mut sender = Sender::new(settings).expect("a client");
-    sender.send(line).await.expect("taken");
-    assert_eq!(receiver.0.lock().expect("not poisoned").0.len(), 1);
+    let mut client = InfluxClient::new(settings).expect("a client");
+    client.send(line).await.expect("taken");
+    assert_eq!(server.0.lock().expect("not poisoned").0.len(), 1);
 }

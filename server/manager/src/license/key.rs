@@ -37,7 +37,7 @@ pub enum IssuerKey {
 
 /// How a licence is signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Algorithm {
+pub enum SigningAlgorithm {
     /// Ed25519: managers hold the public key only
     Eddsa,
     /// HMAC-SHA256: whoever verifies can issue
@@ -46,7 +46,7 @@ pub enum Algorithm {
 
 /// A key file that cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum KeyError {
+pub enum LicenseKeyError {
     #[error("{path} cannot be read: {source}")]
     Unreadable {
         path: PathBuf,
@@ -63,19 +63,20 @@ pub enum KeyError {
     Malformed(String),
 }
 
-const FORMS: &str = "write `ed25519:` and the 64 digits of the issuer's public key, or `hs256:` and at least 64 hexadecimal digits";
+const FORMAT_HELP: &str = "write `ed25519:` and the 64 digits of the issuer's public key, or `hs256:` and at least 64 hexadecimal digits";
 
 impl LicenseKey {
     /// The key that holds when none is configured: it derives from the group secret.
-    pub fn of_group(secret: &GroupSecret) -> Self {
+    pub fn from_group_secret(secret: &GroupSecret) -> Self {
         Self::Hs256(Zeroizing::new(secret.derive("license-hs256", b"").to_vec()))
     }
 
     /// Reads one key for each line: `hs256:<hex>`, or `ed25519:<hex of the public key>`. Lines with `#` are remarks.
-    pub fn read_all(path: &Path) -> Result<Vec<Self>, KeyError> {
+    pub fn read_all(path: &Path) -> Result<Vec<Self>, LicenseKeyError> {
         let text = read(path)?;
-        let named = |error: String| KeyError::Malformed(format!("{}: {error}", path.display()));
-        Self::parse_all(&text).map_err(named)
+        let malformed =
+            |error: String| LicenseKeyError::Malformed(format!("{}: {error}", path.display()));
+        Self::parse_all(&text).map_err(malformed)
     }
 
     /// The same from a text.
@@ -84,7 +85,7 @@ impl LicenseKey {
             .map(Self::parse)
             .collect::<Result<Vec<_>, _>>()?;
         match keys.len() {
-            0 => Err(format!("it holds no key: {FORMS}")),
+            0 => Err(format!("it holds no key: {FORMAT_HELP}")),
             1..=MAX_KEYS => Ok(keys),
             _ => Err(format!("it holds more than {MAX_KEYS} keys")),
         }
@@ -95,7 +96,7 @@ impl LicenseKey {
         match kind {
             "hs256" if bytes.len() >= MIN_HS256_BYTES => Ok(Self::Hs256(bytes)),
             "ed25519" => {
-                let bytes: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| FORMS)?;
+                let bytes: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| FORMAT_HELP)?;
                 let key = VerifyingKey::from_bytes(bytes);
                 let key = key.map_err(|_| "this is not an Ed25519 public key".to_owned())?;
                 match key.is_weak() {
@@ -106,7 +107,7 @@ impl LicenseKey {
             "ed25519-private" => Err(
                 "this is the issuer's private key, which must stay off the managers: give managers the line that begins with `ed25519:`".into(),
             ),
-            _ => Err(FORMS.into()),
+            _ => Err(FORMAT_HELP.into()),
         }
     }
 
@@ -138,44 +139,48 @@ impl LicenseKey {
 
 impl IssuerKey {
     /// What the managers of a group verify with when no key is configured.
-    pub fn of_group(secret: &GroupSecret) -> Self {
+    pub fn from_group_secret(secret: &GroupSecret) -> Self {
         Self::Hs256(Zeroizing::new(secret.derive("license-hs256", b"").to_vec()))
     }
 
     /// Reads `hs256:<hex>` or `ed25519-private:<hex of the seed>`, the first key of a file.
-    pub fn read(path: &Path) -> Result<Self, KeyError> {
+    pub fn read(path: &Path) -> Result<Self, LicenseKeyError> {
         let text = read_token(path)?.text;
-        let named = |error: String| KeyError::Malformed(format!("{}: {error}", path.display()));
+        let malformed =
+            |error: String| LicenseKeyError::Malformed(format!("{}: {error}", path.display()));
         let help = "an issuer's key file says `ed25519-private:` or `hs256:` and hexadecimal digits: make one with `license new-key`";
-        let line = lines(&text).next().ok_or_else(|| named(help.into()))?;
-        let (kind, bytes) = split(line).map_err(named)?;
+        let line = lines(&text).next().ok_or_else(|| malformed(help.into()))?;
+        let (kind, bytes) = split(line).map_err(malformed)?;
         match kind {
             "hs256" if bytes.len() >= MIN_HS256_BYTES => Ok(Self::Hs256(bytes)),
             "ed25519-private" => {
                 let seed: &[u8; 32] = bytes
                     .as_slice()
                     .try_into()
-                    .map_err(|_| named(help.into()))?;
+                    .map_err(|_| malformed(help.into()))?;
                 Ok(Self::EdDsa(SigningKey::from_bytes(seed)))
             }
-            "ed25519" => Err(named(
+            "ed25519" => Err(malformed(
                 "a public key only verifies: issue with the file that says `ed25519-private:`"
                     .into(),
             )),
-            _ => Err(named(help.into())),
+            _ => Err(malformed(help.into())),
         }
     }
 
     /// A new key in a file of mode 0600 that must not exist, or on standard output where the path is `-`. The line that managers
     /// verify with.
-    pub fn create(path: &Path, algorithm: Algorithm) -> Result<(Self, String), KeyError> {
+    pub fn create(
+        path: &Path,
+        algorithm: SigningAlgorithm,
+    ) -> Result<(Self, String), LicenseKeyError> {
         let seed = Zeroizing::new(rand::random::<[u8; 32]>());
-        let (key, kind, verify) = match algorithm {
-            Algorithm::Hs256 => {
+        let (key, kind, verifying_line) = match algorithm {
+            SigningAlgorithm::Hs256 => {
                 let line = format!("hs256:{}", hex(seed.as_slice()));
                 (Self::Hs256(Zeroizing::new(seed.to_vec())), "hs256", line)
             }
-            Algorithm::Eddsa => {
+            SigningAlgorithm::Eddsa => {
                 let key = SigningKey::from_bytes(&seed);
                 let line = format!("ed25519:{}", hex(key.verifying_key().as_bytes()));
                 (Self::EdDsa(key), "ed25519-private", line)
@@ -195,12 +200,12 @@ impl IssuerKey {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         };
-        let unwritable = |source| KeyError::Unwritable {
+        let unwritable = |source| LicenseKeyError::Unwritable {
             path: path.into(),
             source,
         };
         write().map_err(unwritable)?;
-        Ok((key, verify))
+        Ok((key, verifying_line))
     }
 
     pub fn algorithm(&self) -> &'static str {
@@ -218,10 +223,10 @@ impl IssuerKey {
     }
 }
 
-fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
+fn read(path: &Path) -> Result<Zeroizing<String>, LicenseKeyError> {
     let read = read_text(path);
     read.map(Zeroizing::new)
-        .map_err(|source| KeyError::Unreadable {
+        .map_err(|source| LicenseKeyError::Unreadable {
             path: path.into(),
             source,
         })
@@ -233,8 +238,8 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn split(line: &str) -> Result<(&str, Zeroizing<Vec<u8>>), String> {
-    let (kind, digits) = line.split_once(':').ok_or(FORMS)?;
-    let bytes = unhex(digits.trim()).ok_or(FORMS)?;
+    let (kind, digits) = line.split_once(':').ok_or(FORMAT_HELP)?;
+    let bytes = unhex(digits.trim()).ok_or(FORMAT_HELP)?;
     Ok((kind, Zeroizing::new(bytes)))
 }
 

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use crate::clock::rfc3339;
 
 pub use error::LicenseError;
-pub use key::{Algorithm, IssuerKey, KeyError, LicenseKey};
+pub use key::{IssuerKey, LicenseKey, LicenseKeyError, SigningAlgorithm};
 
 const MAX_TOKEN_BYTES: usize = 16 * 1024;
 const MAX_TEXT_CHARS: usize = 255;
@@ -24,7 +24,7 @@ const MAX_TIME_S: u64 = 253_402_300_799;
 
 /// A licence whose signature verifies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct License {
+pub struct SignedLicense {
     pub claims: LicenseClaims,
     /// The only groups that may install it; any where there is none.
     pub groups: Vec<String>,
@@ -32,27 +32,27 @@ pub struct License {
 
 /// The groups that this one is or was: a licence goes along through a restore and a recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Groups {
-    pub is: Option<Uuid>,
-    pub was: Vec<Uuid>,
+pub struct GroupLineage {
+    pub current: Option<Uuid>,
+    pub former: Vec<Uuid>,
 }
 
-impl Groups {
+impl GroupLineage {
     pub fn of(state: &ClusterState) -> Self {
         Self {
-            is: state.meta().group_id,
-            was: state.lineage().map(|group| group.group_id).collect(),
+            current: state.meta().group_id,
+            former: state.lineage().map(|group| group.group_id).collect(),
         }
     }
 
     fn includes(&self, text: &str) -> bool {
-        let asked = Uuid::parse_str(text).ok();
-        asked.is_some_and(|asked| self.is == Some(asked) || self.was.contains(&asked))
+        let id = Uuid::parse_str(text).ok();
+        id.is_some_and(|id| self.current == Some(id) || self.former.contains(&id))
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct Header {
+struct JwsHeader {
     alg: String,
     #[serde(default)]
     typ: String,
@@ -77,18 +77,18 @@ struct WireClaims {
     grace_days: Option<u32>,
     /// Ids of the groups that it is for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    aud: Option<Audience>,
+    aud: Option<AudienceClaim>,
 }
 
 /// A text or a list of them (RFC 7519, 4.1.3): some libraries write a list also of one.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Audience {
+enum AudienceClaim {
     One(String),
     Several(Vec<String>),
 }
 
-impl Audience {
+impl AudienceClaim {
     fn of(mut groups: Vec<String>) -> Option<Self> {
         match groups.len() {
             0 => None,
@@ -106,8 +106,8 @@ impl Audience {
 }
 
 /// Seconds since 1970, which may have a fraction (RFC 7519, 2).
-fn seconds<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    let number = serde_json::Number::deserialize(from)?;
+fn seconds<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    let number = serde_json::Number::deserialize(deserializer)?;
     let whole = number.as_u64();
     // What is no time at all saturates, and is refused as too late.
     let whole = whole.or_else(|| number.as_f64().filter(|it| *it >= 0.0).map(|it| it as u64));
@@ -115,7 +115,7 @@ fn seconds<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
 }
 
 /// The licence in `token`, when one of `keys` signed it. Says nothing of time and group.
-pub fn read(keys: &[LicenseKey], token: &str) -> Result<License, LicenseError> {
+pub fn read(keys: &[LicenseKey], token: &str) -> Result<SignedLicense, LicenseError> {
     let token = token.trim();
     if token.len() > MAX_TOKEN_BYTES {
         return Err(LicenseError::Malformed);
@@ -126,7 +126,7 @@ pub fn read(keys: &[LicenseKey], token: &str) -> Result<License, LicenseError> {
         let bytes = URL_SAFE_NO_PAD.decode(part);
         bytes.map_err(|_| LicenseError::Malformed)
     };
-    let header: Header =
+    let header: JwsHeader =
         serde_json::from_slice(&decode(header)?).map_err(|_| LicenseError::Malformed)?;
     let signature = decode(signature)?;
     let claims = decode(claims)?;
@@ -136,11 +136,11 @@ pub fn read(keys: &[LicenseKey], token: &str) -> Result<License, LicenseError> {
         ));
     }
     // The key decides which algorithm is computed; the header may only agree.
-    let mut fit = keys
+    let mut matching = keys
         .iter()
         .filter(|key| key.algorithm() == header.alg)
         .peekable();
-    if fit.peek().is_none() {
+    if matching.peek().is_none() {
         let mut expected: Vec<_> = keys.iter().map(LicenseKey::algorithm).collect();
         expected.dedup();
         return Err(LicenseError::Algorithm {
@@ -153,7 +153,7 @@ pub fn read(keys: &[LicenseKey], token: &str) -> Result<License, LicenseError> {
             expected: expected.join(" or "),
         });
     }
-    if !fit.any(|key| key.verifies(signed.as_bytes(), &signature)) {
+    if !matching.any(|key| key.verifies(signed.as_bytes(), &signature)) {
         return Err(LicenseError::Signature);
     }
     let wire: WireClaims =
@@ -176,16 +176,16 @@ pub fn verify(
     keys: &[LicenseKey],
     token: &str,
     now_ms: u64,
-    groups: &Groups,
-) -> Result<License, LicenseError> {
+    groups: &GroupLineage,
+) -> Result<SignedLicense, LicenseError> {
     let license = read(keys, token)?;
     license.check(now_ms, groups)?;
     Ok(license)
 }
 
-impl License {
+impl SignedLicense {
     /// Whether it may be installed. One that is installed goes through grace instead of being refused.
-    pub fn check(&self, now_ms: u64, groups: &Groups) -> Result<(), LicenseError> {
+    pub fn check(&self, now_ms: u64, groups: &GroupLineage) -> Result<(), LicenseError> {
         self.check_group(groups)?;
         if now_ms < self.claims.not_before_ms {
             return Err(LicenseError::NotYetValid(rfc3339(
@@ -198,7 +198,7 @@ impl License {
         Ok(())
     }
 
-    pub fn check_group(&self, groups: &Groups) -> Result<(), LicenseError> {
+    pub fn check_group(&self, groups: &GroupLineage) -> Result<(), LicenseError> {
         let Some(named) = self.named_group() else {
             return Ok(());
         };
@@ -206,7 +206,7 @@ impl License {
             true => Ok(()),
             false => Err(LicenseError::OtherGroup {
                 found: named.chars().filter(|c| !c.is_control()).take(60).collect(),
-                is: groups.is,
+                is: groups.current,
             }),
         }
     }
@@ -218,19 +218,19 @@ impl License {
 
     /// The compact JWS.
     pub fn issue(&self, key: &IssuerKey) -> Result<String, LicenseError> {
-        let header = Header {
+        let header = JwsHeader {
             alg: key.algorithm().into(),
             typ: "JWT".into(),
             crit: None,
         };
         let wire = WireClaims::of(self);
         wire.check().map_err(LicenseError::Claims)?;
-        let part = |json: serde_json::Result<Vec<u8>>| match json {
+        let encode_part = |json: serde_json::Result<Vec<u8>>| match json {
             Ok(bytes) => Ok(URL_SAFE_NO_PAD.encode(bytes)),
             Err(error) => Err(LicenseError::Claims(error.to_string())),
         };
-        let header = part(serde_json::to_vec(&header))?;
-        let body = part(serde_json::to_vec(&wire))?;
+        let header = encode_part(serde_json::to_vec(&header))?;
+        let body = encode_part(serde_json::to_vec(&wire))?;
         let signed = format!("{header}.{body}");
         let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()));
         Ok(format!("{signed}.{signature}"))
@@ -247,12 +247,12 @@ pub fn named_group(token: &str) -> Option<String> {
 impl WireClaims {
     fn check(&self) -> Result<(), String> {
         let texts = [&self.sub, &self.level].into_iter().chain(&self.features);
-        let bad = |text: &&String| {
+        let is_invalid = |text: &&String| {
             text.is_empty()
                 || text.chars().count() > MAX_TEXT_CHARS
                 || text.chars().any(char::is_control)
         };
-        if let Some(text) = texts.clone().find(bad) {
+        if let Some(text) = texts.clone().find(is_invalid) {
             let text: String = text.chars().filter(|c| !c.is_control()).take(40).collect();
             return Err(format!(
                 "{text:?} must have 1 to {MAX_TEXT_CHARS} characters"
@@ -273,8 +273,8 @@ impl WireClaims {
         Ok(())
     }
 
-    fn into_license(self) -> License {
-        License {
+    fn into_license(self) -> SignedLicense {
+        SignedLicense {
             claims: LicenseClaims {
                 subscriber: self.sub,
                 level: self.level,
@@ -284,11 +284,11 @@ impl WireClaims {
                 expires_ms: self.exp * 1000,
                 grace_days: self.grace_days,
             },
-            groups: self.aud.map_or_else(Vec::new, Audience::into_groups),
+            groups: self.aud.map_or_else(Vec::new, AudienceClaim::into_groups),
         }
     }
 
-    fn of(license: &License) -> Self {
+    fn of(license: &SignedLicense) -> Self {
         let claims = &license.claims;
         Self {
             sub: claims.subscriber.clone(),
@@ -298,7 +298,7 @@ impl WireClaims {
             nbf: claims.not_before_ms / 1000,
             exp: claims.expires_ms / 1000,
             grace_days: claims.grace_days,
-            aud: Audience::of(license.groups.clone()),
+            aud: AudienceClaim::of(license.groups.clone()),
         }
     }
 }

@@ -7,8 +7,8 @@ use super::*;
 
 const NOW: u64 = 1_800_000_000_000;
 
-fn license() -> License {
-    License {
+fn license() -> SignedLicense {
+    SignedLicense {
         claims: LicenseClaims {
             subscriber: "Acme".into(),
             level: "business".into(),
@@ -33,11 +33,11 @@ fn eddsa(byte: u8) -> (IssuerKey, LicenseKey) {
     (IssuerKey::EdDsa(key), public)
 }
 
-fn at_now(keys: &[LicenseKey], token: &str) -> Result<License, LicenseError> {
-    verify(keys, token, NOW, &Groups::default())
+fn verify_now(keys: &[LicenseKey], token: &str) -> Result<SignedLicense, LicenseError> {
+    verify(keys, token, NOW, &GroupLineage::default())
 }
 
-fn part(text: &str) -> String {
+fn encode_part(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(text)
 }
 
@@ -46,7 +46,10 @@ fn what_is_issued_verifies_with_both_algorithms_and_says_the_same() {
     for (issuer, verifier) in [hs256(7), eddsa(7)] {
         let token = license().issue(&issuer).expect("a token");
         assert_eq!(token.split('.').count(), 3);
-        assert_eq!(at_now(&[verifier], &format!("\n{token} \n")), Ok(license()));
+        assert_eq!(
+            verify_now(&[verifier], &format!("\n{token} \n")),
+            Ok(license())
+        );
     }
 }
 
@@ -54,8 +57,8 @@ fn what_is_issued_verifies_with_both_algorithms_and_says_the_same() {
 fn one_of_several_keys_is_enough() {
     let token = license().issue(&eddsa(2).0).expect("a token");
     let keys = [hs256(9).1, eddsa(1).1, eddsa(2).1];
-    assert_eq!(at_now(&keys, &token), Ok(license()));
-    assert_eq!(at_now(&keys[..2], &token), Err(LicenseError::Signature));
+    assert_eq!(verify_now(&keys, &token), Ok(license()));
+    assert_eq!(verify_now(&keys[..2], &token), Err(LicenseError::Signature));
 }
 
 #[test]
@@ -82,9 +85,9 @@ fn the_standards_own_example_verifies_as_far_as_its_signature() {
     let key = URL_SAFE_NO_PAD.decode(key).expect("base64url");
     let token = "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ.dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
     let keys = [LicenseKey::Hs256(Zeroizing::new(key))];
-    let refused = at_now(&keys, token).expect_err("no licence");
-    assert!(matches!(refused, LicenseError::Claims(_)), "{refused}");
-    let other = at_now(&[hs256(1).1], token);
+    let error = verify_now(&keys, token).expect_err("no licence");
+    assert!(matches!(error, LicenseError::Claims(_)), "{error}");
+    let other = verify_now(&[hs256(1).1], token);
     assert_eq!(other, Err(LicenseError::Signature));
 }
 
@@ -101,14 +104,15 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
     let confused = IssuerKey::Hs256(Zeroizing::new(public.as_bytes().to_vec()));
     let confused = license().issue(&confused).expect("a token");
     let changed = license();
-    let body_of = |change: &dyn Fn(&mut License)| {
+    let issue_with = |change: &dyn Fn(&mut SignedLicense)| {
         let mut license = changed.clone();
         change(&mut license);
         license.issue(&issuer).expect("a token")
     };
     let group = Uuid::from_u128(5);
-    let stretched =
-        part(r#"{"sub":"Acme","level":"business","max_nodes":7000,"nbf":0,"exp":4000000000}"#);
+    let inflated = encode_part(
+        r#"{"sub":"Acme","level":"business","max_nodes":7000,"nbf":0,"exp":4000000000}"#,
+    );
     let table: [(&str, String, &str, &str); 17] = [
         (
             "another key",
@@ -118,25 +122,25 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
         ),
         (
             "none",
-            format!("{}.{body}.", part(r#"{"alg":"none"}"#)),
+            format!("{}.{body}.", encode_part(r#"{"alg":"none"}"#)),
             "license-algorithm",
             "EdDSA",
         ),
         (
             "none, with a signature",
-            format!("{}.{body}.{signature}", part(r#"{"alg":"none"}"#)),
+            format!("{}.{body}.{signature}", encode_part(r#"{"alg":"none"}"#)),
             "license-algorithm",
             "none",
         ),
         (
             "None",
-            format!("{}.{body}.{signature}", part(r#"{"alg":"None"}"#)),
+            format!("{}.{body}.{signature}", encode_part(r#"{"alg":"None"}"#)),
             "license-algorithm",
             "None",
         ),
         (
             "no algorithm",
-            format!("{}.{body}.{signature}", part("{}")),
+            format!("{}.{body}.{signature}", encode_part("{}")),
             "license-malformed",
             "exactly",
         ),
@@ -144,7 +148,7 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
             "two algorithms",
             format!(
                 "{}.{body}.{signature}",
-                part(r#"{"alg":"none","alg":"EdDSA"}"#)
+                encode_part(r#"{"alg":"none","alg":"EdDSA"}"#)
             ),
             "license-malformed",
             "exactly",
@@ -159,7 +163,7 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
             "an unknown extension",
             format!(
                 "{}.{body}.{signature}",
-                part(r#"{"alg":"EdDSA","crit":["b64"]}"#)
+                encode_part(r#"{"alg":"EdDSA","crit":["b64"]}"#)
             ),
             "license-claims",
             "crit",
@@ -167,8 +171,8 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
         (
             "other claims under the signature",
             format!(
-                "{}.{stretched}.{signature}",
-                part(r#"{"alg":"EdDSA","typ":"JWT"}"#)
+                "{}.{inflated}.{signature}",
+                encode_part(r#"{"alg":"EdDSA","typ":"JWT"}"#)
             ),
             "license-signature",
             "exactly",
@@ -199,13 +203,13 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
         ),
         (
             "not yet valid",
-            body_of(&|it| it.claims.not_before_ms = NOW + 1_000),
+            issue_with(&|it| it.claims.not_before_ms = NOW + 1_000),
             "license-not-yet-valid",
             "install it then",
         ),
         (
             "expired",
-            body_of(&|it| {
+            issue_with(&|it| {
                 it.claims.not_before_ms = 0;
                 it.claims.expires_ms = NOW
             }),
@@ -214,7 +218,7 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
         ),
         (
             "another group",
-            body_of(&|it| it.groups = vec![Uuid::from_u128(6).to_string()]),
+            issue_with(&|it| it.groups = vec![Uuid::from_u128(6).to_string()]),
             "license-other-group",
             "this group",
         ),
@@ -225,17 +229,17 @@ fn what_is_wrong_is_refused_by_name_and_says_what_to_do() {
             "exactly",
         ),
     ];
-    let groups = Groups {
-        is: Some(group),
-        was: vec![],
+    let groups = GroupLineage {
+        current: Some(group),
+        former: vec![],
     };
     let keys = [verifier];
     assert_eq!(verify(&keys, &good, NOW, &groups), Ok(license()));
-    for (name, token, kind, says) in table {
-        let refused = verify(&keys, &token, NOW, &groups).expect_err(name);
-        assert_eq!(refused.kind(), kind, "{name}: {refused}");
-        let text = refused.to_string();
-        assert!(text.contains(says), "{name}: {text}");
+    for (name, token, kind, expected_text) in table {
+        let error = verify(&keys, &token, NOW, &groups).expect_err(name);
+        assert_eq!(error.kind(), kind, "{name}: {error}");
+        let text = error.to_string();
+        assert!(text.contains(expected_text), "{name}: {text}");
     }
 }
 
@@ -244,7 +248,7 @@ fn a_license_ends_and_begins_at_the_millisecond() {
     let (issuer, verifier) = hs256(7);
     let token = license().issue(&issuer).expect("a token");
     let keys = [verifier];
-    let at = |now_ms| verify(&keys, &token, now_ms, &Groups::default()).map(drop);
+    let at = |now_ms| verify(&keys, &token, now_ms, &GroupLineage::default()).map(drop);
     let (from, until) = (license().claims.not_before_ms, license().claims.expires_ms);
     assert!(matches!(at(from - 1), Err(LicenseError::NotYetValid(_))));
     assert_eq!(at(from), Ok(()));
@@ -259,17 +263,17 @@ fn a_license_may_name_its_group_in_a_list_and_its_times_with_fractions() {
     let signed = |claims: serde_json::Value| {
         let signed = format!(
             "{}.{}",
-            part(r#"{"alg":"HS256","typ":"JWT"}"#),
-            part(&claims.to_string())
+            encode_part(r#"{"alg":"HS256","typ":"JWT"}"#),
+            encode_part(&claims.to_string())
         );
         let signature = URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()));
         format!("{signed}.{signature}")
     };
-    let groups = Groups {
-        is: Some(own),
-        was: Vec::new(),
+    let groups = GroupLineage {
+        current: Some(own),
+        former: Vec::new(),
     };
-    for (aud, taken) in [
+    for (aud, is_accepted) in [
         (vec![own], true),
         (vec![other, own], true),
         (vec![other], false),
@@ -280,7 +284,7 @@ fn a_license_may_name_its_group_in_a_list_and_its_times_with_fractions() {
             "nbf": NOW as f64 / 1000.0 - 0.5, "exp": NOW / 1000 + 60,
         }));
         let read = verify(std::slice::from_ref(&verifier), &token, NOW, &groups);
-        assert_eq!(read.is_ok(), taken, "{aud:?}: {read:?}");
+        assert_eq!(read.is_ok(), is_accepted, "{aud:?}: {read:?}");
     }
 }
 
@@ -288,32 +292,32 @@ fn a_license_may_name_its_group_in_a_list_and_its_times_with_fractions() {
 fn a_license_for_a_group_follows_it_through_a_restore() {
     let (issuer, verifier) = hs256(7);
     let (old, new) = (Uuid::from_u128(1), Uuid::from_u128(2));
-    let bound = License {
+    let bound = SignedLicense {
         groups: vec![old.to_string()],
         ..license()
     };
     let token = bound.issue(&issuer).expect("a token");
     assert_eq!(named_group(&token), Some(old.to_string()));
     let keys = [verifier];
-    let restored = Groups {
-        is: Some(new),
-        was: vec![old],
+    let restored = GroupLineage {
+        current: Some(new),
+        former: vec![old],
     };
     assert_eq!(verify(&keys, &token, NOW, &restored), Ok(bound));
-    let stranger = Groups {
-        is: Some(new),
-        was: vec![],
+    let unrelated = GroupLineage {
+        current: Some(new),
+        former: vec![],
     };
-    let refused = verify(&keys, &token, NOW, &stranger).expect_err("another group");
-    assert!(refused.to_string().contains(&new.to_string()), "{refused}");
-    assert!(verify(&keys, &token, NOW, &Groups::default()).is_err());
+    let error = verify(&keys, &token, NOW, &unrelated).expect_err("another group");
+    assert!(error.to_string().contains(&new.to_string()), "{error}");
+    assert!(verify(&keys, &token, NOW, &GroupLineage::default()).is_err());
 }
 
 #[test]
 fn claims_without_bounds_are_not_issued_and_not_taken() {
     let (issuer, verifier) = hs256(7);
-    type Change = fn(&mut License);
-    let changes: [Change; 5] = [
+    type LicenseEdit = fn(&mut SignedLicense);
+    let changes: [LicenseEdit; 5] = [
         |it| it.claims.subscriber = String::new(),
         |it| it.claims.level = "a\nb".into(),
         |it| it.claims.features = vec!["f".into(); 65],
@@ -337,38 +341,39 @@ fn claims_without_bounds_are_not_issued_and_not_taken() {
         "[]",
         "",
     ] {
-        let signed = format!("{}.{}", part(r#"{"alg":"HS256"}"#), part(body));
+        let signed = format!(
+            "{}.{}",
+            encode_part(r#"{"alg":"HS256"}"#),
+            encode_part(body)
+        );
         let signature = URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()));
-        let refused = at_now(
+        let error = verify_now(
             std::slice::from_ref(&verifier),
             &format!("{signed}.{signature}"),
         );
-        let refused = refused.expect_err(body);
-        assert!(
-            matches!(refused, LicenseError::Claims(_)),
-            "{body}: {refused}"
-        );
+        let error = error.expect_err(body);
+        assert!(matches!(error, LicenseError::Claims(_)), "{body}: {error}");
     }
 }
 
 #[test]
 fn key_files_say_what_they_hold_and_managers_refuse_a_private_key() {
     let dir = tempfile::tempdir().expect("a directory");
-    for algorithm in [Algorithm::Eddsa, Algorithm::Hs256] {
+    for algorithm in [SigningAlgorithm::Eddsa, SigningAlgorithm::Hs256] {
         let path = dir.path().join(format!("{algorithm:?}"));
         let (_, line) = IssuerKey::create(&path, algorithm).expect("a key");
         assert!(IssuerKey::create(&path, algorithm).is_err(), "it exists");
         let issuer = IssuerKey::read(&path).expect("read again");
         let keys = LicenseKey::parse_all(&format!("# issuer\n\n{line}\n")).expect("keys");
         let token = license().issue(&issuer).expect("a token");
-        assert_eq!(at_now(&keys, &token), Ok(license()));
+        assert_eq!(verify_now(&keys, &token), Ok(license()));
         let as_manager = LicenseKey::read_all(&path);
         match algorithm {
-            Algorithm::Eddsa => {
+            SigningAlgorithm::Eddsa => {
                 let text = as_manager.err().expect("refused").to_string();
                 assert!(text.contains("private"), "{text}");
             }
-            Algorithm::Hs256 => assert!(as_manager.is_ok()),
+            SigningAlgorithm::Hs256 => assert!(as_manager.is_ok()),
         }
     }
     for bad in [
@@ -395,9 +400,9 @@ fn next(seed: &mut u64) -> usize {
     (z ^ (z >> 31)) as usize
 }
 
-type Mutation = fn(&mut Vec<u8>, &mut u64);
+type TokenMutation = fn(&mut Vec<u8>, &mut u64);
 
-const MUTATIONS: [(&str, Mutation); 8] = [
+const MUTATIONS: [(&str, TokenMutation); 8] = [
     ("flip a bit", |text, seed| {
         let at = next(seed) % text.len();
         text[at] ^= 1 << (next(seed) % 8);
@@ -447,7 +452,7 @@ fn no_changed_license_is_ever_taken_and_none_panics() {
         .map(|(issuer, _)| license().issue(issuer).expect("a token"))
         .collect();
     let keys: Vec<_> = issuers.iter().map(|(_, key)| key.clone()).collect();
-    let mut refused = std::collections::BTreeMap::<_, usize>::new();
+    let mut rejections = std::collections::BTreeMap::<_, usize>::new();
     for at in 0..count {
         let mut seed = first + at;
         let token = &tokens[next(&mut seed) % 2];
@@ -467,9 +472,9 @@ fn no_changed_license_is_ever_taken_and_none_panics() {
         if text.trim() == *token {
             continue;
         }
-        match at_now(&keys, &text) {
+        match verify_now(&keys, &text) {
             Ok(_) => panic!("seed {}: {names:?} was taken: {text}", first + at),
-            Err(error) => *refused.entry(error.kind()).or_default() += 1,
+            Err(error) => *rejections.entry(error.kind()).or_default() += 1,
         }
     }
     // The mutations reach every stage that comes before the claims.
@@ -478,6 +483,9 @@ fn no_changed_license_is_ever_taken_and_none_panics() {
         "license-algorithm",
         "license-signature",
     ] {
-        assert!(refused.contains_key(kind) || count < 1_000, "{refused:?}");
+        assert!(
+            rejections.contains_key(kind) || count < 1_000,
+            "{rejections:?}"
+        );
     }
 }

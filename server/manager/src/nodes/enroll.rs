@@ -16,24 +16,24 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::{
-    FIND_WITHIN, NodePort,
-    certified::{issue, lease_keys},
-    find, join_secret,
+    LOOKUP_TIMEOUT, NodeServiceContext,
+    certificates::{issue, lease_keys},
+    find_in_state, join_secret,
 };
 use crate::{
     clock,
-    trust::{self, Authority, Ended},
+    trust::{self, GroupCa, InvalidTokenReason},
 };
 
 /// Less than a newcomer waits for its answer.
-const LET_IN_WITHIN: Duration = Duration::from_secs(8);
+const ENROLL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Of what a newcomer sends to be known again.
 const NONCE_BYTES: usize = 32;
 
 /// Exchanges a join token, or the proof of a join secret, for an identity. The use of a token is committed before anything is
 /// signed, and counts once for a node that asks again because the answer was lost.
 pub async fn enroll(
-    port: &NodePort,
+    context: &NodeServiceContext,
     peer: Option<IpAddr>,
     request: wire::EnrollRequest,
 ) -> Result<wire::EnrollResponse, Status> {
@@ -43,23 +43,24 @@ pub async fn enroll(
         ));
     }
     let (node_id, fleet) = if request.join_secret_proof.is_empty() {
-        spend_token(port, peer, &request).await?
+        redeem_token(context, peer, &request).await?
     } else {
-        let fleet = join_secret::proven_fleet(port, &request)?;
+        let fleet = join_secret::proven_fleet(context, &request)?;
         // The secret of one fleet must not give the id, and with it the documents, of another fleet's node.
-        let of_fleet = |id: &Uuid| {
-            port.group
+        let is_in_fleet = |id: &Uuid| {
+            context
+                .group
                 .inspect(|state| state.node(NodeId(*id)).is_some_and(|it| it.fleet == fleet))
         };
-        let wanted = Uuid::from_slice(&request.wanted_node_id)
+        let requested = Uuid::from_slice(&request.wanted_node_id)
             .ok()
-            .filter(of_fleet);
+            .filter(is_in_fleet);
         (
-            choose_id(port, wanted.as_ref().map_or(&[], |it| it.as_bytes())).await?,
+            choose_id(context, requested.as_ref().map_or(&[], |it| it.as_bytes())).await?,
             fleet,
         )
     };
-    let certificate_pem = issue(port, node_id, &fleet, &request.csr_pem)?;
+    let certificate_pem = issue(context, node_id, &fleet, &request.csr_pem)?;
     tracing::info!(
         "certified {} for fleet {fleet}",
         node_id.to_prefixed_string()
@@ -67,17 +68,17 @@ pub async fn enroll(
     Ok(wire::EnrollResponse {
         node_id: node_id.0.as_bytes().to_vec().into(),
         certificate_pem,
-        ca_pem: port.trust.ring().roots_pem(),
+        ca_pem: context.trust.ring().roots_pem(),
         fleet: fleet.to_string(),
-        gossip_keys: Some(gossip_keys(port)),
-        lease_verifying_key: lease_keys(port).swap_remove(0),
-        lease_verifying_keys: lease_keys(port),
-        managers: managers(port),
+        gossip_keys: Some(gossip_keys(context)),
+        lease_verifying_key: lease_keys(context).swap_remove(0),
+        lease_verifying_keys: lease_keys(context),
+        managers: manager_addresses(context),
     })
 }
 
-async fn spend_token(
-    port: &NodePort,
+async fn redeem_token(
+    context: &NodeServiceContext,
     peer: Option<IpAddr>,
     request: &wire::EnrollRequest,
 ) -> Result<(NodeId, FleetName), Status> {
@@ -85,18 +86,18 @@ async fn spend_token(
         |error: krakend_proto::FieldLengthError| Status::invalid_argument(error.to_string());
     let token_id = uuid_from("token_id", &request.token_id).map_err(invalid)?;
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    known(port, peer, (token_id, secret_sha256)).await?;
-    let node_id = choose_id(port, &request.wanted_node_id).await?;
+    require_known_token(context, peer, (token_id, secret_sha256)).await?;
+    let node_id = choose_id(context, &request.wanted_node_id).await?;
     let bad_request =
         |error: rcgen::Error| Status::invalid_argument(format!("the certificate request: {error}"));
     // A bad request costs no use of the token.
-    Authority::check_request(&request.csr_pem).map_err(bad_request)?;
+    GroupCa::validate_csr(&request.csr_pem).map_err(bad_request)?;
     let command = Command::EnrollNode {
         token_id,
         secret_sha256,
         node_id,
     };
-    match let_in(port, (token_id, secret_sha256), &request.nonce, command).await? {
+    match commit_enrollment(context, (token_id, secret_sha256), &request.nonce, command).await? {
         CommandOutput::Enrolled { fleet } => Ok((node_id, fleet)),
         other => Err(Status::internal(format!("unexpected answer {other:?}"))),
     }
@@ -105,7 +106,7 @@ async fn spend_token(
 /// Exchanges a manager's join token for the group secret. The use is committed first, and counts once for a newcomer that
 /// asks again because the answer was lost.
 pub async fn enroll_manager(
-    port: &NodePort,
+    context: &NodeServiceContext,
     peer: Option<IpAddr>,
     request: wire::EnrollManagerRequest,
 ) -> Result<wire::EnrollManagerResponse, Status> {
@@ -117,15 +118,15 @@ pub async fn enroll_manager(
         ));
     }
     let secret_sha256 = Digest(sha2::Sha256::digest(&request.token_secret).into());
-    known(port, peer, (token_id, secret_sha256)).await?;
+    require_known_token(context, peer, (token_id, secret_sha256)).await?;
     let command = Command::EnrollManager {
         token_id,
         secret_sha256,
     };
-    let_in(port, (token_id, secret_sha256), &request.nonce, command).await?;
+    commit_enrollment(context, (token_id, secret_sha256), &request.nonce, command).await?;
     tracing::info!("gave the group secret to a new manager, by join token {token_id}");
-    let members = port.group.status().members;
-    let ring = port.trust.ring();
+    let members = context.group.status().members;
+    let ring = context.trust.ring();
     Ok(wire::EnrollManagerResponse {
         group_secret: ring.in_use().secret.reveal().to_vec().into(),
         group_secrets: ring
@@ -142,57 +143,59 @@ pub async fn enroll_manager(
 
 /// Refuses a join token that the group does not know. This manager asks it about one that it does not know itself, which may have
 /// been made a moment ago; but not for an address that has shown many wrong ones.
-async fn known(
-    port: &NodePort,
+async fn require_known_token(
+    context: &NodeServiceContext,
     peer: Option<IpAddr>,
     token: (TokenId, Digest),
 ) -> Result<(), Status> {
     let (id, secret_sha256) = token;
-    let look = |state: &ClusterState| {
-        let kept = state.join_token(id);
-        kept.filter(|it| it.secret_sha256 == secret_sha256)
+    let lookup = |state: &ClusterState| {
+        let stored = state.join_token(id);
+        stored
+            .filter(|it| it.secret_sha256 == secret_sha256)
             .map(drop)
     };
-    if port.group.inspect(look).is_some() {
+    if context.group.inspect(lookup).is_some() {
         return Ok(());
     }
-    let limits = &port.joining;
-    let allowed = limits.look(peer, None, Instant::now());
+    let limiter = &context.join_limiter;
+    let allowed = limiter.check_guess(peer, None, Instant::now());
     allowed.map_err(|limit| Status::unavailable(limit.detail))?;
-    let found = find(port, LET_IN_WITHIN, look).await;
+    let found = find_in_state(context, ENROLL_TIMEOUT, lookup).await;
     if !matches!(found, Ok(None)) {
         let id = matches!(found, Ok(Some(()))).then_some(id);
-        limits.take_back(peer, id, Instant::now());
+        limiter.refund_guess(peer, id, Instant::now());
     }
     if found?.is_some() {
         return Ok(());
     }
-    let state = port.group.stale().state;
-    let ended = Ended::of_join_token(&state, &port.trust.ring(), (id, &secret_sha256));
-    Err(Status::permission_denied(match ended {
-        Ended::Unknown => CommandError::JoinTokenUnknown.to_string(),
-        ended => format!(
-            "{ended}: create another with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
+    let state = context.group.stale().state;
+    let reason =
+        InvalidTokenReason::for_join_token(&state, &context.trust.ring(), (id, &secret_sha256));
+    Err(Status::permission_denied(match reason {
+        InvalidTokenReason::Unknown => CommandError::JoinTokenUnknown.to_string(),
+        reason => format!(
+            "{reason}: create another with `krakend-cluster-manager token create-join`, or for a manager with `managers add`"
         ),
     }))
 }
 
 /// What the group says to a newcomer, also where it has said so before.
-async fn let_in(
-    port: &NodePort,
+async fn commit_enrollment(
+    context: &NodeServiceContext,
     token: (TokenId, Digest),
     nonce: &[u8],
     enroll: Command,
 ) -> Result<CommandOutput, Status> {
-    let until = Instant::now() + LET_IN_WITHIN;
+    let deadline = Instant::now() + ENROLL_TIMEOUT;
     let command = match nonce.len() {
         // Of an earlier version.
         0 => enroll,
-        NONCE_BYTES => once(port, token, (nonce, until), enroll).await?,
+        NONCE_BYTES => make_idempotent(context, token, (nonce, deadline), enroll).await?,
         _ => return Err(Status::invalid_argument("a nonce has 32 bytes")),
     };
     let denied = |rejected: CommandError| Status::permission_denied(rejected.to_string());
-    match port.group.propose(command, until).await {
+    match context.group.propose(command, deadline).await {
         Ok(proposed) => match proposed.applied {
             CommandOutput::Replayed { result, .. } => result.map_err(denied),
             applied => Ok(applied),
@@ -204,24 +207,24 @@ async fn let_in(
 
 /// Takes a use off the token unless the same newcomer has done so. Only a token that is good, or was good for this newcomer, leaves a
 /// key in the state: else anybody could push out those of others.
-async fn once(
-    port: &NodePort,
+async fn make_idempotent(
+    context: &NodeServiceContext,
     (token_id, secret_sha256): (TokenId, Digest),
-    (nonce, until): (&[u8], Instant),
+    (nonce, deadline): (&[u8], Instant),
     enroll: Command,
 ) -> Result<Command, Status> {
-    let key = key(token_id, nonce);
-    let view = port.group.linearizable(until).await;
+    let key = idempotency_key(token_id, nonce);
+    let view = context.group.linearizable(deadline).await;
     let state = view
         .map_err(|error| Status::unavailable(error.to_string()))?
         .state;
-    let now_ms = clock::decide_ms(&state);
+    let now_ms = clock::group_time_ms(&state);
     // One that was revoked is not there any more, whomever it let in.
-    let known = state.join_token(token_id).is_some_and(|token| {
-        let is_good = token.is_usable(now_ms) || state.idempotency_record(&key).is_some();
-        token.secret_sha256 == secret_sha256 && is_good
+    let is_valid = state.join_token(token_id).is_some_and(|token| {
+        let is_usable = token.is_usable(now_ms) || state.idempotency_record(&key).is_some();
+        token.secret_sha256 == secret_sha256 && is_usable
     });
-    Ok(match known {
+    Ok(match is_valid {
         false => enroll,
         true => Command::Idempotent {
             key,
@@ -232,48 +235,49 @@ async fn once(
 }
 
 /// Of no caller of the API: theirs begin with an id. With the nonce's SHA-256, because backups show keys.
-fn key(token_id: TokenId, nonce: &[u8]) -> String {
+fn idempotency_key(token_id: TokenId, nonce: &[u8]) -> String {
     let sha256 = Digest(sha2::Sha256::digest(nonce).into());
     format!("enroll:{token_id}:{sha256}")
 }
 
 /// An id that the node had before is given back only while nobody runs under it.
-async fn choose_id(port: &NodePort, wanted: &[u8]) -> Result<NodeId, Status> {
-    let wanted = Uuid::from_slice(wanted).ok().map(NodeId);
-    let Some(wanted) = wanted.filter(|id| !port.group.inspect(|state| state.is_revoked(*id)))
+async fn choose_id(context: &NodeServiceContext, requested: &[u8]) -> Result<NodeId, Status> {
+    let requested = Uuid::from_slice(requested).ok().map(NodeId);
+    let Some(requested) =
+        requested.filter(|id| !context.group.inspect(|state| state.is_revoked(*id)))
     else {
         return Ok(NodeId(Uuid::new_v4()));
     };
-    match find(port, FIND_WITHIN, |state| {
-        state.node(wanted).map(|node| node.state)
+    match find_in_state(context, LOOKUP_TIMEOUT, |state| {
+        state.node(requested).map(|node| node.state)
     })
     .await?
     {
-        Some(NodeState::Down | NodeState::Removed) => Ok(wanted),
+        Some(NodeState::Down | NodeState::Removed) => Ok(requested),
         // A new id would take a second seat.
         Some(_) => Err(Status::unavailable(format!(
             "{} counts as running until its grace period is over: try again then",
-            wanted.to_prefixed_string()
+            requested.to_prefixed_string()
         ))),
         None => Ok(NodeId(Uuid::new_v4())),
     }
 }
 
 /// The gossip keys, the one in use first.
-pub fn gossip_keys(port: &NodePort) -> wire::KeyRing {
-    let state = port.group.stale().state;
-    let keys = trust::gossip_keys(&port.trust.ring(), state.keyring());
+pub fn gossip_keys(context: &NodeServiceContext) -> wire::KeyRing {
+    let state = context.group.stale().state;
+    let keys = trust::gossip_keys(&context.trust.ring(), state.keyring());
     let encrypting = keys.iter().enumerate().filter(|(_, key)| key.encrypts);
     wire::KeyRing {
-        encrypting: encrypting.fold(0, |bits, (at, _)| bits | 1 << at),
+        encrypting: encrypting.fold(0, |bits, (index, _)| bits | 1 << index),
         keys: keys.iter().map(|key| key.bytes.to_vec().into()).collect(),
         revision: state.keyring().revision,
     }
 }
 
 /// Every manager's node address.
-pub fn managers(port: &NodePort) -> Vec<String> {
-    let members = port.group.status().members;
+pub fn manager_addresses(context: &NodeServiceContext) -> Vec<String> {
+    let members = context.group.status().members;
     members
         .into_iter()
         .map(|member| member.node.node_address)
@@ -286,9 +290,9 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::{http::tests::Manager, propose::propose};
+    use crate::{http::tests::TestManager, propose::propose};
 
-    fn token_for_one(id: Uuid, secret: &[u8], role: JoinRole) -> Command {
+    fn single_use_token(id: Uuid, secret: &[u8], role: JoinRole) -> Command {
         Command::CreateJoinToken(JoinTokenRecord {
             id,
             fleet: FleetName::default_fleet(),
@@ -303,15 +307,15 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_whose_answer_was_lost_enrols_by_the_same_token_and_no_other_does() {
-        let manager = Manager::start().await;
-        let port = &manager.api.nodes;
+        let manager = TestManager::start().await;
+        let context = &manager.api.nodes;
         let (id, secret) = (Uuid::from_u128(8), &b"the token's"[..]);
-        let create = token_for_one(id, secret, JoinRole::Node);
-        propose(&port.group, create).await.expect("a token");
+        let create = single_use_token(id, secret, JoinRole::Node);
+        propose(&context.group, create).await.expect("a token");
         let key = rcgen::KeyPair::generate().expect("a key");
         let request = rcgen::CertificateParams::default().serialize_request(&key);
         let csr_pem = request.and_then(|it| it.pem()).expect("a request");
-        let ask = |nonce: u8| {
+        let try_enroll = |nonce: u8| {
             let request = wire::EnrollRequest {
                 token_id: id.as_bytes().to_vec().into(),
                 token_secret: secret.to_vec().into(),
@@ -319,50 +323,57 @@ mod tests {
                 nonce: vec![nonce; NONCE_BYTES].into(),
                 ..wire::EnrollRequest::default()
             };
-            enroll(port, None, request)
+            enroll(context, None, request)
         };
-        let first = ask(1).await.expect("enrolled");
-        assert_eq!(ask(1).await.expect("enrolled again").fleet, first.fleet);
-        let refused = ask(2).await.expect_err("used up");
-        assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+        let first = try_enroll(1).await.expect("enrolled");
+        assert_eq!(
+            try_enroll(1).await.expect("enrolled again").fleet,
+            first.fleet
+        );
+        let error = try_enroll(2).await.expect_err("used up");
+        assert_eq!(error.code(), Code::PermissionDenied, "{error}");
         manager.stop().await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_new_manager_whose_answer_was_lost_is_let_in_by_the_same_token_and_no_other_is() {
-        let manager = Manager::start().await;
-        let port = &manager.api.nodes;
+        let manager = TestManager::start().await;
+        let context = &manager.api.nodes;
         let (id, secret) = (Uuid::from_u128(7), &b"the token's"[..]);
-        let create = token_for_one(id, secret, JoinRole::Manager);
-        propose(&port.group, create).await.expect("a token");
-        let ask = |secret: &[u8], nonce: &[u8]| {
+        let create = single_use_token(id, secret, JoinRole::Manager);
+        propose(&context.group, create).await.expect("a token");
+        let try_enroll = |secret: &[u8], nonce: &[u8]| {
             let request = wire::EnrollManagerRequest {
                 token_id: id.as_bytes().to_vec().into(),
                 token_secret: secret.to_vec().into(),
                 nonce: nonce.to_vec().into(),
             };
-            enroll_manager(port, None, request)
+            enroll_manager(context, None, request)
         };
         let (one, other) = ([1; NONCE_BYTES], [2; NONCE_BYTES]);
-        let first = ask(secret, &one).await.expect("let in");
+        let first = try_enroll(secret, &one).await.expect("let in");
         assert!(!first.group_secret.is_empty());
-        assert_eq!(ask(secret, &one).await.expect("let in again"), first);
+        assert_eq!(try_enroll(secret, &one).await.expect("let in again"), first);
 
         for (secret, nonce) in [(secret, &other[..]), (secret, &[]), (b"guessed", &one)] {
-            let refused = ask(secret, nonce).await.expect_err("used up");
-            assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+            let error = try_enroll(secret, nonce).await.expect_err("used up");
+            assert_eq!(error.code(), Code::PermissionDenied, "{error}");
         }
-        let left = |nonce: &[u8]| {
-            let key = key(id, nonce);
-            port.group
+        let has_key = |nonce: &[u8]| {
+            let key = idempotency_key(id, nonce);
+            context
+                .group
                 .inspect(|state| state.idempotency_record(&key).is_some())
         };
-        assert!(left(&one) && !left(&other), "who is refused leaves no key");
+        assert!(
+            has_key(&one) && !has_key(&other),
+            "who is refused leaves no key"
+        );
 
         let by = "admin".into();
         let revoke = Command::RevokeToken { id, by };
-        propose(&port.group, revoke).await.expect("revoked");
-        assert!(ask(secret, &one).await.is_err(), "revoked");
+        propose(&context.group, revoke).await.expect("revoked");
+        assert!(try_enroll(secret, &one).await.is_err(), "revoked");
         manager.stop().await;
     }
 }

@@ -4,31 +4,37 @@ use krakend_domain::FleetName;
 use krakend_proto::{join::NONCE_BYTES, node as wire};
 use tonic::Status;
 
-use super::NodePort;
-use crate::trust::WebAuthority;
+use super::NodeServiceContext;
+use crate::trust::HttpsCa;
 
 pub(super) const UNKNOWN_SECRET: &str =
     "its join secret is in no `join_secret_file` of this manager";
 
 /// Signs the group's authorities with every join secret.
-pub(super) fn discover(port: &NodePort, nonce: &[u8]) -> Result<wire::DiscoverResponse, Status> {
+pub(super) fn discover(
+    context: &NodeServiceContext,
+    nonce: &[u8],
+) -> Result<wire::DiscoverResponse, Status> {
     if nonce.len() != NONCE_BYTES {
         return Err(Status::invalid_argument("a nonce has 32 bytes"));
     }
-    if port.group.inspect(|state| state.meta().group_id.is_none()) {
+    if context
+        .group
+        .inspect(|state| state.meta().group_id.is_none())
+    {
         return Err(Status::unavailable("its group has not formed yet"));
     }
-    let ring = port.trust.ring();
-    let held = ring.in_use();
-    let web = WebAuthority::derive(&held.secret, &held.authority);
-    let web = web.map_err(|error| Status::internal(error.to_string()))?;
+    let ring = context.trust.ring();
+    let keys = ring.in_use();
+    let https_ca = HttpsCa::derive(&keys.secret, &keys.ca);
+    let https_ca = https_ca.map_err(|error| Status::internal(error.to_string()))?;
     let mut response = wire::DiscoverResponse {
-        ca_sha256: held.authority.fingerprint().0.to_vec().into(),
+        ca_sha256: keys.ca.fingerprint().0.to_vec().into(),
         // Managers that began with release 0.1.0 still sign with the group's own authority.
-        https_ca_pem: web.certificate_pem() + &held.authority.certificate_pem(),
+        https_ca_pem: https_ca.certificate_pem() + &keys.ca.certificate_pem(),
         signatures: Vec::new(),
     };
-    let inputs = port.provision.inputs();
+    let inputs = context.provision.inputs();
     let secrets = inputs.join_secrets.iter();
     response.signatures = secrets
         .map(|(_, secret)| secret.sign_discovery(nonce, &response).into())
@@ -38,10 +44,10 @@ pub(super) fn discover(port: &NodePort, nonce: &[u8]) -> Result<wire::DiscoverRe
 
 /// The fleet whose secret signed the request.
 pub(super) fn proven_fleet(
-    port: &NodePort,
+    context: &NodeServiceContext,
     request: &wire::EnrollRequest,
 ) -> Result<FleetName, Status> {
-    let inputs = port.provision.inputs();
+    let inputs = context.provision.inputs();
     let mut secrets = inputs.join_secrets.iter();
     let found = secrets
         .find(|(_, secret)| secret.accepts_proof(&request.csr_pem, &request.join_secret_proof));

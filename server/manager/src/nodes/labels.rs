@@ -3,33 +3,33 @@
 use krakend_domain::{Command, NodeId, NodeLabels, ROLLOUT_LEVEL, is_label_key};
 use krakend_proto::node::Hello;
 
-use super::{NodePort, session::short};
+use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
 /// As a node's settings allow them.
 const MAX_LABELS: usize = 32;
-const MAX_VALUE: usize = 63;
+const MAX_VALUE_CHARS: usize = 63;
 
-pub fn of(hello: &Hello) -> NodeLabels {
+pub fn from_hello(hello: &Hello) -> NodeLabels {
     let labels = hello.labels.iter().filter(|(key, _)| is_label_key(key));
     let labels: NodeLabels = labels
-        .map(|(key, value)| (key.clone(), short(value, MAX_VALUE)))
+        .map(|(key, value)| (key.clone(), sanitize(value, MAX_VALUE_CHARS)))
         .collect();
     labels.into_iter().take(MAX_LABELS).collect()
 }
 
 /// What is known already costs no entry. Asked again with each heartbeat, because the feature level may be raised meanwhile.
-pub async fn record(port: &NodePort, node_id: NodeId, labels: &NodeLabels) {
-    let is_due = port.group.inspect(|state| {
-        let known = state.labels(node_id);
+pub async fn record(context: &NodeServiceContext, node_id: NodeId, labels: &NodeLabels) {
+    let is_due = context.group.inspect(|state| {
+        let stored = state.labels(node_id);
         state.meta().feature_level >= ROLLOUT_LEVEL
-            && known.map_or(!labels.is_empty(), |known| known != labels)
+            && stored.map_or(!labels.is_empty(), |stored| stored != labels)
     });
     if !is_due {
         return;
     }
     let labels = labels.clone();
-    if let Err(error) = propose(&port.group, Command::SetLabels { node_id, labels }).await {
+    if let Err(error) = propose(&context.group, Command::SetLabels { node_id, labels }).await {
         tracing::debug!("a node's labels were not written: {error}");
     }
 }

@@ -7,40 +7,40 @@ use krakend_proto::{LeaseClaims, node as wire};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
-use super::NodePort;
+use super::NodeServiceContext;
 use crate::{clock, propose::propose};
 
 /// A renewal that was not written is tried again after this.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// When a node was given its last lease, and with which limits.
-pub struct Leases {
+pub struct LeaseRenewer {
     node_id: NodeId,
     until_ms: Millis,
-    given: Option<Given>,
+    issued: Option<IssuedLease>,
     key_changed: bool,
-    tried: Option<Instant>,
+    last_attempt: Option<Instant>,
     /// Of a third of the lease, so that nodes which began together do not renew together.
-    share: f64,
+    jitter: f64,
 }
 
-struct Given {
+struct IssuedLease {
     at: Instant,
     limits: LicenseLimits,
     /// Of the group that it was given in.
     epoch: u64,
 }
 
-impl Leases {
+impl LeaseRenewer {
     /// For a node whose registration is committed, with a lease until then.
     pub fn new(node_id: NodeId, until_ms: Millis) -> Self {
         Self {
             node_id,
             until_ms,
-            given: None,
+            issued: None,
             key_changed: false,
-            tried: None,
-            share: rand::random_range(0.75..1.0),
+            last_attempt: None,
+            jitter: rand::random_range(0.75..1.0),
         }
     }
 
@@ -58,40 +58,42 @@ impl Leases {
     /// signed: a leader without a group renews nothing. `heard_ms` is the node's newest word on its boot clock.
     pub async fn next(
         &mut self,
-        port: &NodePort,
-        heard_ms: u64,
+        context: &NodeServiceContext,
+        node_clock_ms: u64,
     ) -> Result<Option<wire::Lease>, Status> {
-        let state = port.group.stale().state;
-        let limits = state.license_status(clock::decide_ms(&state)).limits;
-        let third = Duration::from_millis(port.settings.lease_ms / 3);
-        if let Some(given) = &self.given {
-            let due = given.at.elapsed() >= third.mul_f64(self.share)
-                || given.limits != limits
-                || given.epoch != state.meta().epoch
+        let state = context.group.stale().state;
+        let limits = state.license_status(clock::group_time_ms(&state)).limits;
+        let renewal_interval = Duration::from_millis(context.settings.lease_ms / 3);
+        if let Some(issued) = &self.issued {
+            let is_due = issued.at.elapsed() >= renewal_interval.mul_f64(self.jitter)
+                || issued.limits != limits
+                || issued.epoch != state.meta().epoch
                 || self.key_changed;
-            let soon = self.tried.is_some_and(|at| at.elapsed() < AGAIN);
-            if !due || soon || !self.renew(port).await? {
+            let is_backing_off = self
+                .last_attempt
+                .is_some_and(|at| at.elapsed() < RETRY_DELAY);
+            if !is_due || is_backing_off || !self.renew(context).await? {
                 return Ok(None);
             }
         }
         self.key_changed = false;
-        self.given = Some(Given {
+        self.issued = Some(IssuedLease {
             at: Instant::now(),
             limits,
             epoch: state.meta().epoch,
         });
-        Ok(lease(port, self.node_id, heard_ms))
+        Ok(sign_lease(context, self.node_id, node_clock_ms))
     }
 
     /// Writes that the lease goes on. False: not now.
-    async fn renew(&mut self, port: &NodePort) -> Result<bool, Status> {
-        self.tried = Some(Instant::now());
-        let state = port.group.stale().state;
+    async fn renew(&mut self, context: &NodeServiceContext) -> Result<bool, Status> {
+        self.last_attempt = Some(Instant::now());
+        let state = context.group.stale().state;
         let command = Command::RenewLease {
             node_id: self.node_id,
-            until_ms: clock::decide_ms(&state).saturating_add(port.settings.lease_ms),
+            until_ms: clock::group_time_ms(&state).saturating_add(context.settings.lease_ms),
         };
-        match propose(&port.group, command).await {
+        match propose(&context.group, command).await {
             Ok(proposed) => {
                 if let CommandOutput::Registered { lease_until_ms, .. } = proposed.applied {
                     self.until_ms = lease_until_ms;
@@ -110,13 +112,17 @@ impl Leases {
 }
 
 /// The limits, signed for this node; none for a node that the group has taken out.
-fn lease(port: &NodePort, node_id: NodeId, heard_ms: u64) -> Option<wire::Lease> {
-    let state = port.group.stale().state;
+fn sign_lease(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    node_clock_ms: u64,
+) -> Option<wire::Lease> {
+    let state = context.group.stale().state;
     let node = state.node(node_id)?;
     if !matches!(node.state, NodeState::Active | NodeState::Unreachable) {
         return None;
     }
-    let now_ms = clock::decide_ms(&state);
+    let now_ms = clock::group_time_ms(&state);
     let limits = state.license_status(now_ms).limits;
     let claims = LeaseClaims {
         group_id: state.meta().group_id.unwrap_or_default().to_string(),
@@ -125,11 +131,11 @@ fn lease(port: &NodePort, node_id: NodeId, heard_ms: u64) -> Option<wire::Lease>
         max_nodes: limits.max_nodes,
         features: limits.features,
         issued_ms: now_ms,
-        duration_ms: port.settings.lease_ms,
+        duration_ms: context.settings.lease_ms,
         epoch: state.meta().epoch,
     };
     Some(wire::Lease {
-        heard_ms,
-        ..port.trust.ring().in_use().lease_signer.sign(&claims)
+        heard_ms: node_clock_ms,
+        ..context.trust.ring().in_use().lease_signer.sign(&claims)
     })
 }

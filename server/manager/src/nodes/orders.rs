@@ -8,13 +8,16 @@ use krakend_domain::{
 use krakend_proto::node::{self as wire, question::Question};
 use krakend_redact::without_secrets;
 
-use super::{NodePort, ask::ask_here, session::MAX_TEXT, sessions::SessionInfo};
+use super::{
+    NodeServiceContext, rpc::call_as_leader, session::MAX_REFUSAL_CHARS,
+    session_registry::SessionInfo,
+};
 
-const TOO_OLD: &str = "its version of krakend-node cannot do this: upgrade it";
+const UPGRADE_ADVICE: &str = "its version of krakend-node cannot do this: upgrade it";
 
 /// What a node is to be told.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct ResolvedOrder {
     epoch: u64,
     order: NodeOrder,
     /// Nodes download by digest, and get the newest version with that content, whose blanks may differ.
@@ -22,8 +25,8 @@ pub struct Standing {
     is_bundle: bool,
 }
 
-impl Standing {
-    pub fn of(state: &ClusterState, node_id: NodeId) -> Option<Self> {
+impl ResolvedOrder {
+    pub fn for_node(state: &ClusterState, node_id: NodeId) -> Option<Self> {
         let node = state.node(node_id)?;
         Some(Self::new(state, &node.fleet, state.order(node)))
     }
@@ -47,9 +50,9 @@ impl Standing {
 
     /// The refusal that stands in for a node which cannot serve the version. That node is not given the order: it could serve a
     /// bundle without its files, or hand long namespace names to a KrakenD that ignores them.
-    pub async fn beyond(
+    pub async fn refusal_if_unsupported(
         &self,
-        port: &NodePort,
+        context: &NodeServiceContext,
         session: &SessionInfo,
     ) -> Option<wire::Acknowledgement> {
         let source = self.source.as_ref()?;
@@ -59,21 +62,25 @@ impl Standing {
             number: self.order.version,
             digest: source.digest.0.to_vec().into(),
             rendered_digest: Default::default(),
-            refusal: self.lack(port, session).await?,
+            refusal: self.unsupported_reason(context, session).await?,
         })
     }
 
     /// Why the node's program cannot serve the version, if it cannot.
-    async fn lack(&self, port: &NodePort, session: &SessionInfo) -> Option<String> {
+    async fn unsupported_reason(
+        &self,
+        context: &NodeServiceContext,
+        session: &SessionInfo,
+    ) -> Option<String> {
         if self.is_bundle && !session.prepares {
-            return Some(format!("the version is a bundle, and {TOO_OLD}"));
+            return Some(format!("the version is a bundle, and {UPGRADE_ADVICE}"));
         }
         let announced = session.capabilities;
         if announced.iter().all(Option::is_some) {
             return None;
         }
         // A node's embedded gateway refuses by itself what it does not have.
-        let documents = &port.sessions.rollouts.documents;
+        let documents = &context.sessions.rollouts.documents;
         let required = documents
             .get(self.source.as_ref()?)
             .await
@@ -81,14 +88,14 @@ impl Standing {
             .required_capabilities()
             .await;
         let mut required = required.into_iter().filter(|it| !it.is_embedded_only());
-        let lacking = required.find(|it| !announced.contains(&Some(*it)))?;
+        let missing = required.find(|it| !announced.contains(&Some(*it)))?;
         Some(format!(
-            "the version uses {}, and {TOO_OLD}",
-            lacking.description()
+            "the version uses {}, and {UPGRADE_ADVICE}",
+            missing.description()
         ))
     }
 
-    pub async fn on_the_wire(&self, port: &NodePort) -> Result<wire::Desired, String> {
+    pub async fn to_wire(&self, context: &NodeServiceContext) -> Result<wire::Desired, String> {
         let order = &self.order;
         let mut desired = wire::Desired {
             epoch: self.epoch,
@@ -102,7 +109,7 @@ impl Standing {
             ..wire::Desired::default()
         };
         if let Some(source) = &self.source {
-            let document = port.sessions.rollouts.documents.get(source).await?;
+            let document = context.sessions.rollouts.documents.get(source).await?;
             desired.number = order.version;
             desired.digest = source.digest.0.to_vec().into();
             desired.body_sha256 = document.sha256.0.to_vec().into();
@@ -114,16 +121,17 @@ impl Standing {
 
 /// Has a node fetch and check what the rollout brings. Its refusal, if any; an error is worth another try.
 pub async fn prepare(
-    port: &NodePort,
+    context: &NodeServiceContext,
     rollout: &Rollout,
     node_id: NodeId,
 ) -> Result<Option<String>, String> {
-    let session = port.sessions.info(node_id).ok_or("it has no session")?;
+    let session = context.sessions.info(node_id).ok_or("it has no session")?;
     if !session.prepares {
         let is_bundle =
             |state: &ClusterState| state.files_of(&rollout.fleet, rollout.version).is_some();
-        let is_beyond = rollout.change != RolloutChange::Version || port.group.inspect(is_bundle);
-        return Ok(is_beyond.then(|| TOO_OLD.into()));
+        let is_unsupported =
+            rollout.change != RolloutChange::Version || context.group.inspect(is_bundle);
+        return Ok(is_unsupported.then(|| UPGRADE_ADVICE.into()));
     }
     let order = NodeOrder {
         version: rollout.version,
@@ -133,23 +141,24 @@ pub async fn prepare(
         },
         ..NodeOrder::default()
     };
-    let standing = (port.group).inspect(|state| Standing::new(state, &rollout.fleet, order));
-    if let Some(lack) = standing.lack(port, &session).await {
-        return Ok(Some(lack));
+    let resolved =
+        (context.group).inspect(|state| ResolvedOrder::new(state, &rollout.fleet, order));
+    if let Some(reason) = resolved.unsupported_reason(context, &session).await {
+        return Ok(Some(reason));
     }
-    let order = Some(standing.on_the_wire(port).await?);
-    let within = Duration::from_millis(rollout.rules.node_deadline_ms);
-    let answer = ask_here(
-        port,
+    let order = Some(resolved.to_wire(context).await?);
+    let timeout = Duration::from_millis(rollout.rules.node_deadline_ms);
+    let response = call_as_leader(
+        context,
         node_id,
         Question::Prepare(wire::Prepare { order }),
-        within,
+        timeout,
     )
     .await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    if !answer.problem.is_empty() {
-        return Err(answer.problem);
+    let response = response.map_err(|error| error.to_string())?;
+    if !response.problem.is_empty() {
+        return Err(response.problem);
     }
-    let refusal = without_secrets(&answer.refusal);
-    Ok((!refusal.is_empty()).then(|| refusal.chars().take(MAX_TEXT).collect()))
+    let refusal = without_secrets(&response.refusal);
+    Ok((!refusal.is_empty()).then(|| refusal.chars().take(MAX_REFUSAL_CHARS).collect()))
 }

@@ -10,7 +10,7 @@ use krakend_domain::{
 use krakend_proto::node::{Heartbeat, Hello};
 use serde_json::Value;
 
-use super::{NodePort, session::short};
+use super::{NodeServiceContext, session::sanitize};
 use crate::propose::propose;
 
 /// Of capabilities, and of overrides.
@@ -18,17 +18,23 @@ const MAX_ENTRIES: usize = 64;
 const MAX_NAME_CHARS: usize = 100;
 const MAX_VALUE_CHARS: usize = 255;
 
-pub fn of(hello: &Hello) -> NodeProfile {
+pub fn from_hello(hello: &Hello) -> NodeProfile {
     let capabilities = hello.capabilities.iter().take(MAX_ENTRIES);
     let overrides = hello.overrides.iter();
-    let overrides =
-        overrides.map(|(name, value)| (short(name, MAX_NAME_CHARS), short(value, MAX_VALUE_CHARS)));
+    let overrides = overrides.map(|(name, value)| {
+        (
+            sanitize(name, MAX_NAME_CHARS),
+            sanitize(value, MAX_VALUE_CHARS),
+        )
+    });
     // Sorted before they are cut, so that the same node always gives the same profile.
     let overrides: BTreeSet<_> = overrides.collect();
     NodeProfile {
         ephemeral: hello.ephemeral,
         ejected_hosts: Vec::new(),
-        capabilities: capabilities.map(|it| short(it, MAX_NAME_CHARS)).collect(),
+        capabilities: capabilities
+            .map(|it| sanitize(it, MAX_NAME_CHARS))
+            .collect(),
         overrides: overrides.into_iter().take(MAX_ENTRIES).collect(),
     }
 }
@@ -36,16 +42,16 @@ pub fn of(hello: &Hello) -> NodeProfile {
 pub fn ejected_hosts(heartbeat: &Heartbeat) -> Vec<EjectedHost> {
     let hosts = heartbeat.ejected_hosts.iter().take(MAX_EJECTED_HOSTS);
     let hosts = hosts.map(|it| EjectedHost {
-        host: short(&it.host, MAX_VALUE_CHARS),
-        reason: short(&it.reason, MAX_VALUE_CHARS),
+        host: sanitize(&it.host, MAX_VALUE_CHARS),
+        reason: sanitize(&it.reason, MAX_VALUE_CHARS),
         since_ms: it.since_ms,
     });
     hosts.collect()
 }
 
 /// Proposes the profile unless it is stored. Called with each heartbeat, because the feature level may be raised meanwhile.
-pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
-    let is_due = port.group.inspect(|state| {
+pub async fn record(context: &NodeServiceContext, node_id: NodeId, profile: &NodeProfile) {
+    let is_due = context.group.inspect(|state| {
         let stored = state.node_profile(node_id);
         state.meta().feature_level >= PROFILE_LEVEL
             && stored.map_or(*profile != NodeProfile::default(), |it| it != profile)
@@ -54,7 +60,8 @@ pub async fn record(port: &NodePort, node_id: NodeId, profile: &NodeProfile) {
         return;
     }
     let profile = profile.clone();
-    if let Err(error) = propose(&port.group, Command::SetNodeProfile { node_id, profile }).await {
+    if let Err(error) = propose(&context.group, Command::SetNodeProfile { node_id, profile }).await
+    {
         tracing::debug!("a node's profile was not written: {error}");
     }
 }

@@ -6,21 +6,21 @@ use krakend_domain::{
     ClusterState, Command, CommandError, CommandOutput, FleetName, GatewayKind, Millis, NodeId,
     NodeRecord, NodeRegistration, NodeState, PROFILE_LEVEL,
 };
-use krakend_proto::{node as wire, node::manager_message::Message as Out, uuid_from};
+use krakend_proto::{node as wire, node::manager_message::Message as OutgoingMessage, uuid_from};
 use krakend_raft::ProposeError;
 use tonic::Status;
 
 use super::{
-    NodePort, moves, profiles,
-    session::{redirect, short},
+    NodeServiceContext, address_change, profiles,
+    session::{redirect, sanitize},
 };
 use crate::clock;
 
-const COMMIT_WITHIN: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What becomes of a session that a node opens.
 #[derive(Debug, PartialEq)]
-pub enum Admission {
+pub enum SessionAdmission {
     /// It goes on.
     Admitted {
         /// Of the group.
@@ -29,20 +29,20 @@ pub enum Admission {
         until_ms: Millis,
     },
     /// It ends with this.
-    Ended(Out),
+    Ended(OutgoingMessage),
     /// It ends with this refusal, and the node waits for a seat.
     NoSeat(wire::Refused),
 }
 
 /// The record of a node that the group counts on. Whom it has taken out, by an operator or because its goodbye was late, must
 /// register again for a seat.
-pub fn registered(state: &ClusterState, node_id: NodeId) -> Option<&NodeRecord> {
+pub fn registered_node(state: &ClusterState, node_id: NodeId) -> Option<&NodeRecord> {
     let node = state.node(node_id).filter(|_| !state.is_revoked(node_id))?;
     matches!(node.state, NodeState::Active | NodeState::Unreachable).then_some(node)
 }
 
-pub fn expect_registered(port: &NodePort, node_id: NodeId) -> Result<(), Status> {
-    match registered(&port.group.stale().state, node_id) {
+pub fn expect_registered(context: &NodeServiceContext, node_id: NodeId) -> Result<(), Status> {
+    match registered_node(&context.group.stale().state, node_id) {
         Some(_) => Ok(()),
         None => Err(Status::aborted(
             "this node was removed: it must register again",
@@ -54,34 +54,38 @@ pub fn expect_registered(port: &NodePort, node_id: NodeId) -> Result<(), Status>
 /// still finds the question of a node that has long gone on, registered with the next leader and said goodbye: handed on, it would
 /// bring that node back. What a leader of an old term writes is never committed after what a later one has committed.
 pub async fn register(
-    port: &NodePort,
+    context: &NodeServiceContext,
     term: u64,
     (node_id, fleet): (NodeId, FleetName),
     hello: &wire::Hello,
-) -> Result<Admission, Status> {
-    let registration = registration(port, node_id, fleet, hello)?;
-    let state = port.group.stale().state;
-    let now_ms = clock::decide_ms(&state);
+) -> Result<SessionAdmission, Status> {
+    let registration = build_registration(context, node_id, fleet, hello)?;
+    let state = context.group.stale().state;
+    let now_ms = clock::group_time_ms(&state);
     // What `apply` would refuse for certain is not written to the log: refused nodes ask every few seconds.
     if !state.has_seat_for(node_id, now_ms) {
-        let rejected = CommandError::NoSeat {
+        let error = CommandError::NoSeat {
             max_nodes: state.license_status(now_ms).limits.max_nodes,
             seats_used: state.seats_used(now_ms),
         };
-        return Ok(refused(port, node_id, &registration.name, &rejected));
+        return Ok(reject(context, node_id, &registration.name, &error));
     }
     let name = registration.name.clone();
-    moves::log(&state, &registration);
+    address_change::log(&state, &registration);
     let command = if state.meta().feature_level >= PROFILE_LEVEL {
         Command::RegisterNodeWith {
             registration,
-            profile: profiles::of(hello),
+            profile: profiles::from_hello(hello),
         }
     } else {
         Command::RegisterNode(registration)
     };
-    let until = Instant::now() + COMMIT_WITHIN;
-    match port.group.propose_as_leader(term, command, until).await {
+    let deadline = Instant::now() + COMMIT_TIMEOUT;
+    match context
+        .group
+        .propose_as_leader(term, command, deadline)
+        .await
+    {
         Ok(proposed) => {
             let CommandOutput::Registered {
                 fresh,
@@ -97,37 +101,42 @@ pub async fn register(
                     node_id.to_prefixed_string()
                 );
             }
-            Ok(Admission::Admitted { epoch, until_ms })
+            Ok(SessionAdmission::Admitted { epoch, until_ms })
         }
-        Err(ProposeError::Rejected { rejected, .. }) => {
-            Ok(refused(port, node_id, &name, &rejected))
-        }
-        Err(ProposeError::NoLeader) => Ok(Admission::Ended(redirect(port))),
+        Err(ProposeError::Rejected {
+            rejected: error, ..
+        }) => Ok(reject(context, node_id, &name, &error)),
+        Err(ProposeError::NoLeader) => Ok(SessionAdmission::Ended(redirect(context))),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }
 }
 
-fn refused(port: &NodePort, node_id: NodeId, name: &str, rejected: &CommandError) -> Admission {
-    let seat = matches!(rejected, CommandError::NoSeat { .. });
-    if !seat || port.sessions.refuse(node_id, name) {
-        tracing::warn!("{rejected}");
+fn reject(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    name: &str,
+    error: &CommandError,
+) -> SessionAdmission {
+    let lacks_seat = matches!(error, CommandError::NoSeat { .. });
+    if !lacks_seat || context.sessions.record_no_seat(node_id, name) {
+        tracing::warn!("{error}");
     }
-    if seat {
+    if lacks_seat {
         tracing::debug!("{name} ({}) got no seat", node_id.to_prefixed_string());
     }
-    let refusal = wire::Refused {
-        code: refusal_code(rejected).into(),
-        message: rejected.to_string(),
+    let rejection = wire::Refused {
+        code: rejection_code(error).into(),
+        message: error.to_string(),
     };
-    if seat {
-        Admission::NoSeat(refusal)
+    if lacks_seat {
+        SessionAdmission::NoSeat(rejection)
     } else {
-        Admission::Ended(Out::Refused(refusal))
+        SessionAdmission::Ended(OutgoingMessage::Refused(rejection))
     }
 }
 
-fn refusal_code(rejected: &CommandError) -> &'static str {
-    match rejected {
+fn rejection_code(error: &CommandError) -> &'static str {
+    match error {
         CommandError::NoSeat { .. } => "no-seat",
         CommandError::NodeIdInUse(_) => "id-in-use",
         CommandError::NoSuchFleet(_) => "no-fleet",
@@ -135,30 +144,30 @@ fn refusal_code(rejected: &CommandError) -> &'static str {
     }
 }
 
-fn registration(
-    port: &NodePort,
+fn build_registration(
+    context: &NodeServiceContext,
     node_id: NodeId,
-    certified: FleetName,
+    certificate_fleet: FleetName,
     hello: &wire::Hello,
 ) -> Result<NodeRegistration, Status> {
     let store_id = uuid_from("store_id", &hello.store_id)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let state = port.group.stale().state;
+    let state = context.group.stale().state;
     // What the state says goes before what the certificate once said.
     let fleet = state.node(node_id).map(|node| node.fleet.clone());
     Ok(NodeRegistration {
         node_id,
         store_id,
-        fleet: fleet.unwrap_or(certified),
-        name: short(&hello.name, 255),
-        gateway_address: short(&hello.gateway_address, 255),
-        gossip_address: short(&hello.gossip_address, 255),
+        fleet: fleet.unwrap_or(certificate_fleet),
+        name: sanitize(&hello.name, 255),
+        gateway_address: sanitize(&hello.gateway_address, 255),
+        gossip_address: sanitize(&hello.gossip_address, 255),
         gateway: match hello.gateway_kind.as_str() {
             "krakend" => GatewayKind::Krakend,
             _ => GatewayKind::Embedded,
         },
-        gateway_version: short(&hello.gateway_version, 100),
-        version: short(&hello.version, 100),
-        lease_until_ms: clock::decide_ms(&state) + port.settings.lease_ms,
+        gateway_version: sanitize(&hello.gateway_version, 100),
+        version: sanitize(&hello.version, 100),
+        lease_until_ms: clock::group_time_ms(&state) + context.settings.lease_ms,
     })
 }

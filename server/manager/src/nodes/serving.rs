@@ -1,20 +1,20 @@
 //! Gives the fleet's serving version to a node that gets no session, so that neither the licence nor a lost quorum stops traffic.
 
 use krakend_domain::{ClusterState, Digest, FleetName, NodeId, NodeOrder};
-use krakend_proto::{digest_from, node as wire, node::manager_message::Message as Out};
+use krakend_proto::{digest_from, node as wire, node::manager_message::Message as OutgoingMessage};
 use tonic::Status;
 
 use super::{
-    NodePort,
-    orders::Standing,
-    session::{Outgoing, say},
+    NodeServiceContext,
+    orders::ResolvedOrder,
+    session::{SessionSender, send_message},
 };
 
 /// One node that may need the serving version.
-pub(super) struct ServingOffer {
+pub(super) struct ServingVersionOffer {
     node_id: NodeId,
     fleet: FleetName,
-    is_understood: bool,
+    is_supported: bool,
     /// The version that the node serves, or was sent in this session.
     version: Option<(u64, Digest)>,
     /// Epoch and generation of the order that the node served when the session began.
@@ -25,13 +25,13 @@ pub(super) struct ServingOffer {
     knows_fleet_is_empty: bool,
 }
 
-impl ServingOffer {
+impl ServingVersionOffer {
     pub fn new(node_id: NodeId, fleet: FleetName, hello: &wire::Hello) -> Self {
         let applied = hello.applied.as_ref();
         Self {
             node_id,
             fleet,
-            is_understood: hello.takes_serving,
+            is_supported: hello.takes_serving,
             version: applied
                 .and_then(|it| Some((it.number, digest_from("digest", &it.digest).ok()?))),
             applied_order: applied.map_or((0, 0), |it| (it.epoch, it.generation)),
@@ -41,49 +41,58 @@ impl ServingOffer {
     }
 
     /// Whether the node acts on messages without a seat, which those of release 0.1 do not announce.
-    pub fn is_understood(&self) -> bool {
-        self.is_understood
+    pub fn is_supported(&self) -> bool {
+        self.is_supported
     }
 
     /// The node then gets the next version too, because it may have nothing to serve.
-    pub fn note_refusal(&mut self) {
+    pub fn record_refusal(&mut self) {
         self.has_refused = true;
     }
 
     /// For a node without a seat: its first version, every way back, and restarts.
-    pub async fn update_waiter(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
-        self.send(port, out).await?;
+    pub async fn update_waiter(
+        &mut self,
+        context: &NodeServiceContext,
+        out: &SessionSender,
+    ) -> Result<(), Status> {
+        self.send(context, out).await?;
         let accepted = self.version.filter(|_| !self.has_refused);
         let number = accepted.map_or(0, |it| it.0);
-        port.sessions
-            .note_waiter_version(self.node_id, &self.fleet, number);
+        context
+            .sessions
+            .set_waiter_version(self.node_id, &self.fleet, number);
         Ok(())
     }
 
     /// Without a leader this manager's state may be behind, so it calls no fleet empty, and sends only orders newer than the node's.
     pub async fn start_without_leader(
         &mut self,
-        port: &NodePort,
-        out: &Outgoing,
+        context: &NodeServiceContext,
+        out: &SessionSender,
     ) -> Result<(), Status> {
         self.knows_fleet_is_empty = true;
-        let is_newer = port.group.inspect(|state| {
+        let is_newer = context.group.inspect(|state| {
             let order = self.due_order(state);
             order.is_some_and(|it| (state.meta().epoch, it.generation) > self.applied_order)
         });
         if is_newer {
-            self.send(port, out).await?;
+            self.send(context, out).await?;
         }
         Ok(())
     }
 
-    async fn send(&mut self, port: &NodePort, out: &Outgoing) -> Result<(), Status> {
-        let state = port.group.stale().state;
+    async fn send(
+        &mut self,
+        context: &NodeServiceContext,
+        out: &SessionSender,
+    ) -> Result<(), Status> {
+        let state = context.group.stale().state;
         let Some(order) = self.due_order(&state) else {
             return Ok(());
         };
-        let desired = Standing::new(&state, &self.fleet, order)
-            .on_the_wire(port)
+        let desired = ResolvedOrder::new(&state, &self.fleet, order)
+            .to_wire(context)
             .await;
         let desired = desired.map_err(Status::data_loss)?;
         self.version = state
@@ -91,7 +100,7 @@ impl ServingOffer {
             .map(|it| (it.number, it.digest));
         self.applied_order = (state.meta().epoch, order.generation);
         (self.knows_fleet_is_empty, self.has_refused) = (true, false);
-        say(out, Out::Serving(desired)).await
+        send_message(out, OutgoingMessage::Serving(desired)).await
     }
 
     fn due_order(&self, state: &ClusterState) -> Option<NodeOrder> {
@@ -111,6 +120,6 @@ impl ServingOffer {
                     && (is_restart || !state.may_keep_version(&self.fleet, *number, digest))
             }
         };
-        (self.is_understood && is_due).then_some(order)
+        (self.is_supported && is_due).then_some(order)
     }
 }

@@ -12,7 +12,7 @@ use krakend_domain::{
 };
 use krakend_proto::{
     digest_from, node as wire,
-    node::{manager_message::Message as Out, node_message::Message as In},
+    node::{manager_message::Message as OutgoingMessage, node_message::Message as IncomingMessage},
     uuid_from,
 };
 use krakend_raft::ProposeError;
@@ -23,49 +23,51 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::{
-    NodePort,
-    certified::{Certified, is_due, record as record_certificate, trust},
-    enroll::{gossip_keys, managers},
+    NodeServiceContext,
+    certificates::{
+        AuthenticatedNode, is_renewal_due, record as record_certificate, trust_message,
+    },
+    duplicate_id,
+    enroll::{gossip_keys, manager_addresses},
     goodbye, labels,
-    lease::Leases,
-    operate,
-    orders::Standing,
+    lease::LeaseRenewer,
+    operations,
+    orders::ResolvedOrder,
     profiles,
-    questions::Questions,
-    registration::{Admission, expect_registered, register},
-    serving::ServingOffer,
-    sessions::{Place, SessionGuard, SessionInfo},
-    statistics::Statistics,
-    turns,
-    waiting::{self, Kept},
+    registration::{SessionAdmission, expect_registered, register},
+    request_queue::NodeRequestQueue,
+    seat_queue::{self, SeatWaitOutcome},
+    serving::ServingVersionOffer,
+    session_registry::{NodeLocation, SessionGuard, SessionInfo},
+    statistics::StatisticsReceiver,
 };
 use crate::propose::propose;
 
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
-const HELLO_WITHIN: Duration = Duration::from_secs(5);
-pub(super) const MAX_TEXT: usize = 4_000;
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const MAX_REFUSAL_CHARS: usize = 4_000;
 
-fn message(message: Out) -> wire::ManagerMessage {
+fn message(message: OutgoingMessage) -> wire::ManagerMessage {
     wire::ManagerMessage {
         message: Some(message),
     }
 }
 
 /// Messages to one node that wait to be sent.
-const OUTGOING: usize = 64;
+const SEND_QUEUE_CAPACITY: usize = 64;
 
-pub(super) type Outgoing = mpsc::Sender<Result<wire::ManagerMessage, Status>>;
+pub(super) type SessionSender = mpsc::Sender<Result<wire::ManagerMessage, Status>>;
 
 /// The manager's side of a session, as the stream of what it says. It ends when the node hangs up.
 pub fn run(
-    port: Arc<NodePort>,
-    certified: Certified,
+    context: Arc<NodeServiceContext>,
+    identity: AuthenticatedNode,
     messages: Streaming<wire::NodeMessage>,
 ) -> impl Stream<Item = Result<wire::ManagerMessage, Status>> {
-    let (out, answers) = mpsc::channel(OUTGOING);
+    let (out, receiver) = mpsc::channel(SEND_QUEUE_CAPACITY);
     tokio::spawn(async move {
-        let node_id = certified.node_id;
-        if let Err(status) = drive(&port, certified, messages, &out).await {
+        let node_id = identity.node_id;
+        if let Err(status) = run_session(&context, identity, messages, &out).await {
             tracing::debug!(
                 "the session of {} ended: {status}",
                 node_id.to_prefixed_string()
@@ -73,116 +75,127 @@ pub fn run(
             let _ = out.send(Err(status)).await;
         }
     });
-    ReceiverStream::new(answers)
+    ReceiverStream::new(receiver)
 }
 
-pub(super) async fn say(out: &Outgoing, text: Out) -> Result<(), Status> {
-    out.send(Ok(message(text)))
+pub(super) async fn send_message(
+    out: &SessionSender,
+    payload: OutgoingMessage,
+) -> Result<(), Status> {
+    out.send(Ok(message(payload)))
         .await
         .map_err(|_| Status::cancelled("the node hung up"))
 }
 
-async fn drive(
-    port: &NodePort,
-    certified: Certified,
+async fn run_session(
+    context: &NodeServiceContext,
+    identity: AuthenticatedNode,
     mut messages: Streaming<wire::NodeMessage>,
-    out: &Outgoing,
+    out: &SessionSender,
 ) -> Result<(), Status> {
-    let leadership = *port.group.leadership().borrow();
-    let has_leader = port.group.stale().leader.is_some();
+    let leadership = *context.group.leadership().borrow();
+    let has_leader = context.group.stale().leader.is_some();
     if !leadership.is_me && has_leader {
-        return say(out, redirect(port)).await;
+        return send_message(out, redirect(context)).await;
     }
-    let (node_id, fleet) = (certified.node_id, certified.fleet.clone());
-    let hello = first_message(&mut messages).await?;
-    let mut offer = ServingOffer::new(node_id, fleet.clone(), &hello);
+    let (node_id, fleet) = (identity.node_id, identity.fleet.clone());
+    let hello = receive_hello(&mut messages).await?;
+    let mut offer = ServingVersionOffer::new(node_id, fleet.clone(), &hello);
     if !has_leader {
-        offer.start_without_leader(port, out).await?;
+        offer.start_without_leader(context, out).await?;
     }
     if !leadership.is_me {
-        return say(out, redirect(port)).await;
+        return send_message(out, redirect(context)).await;
     }
-    let kept = waiting::for_seat(port, &certified, &mut offer, &mut messages, out).await;
-    if kept.is_err() {
-        port.sessions.hung_up(node_id);
+    let wait_outcome =
+        seat_queue::wait_for_seat(context, &identity, &mut offer, &mut messages, out).await;
+    if wait_outcome.is_err() {
+        context.sessions.mark_waiter_disconnected(node_id);
     }
-    if let Kept::AskAnew = kept? {
-        return say(out, waiting::ask_anew(port)).await;
+    if let SeatWaitOutcome::Reconnect = wait_outcome? {
+        return send_message(out, seat_queue::reconnect_message(context)).await;
     }
-    if let Ok(run) = uuid_from("run_id", &hello.run_id) {
-        turns::wait(port, node_id, run, &mut messages, out).await?;
+    if let Ok(run_id) = uuid_from("run_id", &hello.run_id) {
+        duplicate_id::wait_for_time_slice(context, node_id, run_id, &mut messages, out).await?;
     }
     let admission = match hello.said_goodbye {
-        true => goodbye::unanswered(port, node_id).await?,
-        false => register(port, leadership.term, (node_id, fleet), &hello).await?,
+        true => goodbye::resume_unacknowledged(context, node_id).await?,
+        false => register(context, leadership.term, (node_id, fleet), &hello).await?,
     };
     let (epoch, until_ms) = match admission {
-        Admission::Admitted { epoch, until_ms } => (epoch, until_ms),
-        Admission::Ended(word) => return say(out, word).await,
-        Admission::NoSeat(refusal) => {
-            offer.update_waiter(port, out).await?;
-            return say(out, Out::Refused(refusal)).await;
+        SessionAdmission::Admitted { epoch, until_ms } => (epoch, until_ms),
+        SessionAdmission::Ended(last_message) => return send_message(out, last_message).await,
+        SessionAdmission::NoSeat(rejection) => {
+            offer.update_waiter(context, out).await?;
+            return send_message(out, OutgoingMessage::Refused(rejection)).await;
         }
     };
-    crate::epoch::compare(
-        &port.group,
-        &port.newest_obeyed,
+    crate::epoch::warn_if_node_is_ahead(
+        &context.group,
+        &context.newest_applied,
         node_id,
         hello.applied.as_ref(),
     );
-    watch_for_twins(port, node_id, &hello, certified.peer);
+    detect_duplicate_id(context, node_id, &hello, identity.peer);
     let cancel = CancellationToken::new();
-    let profile = profiles::of(&hello);
+    let profile = profiles::from_hello(&hello);
     let info = SessionInfo {
         ready: hello.ready,
         checks_documents: hello.checks_documents,
         prepares: hello.prepares,
-        foreign_epoch: port
+        foreign_epoch: context
             .group
             .inspect(|state| crate::epoch::foreign_epoch(state, &hello)),
         capabilities: NodeCapability::ALL
             .map(|it| profile.capabilities.contains(it.name()).then_some(it)),
     };
-    let (guard, questions) = port.sessions.begin(node_id, info, cancel.clone());
-    guard.said(hello.sent_ms);
-    let labels = labels::of(&hello);
+    let (guard, requests) = context.sessions.register(node_id, info, cancel.clone());
+    guard.set_node_clock(hello.sent_ms);
+    let labels = labels::from_hello(&hello);
     let welcome = wire::Welcome {
-        manager_id: port.group.identity().manager_id.to_string(),
+        manager_id: context.group.identity().manager_id.to_string(),
         term: leadership.term,
         epoch,
-        managers: managers(port),
+        managers: manager_addresses(context),
     };
-    say(out, Out::Welcome(welcome)).await?;
-    record_certificate(port, node_id, certified.certificate).await?;
-    super::certified::metrics_address(port, node_id, &hello.metrics_address).await;
+    send_message(out, OutgoingMessage::Welcome(welcome)).await?;
+    record_certificate(context, node_id, identity.certificate).await?;
+    super::certificates::record_metrics_address(context, node_id, &hello.metrics_address).await;
     if let Some(applied) = hello.applied {
-        acknowledge(port, node_id, applied).await?;
+        acknowledge(context, node_id, applied).await?;
     }
     let node = SessionNode {
         node_id,
-        certificate: certified.certificate,
+        certificate: identity.certificate,
         labels,
         profile,
     };
-    let leases = Leases::new(node_id, until_ms);
-    let talk = talk(port, node, messages, out, (&guard, questions, leases));
+    let leases = LeaseRenewer::new(node_id, until_ms);
+    let message_loop = message_loop(context, node, messages, out, (&guard, requests, leases));
     tokio::select! {
-        over = talk => over,
+        result = message_loop => result,
         () = cancel.cancelled() => Err(Status::aborted("the node opened a newer session")),
-        () = port.stop.cancelled() => Err(Status::unavailable("this manager is stopping")),
+        () = context.stop.cancelled() => Err(Status::unavailable("this manager is stopping")),
     }
 }
 
 /// A cloned machine has the same id, store and certificate; its process is another.
-fn watch_for_twins(port: &NodePort, node: NodeId, hello: &wire::Hello, peer: Option<SocketAddr>) {
-    let Ok(run) = uuid_from("run_id", &hello.run_id) else {
+fn detect_duplicate_id(
+    context: &NodeServiceContext,
+    node: NodeId,
+    hello: &wire::Hello,
+    peer: Option<SocketAddr>,
+) {
+    let Ok(run_id) = uuid_from("run_id", &hello.run_id) else {
         return;
     };
-    let gateway = short(&hello.gateway_address, 255);
-    if port.sessions.note_run(node, run, &Place { gateway, peer })
-        && let Some(twins) = port.sessions.twins_of(node)
+    let gateway = sanitize(&hello.gateway_address, 255);
+    if context
+        .sessions
+        .record_run(node, run_id, &NodeLocation { gateway, peer })
+        && let Some(duplicate) = context.sessions.duplicate_of(node)
     {
-        let (node, [newest, other]) = (node.to_prefixed_string(), twins.addresses);
+        let (node, [newest, other]) = (node.to_prefixed_string(), duplicate.addresses);
         tracing::warn!(
             "two processes hold sessions as {node} in turn, at {newest} and at {other}: was a machine cloned?"
         );
@@ -198,12 +211,12 @@ struct SessionNode {
 }
 
 /// Everything after the welcome: orders as they come to stand, answers to what the node says.
-async fn talk(
-    port: &NodePort,
+async fn message_loop(
+    context: &NodeServiceContext,
     node: SessionNode,
     mut messages: Streaming<wire::NodeMessage>,
-    out: &Outgoing,
-    (guard, mut questions, mut leases): (&SessionGuard<'_>, Questions, Leases),
+    out: &SessionSender,
+    (guard, mut requests, mut leases): (&SessionGuard<'_>, NodeRequestQueue, LeaseRenewer),
 ) -> Result<(), Status> {
     let SessionNode {
         node_id,
@@ -213,54 +226,64 @@ async fn talk(
     } = node;
     // With thousands of nodes not every entry may wake every session. What else an order depends on, its fleet above
     // all, is looked at with the next heartbeat.
-    let mut fleets = port.watch.receiver(WatchTopic::Fleets);
-    let mut versions = port.watch.receiver(WatchTopic::Versions);
-    let mut license = port.watch.receiver(WatchTopic::License);
-    let mut drains = port.watch.drains();
-    let mut leader = port.group.leadership();
-    let mut heartbeat = tokio::time::interval(HEARTBEAT);
-    let mut sent = None;
-    let mut ring = port.trust.changes();
-    let mut told: Option<Instant> = None;
-    let mut keys_told = 0;
-    let mut drain_told = None;
-    let mut statistics = Statistics::new(node_id);
+    let mut fleets = context.watch.receiver(WatchTopic::Fleets);
+    let mut versions = context.watch.receiver(WatchTopic::Versions);
+    let mut license = context.watch.receiver(WatchTopic::License);
+    let mut drains = context.watch.drains();
+    let mut leader = context.group.leadership();
+    let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
+    let mut sent_order = None;
+    let mut ring = context.trust.subscribe();
+    let mut trust_sent_at: Option<Instant> = None;
+    let mut sent_keyring_revision = 0;
+    let mut sent_drain = None;
+    let mut statistics = StatisticsReceiver::new(node_id);
     loop {
         if !leader.borrow_and_update().is_me {
-            return say(out, redirect(port)).await;
+            return send_message(out, redirect(context)).await;
         }
         let changed = ring.has_changed().unwrap_or(false);
-        let repeat = told.is_some_and(|at| at.elapsed() > repeat_after(port));
-        if told.is_none() || changed || (repeat && is_due(port, &certificate)) {
+        let repeat =
+            trust_sent_at.is_some_and(|at| at.elapsed() > renewal_reminder_interval(context));
+        if trust_sent_at.is_none() || changed || (repeat && is_renewal_due(context, &certificate)) {
             ring.mark_unchanged();
-            told = Some(Instant::now());
-            say(out, Out::Trust(trust(port, &certificate))).await?;
-            keys_told = u64::MAX;
+            trust_sent_at = Some(Instant::now());
+            send_message(
+                out,
+                OutgoingMessage::Trust(trust_message(context, &certificate)),
+            )
+            .await?;
+            sent_keyring_revision = u64::MAX;
             leases.key_changed();
         }
         // After the keys that it is verified with.
-        if let Some(lease) = leases.next(port, guard.last_said()).await? {
-            say(out, Out::Lease(lease)).await?;
+        if let Some(lease) = leases.next(context, guard.node_clock_ms()).await? {
+            send_message(out, OutgoingMessage::Lease(lease)).await?;
         }
-        if keys_told != port.group.stale().state.keyring().revision {
-            let keys = gossip_keys(port);
-            keys_told = keys.revision;
-            say(out, Out::GossipKeys(keys)).await?;
+        if sent_keyring_revision != context.group.stale().state.keyring().revision {
+            let keys = gossip_keys(context);
+            sent_keyring_revision = keys.revision;
+            send_message(out, OutgoingMessage::GossipKeys(keys)).await?;
         }
-        let drain = operate::drain(port, node_id);
-        if drain_told != Some(drain) {
-            drain_told = Some(drain);
-            say(out, Out::Drain(drain)).await?;
+        let drain = operations::drain_message(context, node_id);
+        if sent_drain != Some(drain) {
+            sent_drain = Some(drain);
+            send_message(out, OutgoingMessage::Drain(drain)).await?;
         }
-        let order = port.group.inspect(|state| Standing::of(state, node_id));
-        if let Some(order) = order.filter(|order| sent != Some(order.key())) {
-            sent = Some(order.key());
-            if let Some(refusal) = order.beyond(port, &guard.announced).await {
-                acknowledge(port, node_id, refusal).await?;
+        let order = context
+            .group
+            .inspect(|state| ResolvedOrder::for_node(state, node_id));
+        if let Some(order) = order.filter(|order| sent_order != Some(order.key())) {
+            sent_order = Some(order.key());
+            if let Some(refusal) = order
+                .refusal_if_unsupported(context, &guard.announced)
+                .await
+            {
+                acknowledge(context, node_id, refusal).await?;
                 continue;
             }
-            match order.on_the_wire(port).await {
-                Ok(desired) => say(out, Out::Desired(desired)).await?,
+            match order.to_wire(context).await {
+                Ok(desired) => send_message(out, OutgoingMessage::Desired(desired)).await?,
                 Err(error) => {
                     tracing::error!(
                         "cannot read the version for {}: {error}",
@@ -276,113 +299,113 @@ async fn talk(
             _ = license.changed() => {}
             _ = drains.changed() => {}
             _ = ring.changed() => ring.mark_changed(),
-            question = questions.next() => say(out, Out::Question(question)).await?,
+            request = requests.next() => send_message(out, OutgoingMessage::Question(request)).await?,
             _ = heartbeat.tick() => {
-                expect_registered(port, node_id)?;
-                labels::record(port, node_id, &labels).await;
-                profiles::record(port, node_id, &profile).await;
-                let beat = super::heartbeat(port);
-                say(out, Out::Heartbeat(beat)).await?;
-                if let Some(taken) = statistics.try_again(port).await? {
-                    say(out, taken).await?;
+                expect_registered(context, node_id)?;
+                labels::record(context, node_id, &labels).await;
+                profiles::record(context, node_id, &profile).await;
+                let beat = super::heartbeat(context);
+                send_message(out, OutgoingMessage::Heartbeat(beat)).await?;
+                if let Some(ack) = statistics.retry_pending(context).await? {
+                    send_message(out, ack).await?;
                 }
             }
             incoming = messages.message() => {
                 let Some(incoming) = incoming? else { return Ok(()) };
                 let Some(incoming) = incoming.message else { continue };
-                if let In::CertificateKept(kept) = &incoming {
-                    if let Some(newer) = super::certified::kept(port, node_id, &kept.certificate_pem) {
-                        record_certificate(port, node_id, newer).await?;
+                if let IncomingMessage::CertificateKept(stored) = &incoming {
+                    if let Some(newer) = super::certificates::verify_stored(context, node_id, &stored.certificate_pem) {
+                        record_certificate(context, node_id, newer).await?;
                         // Downloads are judged by this connection's certificate, which will expire or lose its authority.
-                        return say(out, waiting::ask_anew(port)).await;
+                        return send_message(out, seat_queue::reconnect_message(context)).await;
                     }
                     continue;
                 }
-                if let In::Answer(answer) = incoming {
-                    guard.heard(None);
-                    questions.answered(answer);
+                if let IncomingMessage::Answer(response) = incoming {
+                    guard.record_activity(None);
+                    requests.complete(response);
                     continue;
                 }
-                if let In::Statistics(batch) = incoming {
-                    guard.heard(None);
-                    if let Some(taken) = statistics.take(port, batch).await? {
-                        say(out, taken).await?;
+                if let IncomingMessage::Statistics(batch) = incoming {
+                    guard.record_activity(None);
+                    if let Some(ack) = statistics.submit(context, batch).await? {
+                        send_message(out, ack).await?;
                     }
                     continue;
                 }
-                if let In::Goodbye(said) = incoming {
-                    goodbye::leave(port, node_id, leases.until_ms(), said.for_good).await?;
-                    return say(out, Out::Farewell(wire::Farewell {})).await;
+                if let IncomingMessage::Goodbye(goodbye) = incoming {
+                    goodbye::leave(context, node_id, leases.until_ms(), goodbye.for_good).await?;
+                    return send_message(out, OutgoingMessage::Farewell(wire::Farewell {})).await;
                 }
-                if let In::Heartbeat(beat) = &incoming {
+                if let IncomingMessage::Heartbeat(beat) = &incoming {
                     profile.ejected_hosts = profiles::ejected_hosts(beat);
                 }
-                handle(port, node_id, guard, incoming).await?;
+                handle_message(context, node_id, guard, incoming).await?;
             }
         }
     }
 }
 
 /// A node that has not fetched a certificate which is due is told again.
-fn repeat_after(port: &NodePort) -> Duration {
-    Duration::from_millis(port.trust.life.lifetime_ms / 12).min(Duration::from_secs(600))
+fn renewal_reminder_interval(context: &NodeServiceContext) -> Duration {
+    Duration::from_millis(context.trust.lifetime.lifetime_ms / 12).min(Duration::from_secs(600))
 }
 
-pub(super) fn redirect(port: &NodePort) -> Out {
-    let leader = port.group.leadership().borrow().leader;
-    let members = port.group.status().members;
+pub(super) fn redirect(context: &NodeServiceContext) -> OutgoingMessage {
+    let leader = context.group.leadership().borrow().leader;
+    let members = context.group.status().members;
     let leader = members
         .into_iter()
         .find(|member| {
-            Some(member.id) == leader && leader != Some(port.group.identity().manager_id)
+            Some(member.id) == leader && leader != Some(context.group.identity().manager_id)
         })
         .map(|member| member.node.node_address);
-    Out::Redirect(wire::Redirect {
+    OutgoingMessage::Redirect(wire::Redirect {
         leader: leader.unwrap_or_default(),
-        managers: managers(port),
+        managers: manager_addresses(context),
     })
 }
 
-async fn first_message(messages: &mut Streaming<wire::NodeMessage>) -> Result<wire::Hello, Status> {
-    let first = tokio::time::timeout(HELLO_WITHIN, messages.message())
+async fn receive_hello(messages: &mut Streaming<wire::NodeMessage>) -> Result<wire::Hello, Status> {
+    let first = tokio::time::timeout(HELLO_TIMEOUT, messages.message())
         .await
         .map_err(|_| Status::deadline_exceeded("no Hello came"))??;
     match first.and_then(|first| first.message) {
-        Some(In::Hello(hello)) => Ok(hello),
+        Some(IncomingMessage::Hello(hello)) => Ok(hello),
         _ => Err(Status::invalid_argument("a session begins with Hello")),
     }
 }
 
-pub(super) fn short(text: &str, limit: usize) -> String {
+pub(super) fn sanitize(text: &str, limit: usize) -> String {
     text.chars()
         .filter(|c| !c.is_control())
         .take(limit)
         .collect()
 }
 
-async fn handle(
-    port: &NodePort,
+async fn handle_message(
+    context: &NodeServiceContext,
     node_id: NodeId,
     guard: &SessionGuard<'_>,
-    incoming: In,
+    incoming: IncomingMessage,
 ) -> Result<(), Status> {
     match incoming {
-        In::Heartbeat(heartbeat) => {
-            guard.heard(Some(heartbeat.ready));
-            guard.said(heartbeat.sent_ms);
+        IncomingMessage::Heartbeat(heartbeat) => {
+            guard.record_activity(Some(heartbeat.ready));
+            guard.set_node_clock(heartbeat.sent_ms);
             Ok(())
         }
-        In::Acknowledgement(acknowledgement) => {
-            guard.heard(None);
-            acknowledge(port, node_id, acknowledgement).await
+        IncomingMessage::Acknowledgement(acknowledgement) => {
+            guard.record_activity(None);
+            acknowledge(context, node_id, acknowledgement).await
         }
-        In::FileState(file) => {
-            guard.heard(None);
-            operate::file_state(port, node_id, &file).await
+        IncomingMessage::FileState(file) => {
+            guard.record_activity(None);
+            operations::record_drift(context, node_id, &file).await
         }
-        In::KeyringHeld(held) => {
-            guard.heard(None);
-            operate::keyring_held(port, node_id, held.revision).await
+        IncomingMessage::KeyringHeld(keyring) => {
+            guard.record_activity(None);
+            operations::record_keyring_revision(context, node_id, keyring.revision).await
         }
         // The others are handled before.
         _ => Err(Status::invalid_argument("a session has one Hello")),
@@ -390,34 +413,34 @@ async fn handle(
 }
 
 async fn acknowledge(
-    port: &NodePort,
+    context: &NodeServiceContext,
     node_id: NodeId,
-    said: wire::Acknowledgement,
+    ack: wire::Acknowledgement,
 ) -> Result<(), Status> {
     let digest = |field, bytes: &[u8]| -> Result<Digest, Status> {
         digest_from(field, bytes).map_err(|error| Status::invalid_argument(error.to_string()))
     };
-    if said.number == 0 {
+    if ack.number == 0 {
         return Ok(());
     }
-    let refused = !said.refusal.is_empty();
+    let refused = !ack.refusal.is_empty();
     let command = Command::AcknowledgeVersion {
         node_id,
-        epoch: said.epoch,
-        generation: said.generation,
-        number: said.number,
-        digest: digest("digest", &said.digest)?,
+        epoch: ack.epoch,
+        generation: ack.generation,
+        number: ack.number,
+        digest: digest("digest", &ack.digest)?,
         rendered: match refused {
             true => Digest([0; 32]),
-            false => digest("rendered_digest", &said.rendered_digest)?,
+            false => digest("rendered_digest", &ack.rendered_digest)?,
         },
         // The gateway's own words may quote an address with its password, and everybody reads them.
         refusal: refused.then(|| {
-            let text = without_secrets(&said.refusal);
-            text.chars().take(MAX_TEXT).collect()
+            let text = without_secrets(&ack.refusal);
+            text.chars().take(MAX_REFUSAL_CHARS).collect()
         }),
     };
-    match propose(&port.group, command).await {
+    match propose(&context.group, command).await {
         Ok(_) => Ok(()),
         // An older order's acknowledgement tells nothing new.
         Err(ProposeError::Rejected { .. }) => Ok(()),

@@ -2,44 +2,45 @@
 
 use krakend_domain::{Command, CommandOutput, LiveSample, NodeId, ReportedSample, SampleStreamId};
 use krakend_proto::{
-    decode_served_sample, node as wire, node::manager_message::Message as Out, uuid_from,
+    decode_served_sample, node as wire, node::manager_message::Message as OutgoingMessage,
+    uuid_from,
 };
 use krakend_raft::ProposeError;
 use tonic::Status;
 
-use super::NodePort;
+use super::NodeServiceContext;
 use crate::{clock, propose::propose};
 
 const MAX_SAMPLES: usize = 256;
 
 /// The statistics of one session. While the group is read-only they are not acknowledged, so the node keeps them, and the
 /// session goes on: the lease hangs on it.
-pub(super) struct Statistics {
+pub(super) struct StatisticsReceiver {
     node_id: NodeId,
     /// What the group has not taken yet. A node sends the next batch after the acknowledgement, so there is one at most.
-    held: Option<wire::StatisticsBatch>,
+    pending: Option<wire::StatisticsBatch>,
 }
 
-impl Statistics {
+impl StatisticsReceiver {
     pub(super) fn new(node_id: NodeId) -> Self {
         Self {
             node_id,
-            held: None,
+            pending: None,
         }
     }
 
     /// The acknowledgement; `None` while the group takes no statistics.
-    pub(super) async fn take(
+    pub(super) async fn submit(
         &mut self,
-        port: &NodePort,
+        context: &NodeServiceContext,
         batch: wire::StatisticsBatch,
-    ) -> Result<Option<Out>, Status> {
-        match record(port, self.node_id, &batch).await? {
+    ) -> Result<Option<OutgoingMessage>, Status> {
+        match record(context, self.node_id, &batch).await? {
             None => {
-                self.held = Some(batch);
+                self.pending = Some(batch);
                 Ok(None)
             }
-            Some(through_seq) => Ok(Some(Out::StatisticsAcknowledged(
+            Some(through_seq) => Ok(Some(OutgoingMessage::StatisticsAcknowledged(
                 wire::StatisticsAcknowledged {
                     stream: batch.stream,
                     through_seq,
@@ -49,9 +50,12 @@ impl Statistics {
     }
 
     /// The same for what was not taken before.
-    pub(super) async fn try_again(&mut self, port: &NodePort) -> Result<Option<Out>, Status> {
-        match self.held.take() {
-            Some(batch) => self.take(port, batch).await,
+    pub(super) async fn retry_pending(
+        &mut self,
+        context: &NodeServiceContext,
+    ) -> Result<Option<OutgoingMessage>, Status> {
+        match self.pending.take() {
+            Some(batch) => self.submit(context, batch).await,
             None => Ok(None),
         }
     }
@@ -59,7 +63,7 @@ impl Statistics {
 
 /// The last sequence that is in the state; `None` where the group is read-only.
 async fn record(
-    port: &NodePort,
+    context: &NodeServiceContext,
     node_id: NodeId,
     batch: &wire::StatisticsBatch,
 ) -> Result<Option<u64>, Status> {
@@ -67,13 +71,13 @@ async fn record(
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     // Before they are read: after an outage all nodes have a batch at once, and read it takes ten times as much.
     let bytes = batch.samples.iter().map(|sample| sample.len()).sum();
-    let _turn = port.sessions.statistics.turn(bytes).await;
-    let (mut samples, mut served) = (Vec::new(), Vec::new());
+    let _permit = context.sessions.statistics_limiter.acquire(bytes).await;
+    let (mut samples, mut generations) = (Vec::new(), Vec::new());
     for bytes in batch.samples.iter().take(MAX_SAMPLES) {
         let (sample, generation) = decode_served_sample(bytes)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         samples.push(sample);
-        served.push(generation);
+        generations.push(generation);
     }
     let stream = SampleStreamId(stream);
     let live: Vec<LiveSample> = samples.iter().map(LiveSample::from_sample).collect();
@@ -82,21 +86,21 @@ async fn record(
         stream,
         samples,
     };
-    match propose(&port.group, command).await {
+    match propose(&context.group, command).await {
         Ok(proposed) => {
-            let state = port.group.stale().state;
+            let state = context.group.stale().state;
             if let Some(node) = state.node(node_id) {
-                let last_minutes = &port.sessions.last_minutes;
-                last_minutes.add(&node.fleet, (node_id, stream), &live);
-                if let Some(evidence) = port.sessions.rollouts.evidence().get_mut(&node.fleet) {
-                    for (sample, generation) in live.iter().zip(served) {
+                let live_statistics = &context.sessions.live_statistics;
+                live_statistics.add(&node.fleet, (node_id, stream), &live);
+                if let Some(evidence) = context.sessions.rollouts.evidence().get_mut(&node.fleet) {
+                    for (sample, generation) in live.iter().zip(generations) {
                         let reported = ReportedSample {
                             node_id,
                             stream,
                             sample,
                             generation,
                         };
-                        evidence.add(&state, reported, clock::decide_ms(&state));
+                        evidence.add(&state, reported, clock::group_time_ms(&state));
                     }
                 }
             }

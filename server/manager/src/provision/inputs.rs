@@ -8,14 +8,14 @@ use krakend_settings::{SecretError, read_secret, split_secrets, strip_whitespace
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::settings::{FleetFile, Settings};
+use crate::settings::{FleetSecretFile, ManagerConfig};
 
 /// Looks a variable up; an empty one is not set.
-pub type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
+pub type EnvLookup<'e> = &'e dyn Fn(&str) -> Option<String>;
 
 /// An input cannot be used. No message has a part of a secret.
 #[derive(Debug, thiserror::Error)]
-pub enum InputError {
+pub enum ProvisionInputError {
     #[error("{key} {source}")]
     File {
         key: &'static str,
@@ -42,39 +42,39 @@ pub enum InputError {
 
 /// It has no `Debug`, because it holds secrets.
 #[derive(Default)]
-pub struct Inputs {
+pub struct ProvisionInputs {
     pub admin_token: Option<Digest>,
     pub license: Option<String>,
     pub join_secrets: Vec<(FleetName, JoinSecret)>,
     pub fleet_tokens: Vec<(FleetName, Digest)>,
     /// Whatever cannot be read is left out, so that a removed secret opens nothing.
-    pub errors: Vec<InputError>,
+    pub errors: Vec<ProvisionInputError>,
 }
 
 /// One setting with secrets for several fleets.
-struct FleetSetting<'s> {
+struct FleetSecretSetting<'s> {
     key: &'static str,
     variable: &'static str,
-    files: &'s [FleetFile],
+    files: &'s [FleetSecretFile],
 }
 
 type FleetSecrets = Vec<(FleetName, Zeroizing<String>)>;
 
-impl Inputs {
-    pub fn from_process(settings: &Settings) -> Self {
+impl ProvisionInputs {
+    pub fn from_process(settings: &ManagerConfig) -> Self {
         Self::read(settings, &|name| {
             std::env::var(name).ok().filter(|it| !it.trim().is_empty())
         })
     }
 
-    pub(super) fn read(settings: &Settings, environment: Environment<'_>) -> Self {
+    pub(super) fn read(settings: &ManagerConfig, environment: EnvLookup<'_>) -> Self {
         let mut errors = Vec::new();
-        let join_secrets = FleetSetting {
+        let join_secrets = FleetSecretSetting {
             key: "join_secret_file",
             variable: "KRAKEND_CM_JOIN_SECRET",
             files: &settings.join_secret_files,
         };
-        let fleet_tokens = FleetSetting {
+        let fleet_tokens = FleetSecretSetting {
             key: "fleet_token_file",
             variable: "KRAKEND_CM_FLEET_TOKEN",
             files: &settings.fleet_token_files,
@@ -99,12 +99,16 @@ impl Inputs {
     }
 }
 
-impl FleetSetting<'_> {
-    fn read(&self, environment: Environment<'_>, errors: &mut Vec<InputError>) -> FleetSecrets {
+impl FleetSecretSetting<'_> {
+    fn read(
+        &self,
+        environment: EnvLookup<'_>,
+        errors: &mut Vec<ProvisionInputError>,
+    ) -> FleetSecrets {
         let mut secrets = FleetSecrets::new();
         let value = Zeroizing::new(environment(self.variable).unwrap_or_default());
-        for word in split_secrets(&value) {
-            let (fleet, secret) = split_fleet(&word);
+        for item in split_secrets(&value) {
+            let (fleet, secret) = split_fleet(&item);
             errors.extend(self.add(&mut secrets, fleet, secret, self.variable).err());
         }
         for entry in self.files {
@@ -119,12 +123,15 @@ impl FleetSetting<'_> {
     }
 
     /// Kubernetes keeps a mounted Secret's own files behind names that begin with a dot.
-    fn files_of(&self, entry: &FleetFile) -> Vec<Result<(FleetName, PathBuf), InputError>> {
+    fn files_of(
+        &self,
+        entry: &FleetSecretFile,
+    ) -> Vec<Result<(FleetName, PathBuf), ProvisionInputError>> {
         if entry.fleet.is_some() || !entry.path.is_dir() {
             let fleet = entry.fleet.clone().unwrap_or_else(FleetName::default_fleet);
             return vec![Ok((fleet, entry.path.clone()))];
         }
-        let error = |path: &Path, reason: String| InputError::Path {
+        let error = |path: &Path, reason: String| ProvisionInputError::Path {
             key: self.key,
             path: path.to_owned(),
             reason,
@@ -157,8 +164,8 @@ impl FleetSetting<'_> {
         secrets: &mut FleetSecrets,
         fleet: &FleetName,
         path: &Path,
-    ) -> Result<(), InputError> {
-        let file = read_secret(path).map_err(|source| InputError::File {
+    ) -> Result<(), ProvisionInputError> {
+        let file = read_secret(path).map_err(|source| ProvisionInputError::File {
             key: self.key,
             source,
         })?;
@@ -176,13 +183,13 @@ impl FleetSetting<'_> {
         fleet: FleetName,
         secret: &str,
         origin: &str,
-    ) -> Result<(), InputError> {
+    ) -> Result<(), ProvisionInputError> {
         require_length(secret, origin)?;
         match secrets.iter().find(|it| it.1.as_str() == secret) {
             None => secrets.push((fleet, Zeroizing::new(secret.to_owned()))),
             Some((first, _)) if *first == fleet => {}
             Some((first, _)) => {
-                return Err(InputError::Shared {
+                return Err(ProvisionInputError::Shared {
                     key: self.key,
                     first: first.clone(),
                     second: fleet,
@@ -194,24 +201,25 @@ impl FleetSetting<'_> {
 }
 
 /// `[FLEET=]SECRET`. Base64 ends in `=`, so the text before one is a fleet only if more follows.
-fn split_fleet(word: &str) -> (FleetName, &str) {
-    let named = word
+fn split_fleet(item: &str) -> (FleetName, &str) {
+    let named = item
         .split_once('=')
         .filter(|(_, secret)| !secret.trim_matches('=').is_empty());
     let named = named.and_then(|(fleet, secret)| Some((fleet.parse().ok()?, secret)));
-    named.unwrap_or_else(|| (FleetName::default_fleet(), word))
+    named.unwrap_or_else(|| (FleetName::default_fleet(), item))
 }
 
 fn admin_token(
-    settings: &Settings,
-    environment: Environment<'_>,
-) -> Result<Option<Digest>, InputError> {
+    settings: &ManagerConfig,
+    environment: EnvLookup<'_>,
+) -> Result<Option<Digest>, ProvisionInputError> {
     const VARIABLE: &str = "KRAKEND_CM_ADMIN_TOKEN";
     let key = "admin_token_file";
     let (text, origin) = match (environment(VARIABLE), &settings.admin_token_file) {
         (Some(value), _) => (Zeroizing::new(value), VARIABLE.to_owned()),
         (None, Some(path)) => {
-            let file = read_secret(path).map_err(|source| InputError::File { key, source })?;
+            let file =
+                read_secret(path).map_err(|source| ProvisionInputError::File { key, source })?;
             (file.text, format!("{key} {}", path.display()))
         }
         (None, None) => return Ok(None),
@@ -222,13 +230,13 @@ fn admin_token(
 }
 
 fn license(
-    settings: &Settings,
-    environment: Environment<'_>,
-) -> Result<Option<String>, InputError> {
+    settings: &ManagerConfig,
+    environment: EnvLookup<'_>,
+) -> Result<Option<String>, ProvisionInputError> {
     let text = match (environment("KRAKEND_CM_LICENSE"), &settings.license_file) {
         (Some(value), _) => value,
         (None, Some(path)) => {
-            krakend_settings::read_text(path).map_err(|error| InputError::Path {
+            krakend_settings::read_text(path).map_err(|error| ProvisionInputError::Path {
                 key: "license_file",
                 path: path.clone(),
                 reason: error.to_string(),
@@ -239,9 +247,9 @@ fn license(
     Ok(Some(strip_whitespace(&text).to_string()).filter(|it| !it.is_empty()))
 }
 
-fn require_length(secret: &str, origin: &str) -> Result<(), InputError> {
+fn require_length(secret: &str, origin: &str) -> Result<(), ProvisionInputError> {
     match secret.chars().count() {
-        length @ ..MIN_SECRET_CHARS => Err(InputError::Short {
+        length @ ..MIN_SECRET_CHARS => Err(ProvisionInputError::Short {
             origin: origin.to_owned(),
             source: ShortSecretError(length),
         }),
@@ -258,20 +266,20 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::settings::Partial;
+    use crate::settings::PartialSettings;
 
-    fn read(join_secret_file: String, variables: &[(&str, String)]) -> Inputs {
-        let flags = Partial {
+    fn read(join_secret_file: String, variables: &[(&str, String)]) -> ProvisionInputs {
+        let flags = PartialSettings {
             join_secret_file: Some(vec![join_secret_file]),
-            ..Partial::default()
+            ..PartialSettings::default()
         };
-        let settings = Settings::load(flags, [], None).expect("settings");
-        Inputs::read(&settings, &|name| {
+        let settings = ManagerConfig::load(flags, [], None).expect("settings");
+        ProvisionInputs::read(&settings, &|name| {
             Some(variables.iter().find(|it| it.0 == name)?.1.clone())
         })
     }
 
-    fn fleets(inputs: &Inputs) -> Vec<&str> {
+    fn fleets(inputs: &ProvisionInputs) -> Vec<&str> {
         inputs.join_secrets.iter().map(|it| it.0.as_str()).collect()
     }
 
@@ -305,7 +313,10 @@ mod tests {
         let file = dir.path().join("edge");
         let shared = read(format!("one={0},two={0}", file.display()), &[]);
         assert_eq!(fleets(&shared), ["one", "one"]);
-        assert!(matches!(shared.errors[..], [InputError::Shared { .. }]));
+        assert!(matches!(
+            shared.errors[..],
+            [ProvisionInputError::Shared { .. }]
+        ));
     }
 
     #[test]

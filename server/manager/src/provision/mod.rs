@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::{
-    exit::WrongSettings,
-    licensing::{self, Licensing},
+    exit::StartupSettingsError,
+    licensing::{self, LicenseService},
     propose::propose,
-    settings::Settings,
+    settings::ManagerConfig,
 };
-pub use inputs::Inputs;
+pub use inputs::ProvisionInputs;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
 const READ_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,20 +29,20 @@ const LICENSE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 pub const TOKEN_AUTHOR: &str = "fleet_token_file";
 
 /// The inputs as they were last read.
-pub struct Provision {
-    settings: Arc<Settings>,
-    inputs: RwLock<Arc<Inputs>>,
+pub struct Provisioner {
+    settings: Arc<ManagerConfig>,
+    inputs: RwLock<Arc<ProvisionInputs>>,
     /// Why the licence of the settings was refused; only a leader tries it.
     license_error: RwLock<Option<String>>,
 }
 
-impl Provision {
+impl Provisioner {
     /// # Errors
     /// An input cannot be used.
-    pub fn open(settings: Arc<Settings>) -> Result<Self, WrongSettings> {
-        let inputs = Inputs::from_process(&settings);
+    pub fn open(settings: Arc<ManagerConfig>) -> Result<Self, StartupSettingsError> {
+        let inputs = ProvisionInputs::from_process(&settings);
         if let Some(error) = inputs.errors.first() {
-            return Err(WrongSettings(error.to_string()));
+            return Err(StartupSettingsError(error.to_string()));
         }
         Ok(Self {
             settings,
@@ -51,7 +51,7 @@ impl Provision {
         })
     }
 
-    pub fn inputs(&self) -> Arc<Inputs> {
+    pub fn inputs(&self) -> Arc<ProvisionInputs> {
         self.inputs
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -74,7 +74,8 @@ impl Provision {
     /// Logs each error when it first appears.
     async fn reload(&self) {
         let settings = self.settings.clone();
-        let Ok(inputs) = tokio::task::spawn_blocking(move || Inputs::from_process(&settings)).await
+        let Ok(inputs) =
+            tokio::task::spawn_blocking(move || ProvisionInputs::from_process(&settings)).await
         else {
             return;
         };
@@ -97,8 +98,8 @@ impl Provision {
 
 /// Runs until the manager stops. Only the leader proposes.
 pub async fn run(
-    provision: Arc<Provision>,
-    licensing: Arc<Licensing>,
+    provisioner: Arc<Provisioner>,
+    licensing: Arc<LicenseService>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let group = &licensing.group;
@@ -111,16 +112,16 @@ pub async fn run(
         .is_some()
     {
         if read_at.elapsed() >= READ_INTERVAL {
-            provision.reload().await;
+            provisioner.reload().await;
             read_at = Instant::now();
         }
         let view = group.stale();
         if view.leader != Some(group.identity().manager_id) || view.state.is_forming() {
             tried_license = None;
-            provision.set_license_error(None);
+            provisioner.set_license_error(None);
             continue;
         }
-        let inputs = provision.inputs();
+        let inputs = provisioner.inputs();
         if let Some(digest) = inputs.admin_token
             && view.state.tokens().next().is_some()
             && checked_admin_token.replace(digest) != Some(digest)
@@ -138,7 +139,7 @@ pub async fn run(
         }
         let installed = view.state.license().map(|it| &it.token);
         let Some(license) = inputs.license.as_ref().filter(|it| Some(*it) != installed) else {
-            provision.set_license_error(None);
+            provisioner.set_license_error(None);
             continue;
         };
         if tried_license
@@ -152,14 +153,14 @@ pub async fn run(
             if let Some(error) = &error {
                 tracing::error!("{error}");
             }
-            provision.set_license_error(error);
+            provisioner.set_license_error(error);
         }
     }
     Ok(())
 }
 
 /// Creates the missing fleets and tokens, and revokes the tokens that no file has any more.
-fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
+fn plan(state: &ClusterState, inputs: &ProvisionInputs) -> Vec<Command> {
     let with_secret = inputs.join_secrets.iter().map(|it| &it.0);
     let fleets: BTreeSet<_> = with_secret
         .chain(inputs.fleet_tokens.iter().map(|it| &it.0))
@@ -201,11 +202,11 @@ fn plan(state: &ClusterState, inputs: &Inputs) -> Vec<Command> {
 }
 
 /// A renewal that an operator installed by hand is not replaced by the older file.
-async fn install_license(licensing: &Licensing, token: &str) -> anyhow::Result<()> {
+async fn install_license(licensing: &LicenseService, token: &str) -> anyhow::Result<()> {
     const AUTHOR: &str = "license_file";
-    let judged = licensing::judge(licensing, token).await;
-    let claims = judged
-        .map_err(|refusal| anyhow::anyhow!(refusal.text))?
+    let approval = licensing::collect_votes(licensing, token).await;
+    let claims = approval
+        .map_err(|error| anyhow::anyhow!(error.text))?
         .license
         .claims;
     let installed = licensing.group.inspect(|state| state.license().cloned());
@@ -229,11 +230,11 @@ mod tests {
     use krakend_domain::{Digest, FleetName, GatewayKind};
 
     use super::*;
-    use crate::tested::Group;
+    use crate::test_support::TestGroup;
 
     #[test]
     fn a_fleet_and_its_token_are_created_once_and_a_replaced_token_is_revoked() {
-        let mut group = Group::begun(GatewayKind::Embedded);
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
         let edge: FleetName = "edge".parse().expect("a name");
         for (values, steps) in [
             (&[1][..], 2),
@@ -243,12 +244,12 @@ mod tests {
             (&[2, 1], 1),
             (&[2], 1),
         ] {
-            let inputs = Inputs {
+            let inputs = ProvisionInputs {
                 fleet_tokens: values
                     .iter()
                     .map(|it| (edge.clone(), Digest([*it; 32])))
                     .collect(),
-                ..Inputs::default()
+                ..ProvisionInputs::default()
             };
             let commands = plan(&group.state, &inputs);
             assert_eq!(commands.len(), steps, "{values:?}");

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use krakend_domain::FleetName;
 use krakend_settings::SettingsDiagnostics;
 
-use super::wrong;
+use super::invalid_value;
 
 /// A file with secrets of one fleet, or a directory with a file for each fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FleetFile {
+pub struct FleetSecretFile {
     /// Of a file, `None` means the default fleet.
     pub fleet: Option<FleetName>,
     pub path: PathBuf,
@@ -17,28 +17,30 @@ pub struct FleetFile {
 
 pub(super) fn resolve(
     key: &'static str,
-    given: Option<&[String]>,
-    found: &mut SettingsDiagnostics,
-) -> Vec<FleetFile> {
-    let entries = given
+    configured: Option<&[String]>,
+    diagnostics: &mut SettingsDiagnostics,
+) -> Vec<FleetSecretFile> {
+    let entries = configured
         .unwrap_or_default()
         .iter()
         .flat_map(|it| it.split(','));
     let entries = entries.map(str::trim).filter(|it| !it.is_empty());
     let read = |entry: &str| {
         let Some((fleet, path)) = entry.split_once('=').filter(|it| !it.0.contains('/')) else {
-            return Some(FleetFile {
+            return Some(FleetSecretFile {
                 fleet: None,
                 path: entry.into(),
             });
         };
         match fleet.trim().parse::<FleetName>() {
-            Ok(fleet) => Some(FleetFile {
+            Ok(fleet) => Some(FleetSecretFile {
                 fleet: Some(fleet),
                 path: path.trim().into(),
             }),
             Err(error) => {
-                found.errors.push(wrong(key, entry, error.to_string()));
+                diagnostics
+                    .errors
+                    .push(invalid_value(key, entry, error.to_string()));
                 None
             }
         }

@@ -1,23 +1,29 @@
 use krakend_domain::HealthLimits;
 
-use super::{Partial, SettingsError};
+use super::{PartialSettings, SettingsError};
 
 /// From where on failing requests and restarting gateways are alarms.
-pub(super) fn resolve(partial: &Partial) -> Result<HealthLimits, SettingsError> {
+pub(super) fn resolve(partial: &PartialSettings) -> Result<HealthLimits, SettingsError> {
     let default = HealthLimits::default();
     Ok(HealthLimits {
-        fleet_error_rate: share("alarm_error_percent", partial.alarm_error_percent)?
+        fleet_error_rate: percent_to_ratio("alarm_error_percent", partial.alarm_error_percent)?
             .unwrap_or(default.fleet_error_rate),
-        individual_error_rate: share("alarm_error_percent_each", partial.alarm_error_percent_each)?
-            .unwrap_or(default.individual_error_rate),
+        individual_error_rate: percent_to_ratio(
+            "alarm_error_percent_each",
+            partial.alarm_error_percent_each,
+        )?
+        .unwrap_or(default.individual_error_rate),
         min_errors: partial.alarm_min_errors.unwrap_or(default.min_errors),
         restarts: partial.alarm_gateway_restarts.unwrap_or(default.restarts),
     })
 }
 
 /// Per cent as a share; 0 switches it off.
-fn share(key: &'static str, given: Option<f64>) -> Result<Option<Option<f64>>, SettingsError> {
-    match given {
+fn percent_to_ratio(
+    key: &'static str,
+    configured: Option<f64>,
+) -> Result<Option<Option<f64>>, SettingsError> {
+    match configured {
         None => Ok(None),
         Some(percent) if (0.0..=100.0).contains(&percent) => {
             Ok(Some((percent > 0.0).then_some(percent / 100.0)))
@@ -37,7 +43,7 @@ mod tests {
     #[test]
     fn limits_of_alarms_are_per_cent_and_zero_switches_them_off() {
         let limits = |text: &str| {
-            let partial: Partial = serde_yaml_ng::from_str(text).expect("settings");
+            let partial: PartialSettings = serde_yaml_ng::from_str(text).expect("settings");
             resolve(&partial)
         };
         assert_eq!(limits("name: x").expect("limits"), HealthLimits::default());

@@ -2,7 +2,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::{Partial, SettingsError};
+use super::{PartialSettings, SettingsError};
 
 /// Whether HTTPS is spoken without a certificate of the operator's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
@@ -15,19 +15,19 @@ pub enum HttpsMode {
 
 /// What the port of web interface and API speaks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Https {
+pub enum HttpsSettings {
     #[default]
     Off,
     /// With a certificate that the group's authority signs.
-    Made,
+    Auto,
     Files {
         certificate: PathBuf,
         key: PathBuf,
     },
 }
 
-impl Https {
-    pub fn is_on(&self) -> bool {
+impl HttpsSettings {
+    pub fn is_enabled(&self) -> bool {
         *self != Self::Off
     }
 
@@ -40,15 +40,15 @@ impl Https {
     }
 }
 
-pub(super) fn resolve(given: &Partial) -> Result<Https, SettingsError> {
-    let files = (&given.https_certificate_file, &given.https_key_file);
-    match (files, given.https.unwrap_or_default()) {
-        ((Some(certificate), Some(key)), _) => Ok(Https::Files {
+pub(super) fn resolve(partial: &PartialSettings) -> Result<HttpsSettings, SettingsError> {
+    let files = (&partial.https_certificate_file, &partial.https_key_file);
+    match (files, partial.https.unwrap_or_default()) {
+        ((Some(certificate), Some(key)), _) => Ok(HttpsSettings::Files {
             certificate: certificate.clone(),
             key: key.clone(),
         }),
-        ((None, None), HttpsMode::Auto) => Ok(Https::Made),
-        ((None, None), HttpsMode::Off) => Ok(Https::Off),
+        ((None, None), HttpsMode::Auto) => Ok(HttpsSettings::Auto),
+        ((None, None), HttpsMode::Off) => Ok(HttpsSettings::Off),
         ((Some(certificate), None), _) => Err(SettingsError::Value {
             key: "https_certificate_file",
             value: certificate.display().to_string(),
@@ -67,15 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_needs_its_key_and_wins_over_a_made_one() {
-        let mut given = Partial::default();
-        assert_eq!(resolve(&given).expect("off"), Https::Off);
-        given.https = Some(HttpsMode::Auto);
-        assert_eq!(resolve(&given).expect("made"), Https::Made);
-        given.https_certificate_file = Some("/c".into());
-        let error = resolve(&given).expect_err("half");
+    fn a_certificate_needs_its_key_and_wins_over_a_generated_one() {
+        let mut partial = PartialSettings::default();
+        assert_eq!(resolve(&partial).expect("off"), HttpsSettings::Off);
+        partial.https = Some(HttpsMode::Auto);
+        assert_eq!(resolve(&partial).expect("made"), HttpsSettings::Auto);
+        partial.https_certificate_file = Some("/c".into());
+        let error = resolve(&partial).expect_err("half");
         assert!(error.to_string().contains("https_key_file"), "{error}");
-        given.https_key_file = Some("/k".into());
-        assert!(matches!(resolve(&given), Ok(Https::Files { .. })));
+        partial.https_key_file = Some("/k".into());
+        assert!(matches!(resolve(&partial), Ok(HttpsSettings::Files { .. })));
     }
 }

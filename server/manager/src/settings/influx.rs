@@ -2,7 +2,7 @@ use std::{path::PathBuf, time::Duration};
 
 use krakend_settings::parse_duration;
 
-use super::{Partial, SettingsError};
+use super::{PartialSettings, SettingsError};
 
 /// Where closed minutes of statistics are passed on to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,61 +12,66 @@ pub struct InfluxSettings {
     /// Whom to trust instead of the machine's authorities.
     pub ca_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
-    pub every: Duration,
+    pub interval: Duration,
 }
 
 /// `None` where no address is set.
-pub(super) fn resolve(partial: &Partial) -> Result<Option<InfluxSettings>, SettingsError> {
-    let wrong = |key, value: &str, reason: &str| SettingsError::Value {
+pub(super) fn resolve(partial: &PartialSettings) -> Result<Option<InfluxSettings>, SettingsError> {
+    let invalid = |key, value: &str, reason: &str| SettingsError::Value {
         key,
         value: value.into(),
         reason: reason.into(),
     };
-    let Some(given) = &partial.influx_url else {
+    let Some(configured) = &partial.influx_url else {
         for (key, file) in [
             ("influx_token_file", &partial.influx_token_file),
             ("influx_ca_file", &partial.influx_ca_file),
         ] {
             if let Some(file) = file {
                 let file = file.display().to_string();
-                return Err(wrong(key, &file, "set `influx_url` as well"));
+                return Err(invalid(key, &file, "set `influx_url` as well"));
             }
         }
         return match &partial.influx_every {
-            Some(every) => Err(wrong("influx_every", every, "set `influx_url` as well")),
+            Some(interval) => Err(invalid(
+                "influx_every",
+                interval,
+                "set `influx_url` as well",
+            )),
             None => Ok(None),
         };
     };
-    let uri: Result<http::Uri, _> = given.parse();
-    let uri = uri.map_err(|error| wrong("influx_url", given, &error.to_string()))?;
+    let uri: Result<http::Uri, _> = configured.parse();
+    let uri = uri.map_err(|error| invalid("influx_url", configured, &error.to_string()))?;
     let scheme = uri.scheme_str().unwrap_or_default();
     if !["http", "https"].contains(&scheme) || uri.host().is_none() {
         let reason = "write https://host:8086/api/v2/write?org=ORG&bucket=BUCKET, or http:// on a network that you trust";
-        return Err(wrong("influx_url", given, reason));
+        return Err(invalid("influx_url", configured, reason));
     }
     let query = uri.query().unwrap_or_default();
     let precision = query
         .split('&')
         .find_map(|it| it.strip_prefix("precision="));
     let url = match precision {
-        Some("ms") => given.clone(),
+        Some("ms") => configured.clone(),
         Some(_) => {
             let reason = "leave `precision` out: times are milliseconds";
-            return Err(wrong("influx_url", given, reason));
+            return Err(invalid("influx_url", configured, reason));
         }
-        None if query.is_empty() => format!("{}?precision=ms", given.trim_end_matches('?')),
-        None => format!("{given}&precision=ms"),
+        None if query.is_empty() => format!("{}?precision=ms", configured.trim_end_matches('?')),
+        None => format!("{configured}&precision=ms"),
     };
-    let every = partial.influx_every.as_deref().unwrap_or("10s");
-    let every_s = parse_duration(every).map_err(|reason| wrong("influx_every", every, &reason))?;
-    if !(1..=3_600).contains(&every_s) {
-        return Err(wrong("influx_every", every, "use 1s to 1h"));
+    let interval = partial.influx_every.as_deref().unwrap_or("10s");
+    let interval_s =
+        parse_duration(interval).map_err(|reason| invalid("influx_every", interval, &reason))?;
+    if !(1..=3_600).contains(&interval_s) {
+        return Err(invalid("influx_every", interval, "use 1s to 1h"));
     }
     Ok(Some(InfluxSettings {
         url,
         ca_file: partial.influx_ca_file.clone(),
         token_file: partial.influx_token_file.clone(),
-        every: Duration::from_secs(every_s),
+        interval: Duration::from_secs(interval_s),
     }))
 }
 
@@ -74,12 +79,12 @@ pub(super) fn resolve(partial: &Partial) -> Result<Option<InfluxSettings>, Setti
 mod tests {
     use super::*;
 
-    fn partial(text: &str) -> Partial {
+    fn partial(text: &str) -> PartialSettings {
         serde_yaml_ng::from_str(text).expect("settings")
     }
 
     #[test]
-    fn the_address_gets_its_precision_and_nothing_stands_alone() {
+    fn the_url_gets_its_precision_and_the_other_settings_require_it() {
         let url = |text: &str| {
             let settings = resolve(&partial(text)).expect("settings");
             settings.expect("an address").url

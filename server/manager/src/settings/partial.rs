@@ -13,7 +13,7 @@ use crate::log::LogFormat;
 #[command(
     next_help_heading = "Manager settings (also in the settings file, as data_dir, and the environment, as KRAKEND_CM_DATA_DIR)"
 )]
-pub struct Partial {
+pub struct PartialSettings {
     /// This manager's display name [default: the host's name]
     #[arg(long)]
     pub name: Option<String>,
@@ -184,7 +184,7 @@ pub struct Partial {
     pub log_level: Option<String>,
 }
 
-impl Partial {
+impl PartialSettings {
     pub(super) fn or(self, other: Self) -> Self {
         Self {
             name: self.name.or(other.name),

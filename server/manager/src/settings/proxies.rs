@@ -6,12 +6,12 @@ use super::SettingsError;
 
 /// Addresses that begin with the same bits: `10.0.0.0/8`, or a single one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
+pub struct IpNetwork {
     address: IpAddr,
     prefix: u32,
 }
 
-impl Network {
+impl IpNetwork {
     fn parse(text: &str) -> Option<Self> {
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix.parse().ok()?)),
@@ -41,11 +41,11 @@ fn bits(address: IpAddr) -> (u128, u32) {
 }
 
 /// Proxies whose word on where a request came from counts.
-pub(super) fn resolve(given: Option<&[String]>) -> Result<Vec<Network>, SettingsError> {
-    let given = parse_list(given.unwrap_or_default()).into_iter();
-    given
+pub(super) fn resolve(configured: Option<&[String]>) -> Result<Vec<IpNetwork>, SettingsError> {
+    let configured = parse_list(configured.unwrap_or_default()).into_iter();
+    configured
         .map(|text| {
-            Network::parse(&text).ok_or(SettingsError::Value {
+            IpNetwork::parse(&text).ok_or(SettingsError::Value {
                 key: "trusted_proxies",
                 value: text,
                 reason: "write addresses or networks, for instance 192.168.1.5 or 10.0.0.0/8"
@@ -59,8 +59,8 @@ pub(super) fn resolve(given: Option<&[String]>) -> Result<Vec<Network>, Settings
 mod tests {
     use super::*;
 
-    fn has(network: &str, address: &str) -> bool {
-        let network = Network::parse(network).expect("a network");
+    fn contains(network: &str, address: &str) -> bool {
+        let network = IpNetwork::parse(network).expect("a network");
         network.contains(address.parse().expect("an address"))
     }
 
@@ -76,8 +76,8 @@ mod tests {
             ("0.0.0.0/0", "1.2.3.4", "::1"),
             ("::/0", "::1", "1.2.3.4"),
         ] {
-            assert!(has(network, inside), "{inside} is in {network}");
-            assert!(!has(network, outside), "{outside} is not in {network}");
+            assert!(contains(network, inside), "{inside} is in {network}");
+            assert!(!contains(network, outside), "{outside} is not in {network}");
         }
     }
 

@@ -3,7 +3,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use krakend_raft::SnapshotSettings;
 use krakend_settings::parse_duration;
 
-use super::{Partial, SettingsError};
+use super::{PartialSettings, SettingsError};
 
 /// 4 KiB to 64 GiB: each snapshot writes the whole state, and all that is logged in between lies on the disk.
 const THRESHOLD_BYTES: RangeInclusive<u64> = 4_096..=68_719_476_736;
@@ -12,54 +12,54 @@ const INTERVAL_S: RangeInclusive<u64> = 1..=604_800;
 const TRAILING_LOGS: RangeInclusive<u64> = 1..=10_000_000;
 
 /// When snapshots are written, and how much log stays behind them.
-pub(super) fn resolve(partial: &Partial) -> Result<SnapshotSettings, SettingsError> {
+pub(super) fn resolve(partial: &PartialSettings) -> Result<SnapshotSettings, SettingsError> {
     let default = SnapshotSettings::default();
-    let every = match &partial.raft_snapshot_interval {
-        Some(text) => interval(text)?,
+    let interval = match &partial.raft_snapshot_interval {
+        Some(text) => parse_interval(text)?,
         None => default.interval,
     };
     Ok(SnapshotSettings {
-        threshold_bytes: within(
+        threshold_bytes: check_range(
             "raft_snapshot_threshold_bytes",
             partial.raft_snapshot_threshold_bytes,
             THRESHOLD_BYTES,
         )?
         .unwrap_or(default.threshold_bytes),
-        interval: every,
-        keep_entries: within(
+        interval,
+        keep_entries: check_range(
             "raft_trailing_logs",
             partial.raft_trailing_logs,
             TRAILING_LOGS,
         )?
         .unwrap_or(default.keep_entries),
-        poll_interval: default.poll_interval.min(every),
+        poll_interval: default.poll_interval.min(interval),
     })
 }
 
-fn interval(text: &str) -> Result<Duration, SettingsError> {
-    let wrong = |reason: String| SettingsError::Value {
+fn parse_interval(text: &str) -> Result<Duration, SettingsError> {
+    let invalid = |reason: String| SettingsError::Value {
         key: "raft_snapshot_interval",
         value: text.into(),
         reason,
     };
-    match parse_duration(text).map_err(wrong)? {
+    match parse_duration(text).map_err(invalid)? {
         seconds if INTERVAL_S.contains(&seconds) => Ok(Duration::from_secs(seconds)),
-        _ => Err(wrong("use 1s to 7d".into())),
+        _ => Err(invalid("use 1s to 7d".into())),
     }
 }
 
-fn within(
+fn check_range(
     key: &'static str,
-    given: Option<u64>,
+    configured: Option<u64>,
     allowed: RangeInclusive<u64>,
 ) -> Result<Option<u64>, SettingsError> {
-    match given {
+    match configured {
         Some(value) if !allowed.contains(&value) => Err(SettingsError::Value {
             key,
             value: value.to_string(),
             reason: format!("use {} to {}", allowed.start(), allowed.end()),
         }),
-        given => Ok(given),
+        configured => Ok(configured),
     }
 }
 
@@ -73,15 +73,18 @@ mod tests {
 
     #[test]
     fn snapshots_are_written_after_64_mib_or_ten_minutes_unless_the_settings_say_otherwise() {
-        let usual = resolved("name: x").expect("settings");
-        assert_eq!(usual.threshold_bytes, 64 << 20);
-        assert_eq!(usual.interval, Duration::from_secs(600));
-        assert_eq!(usual.keep_entries, 100_000);
+        let defaults = resolved("name: x").expect("settings");
+        assert_eq!(defaults.threshold_bytes, 64 << 20);
+        assert_eq!(defaults.interval, Duration::from_secs(600));
+        assert_eq!(defaults.keep_entries, 100_000);
         let text = "raft_snapshot_threshold_bytes: 8192\nraft_snapshot_interval: 2s\nraft_trailing_logs: 16";
-        let often = resolved(text).expect("settings");
-        assert_eq!((often.threshold_bytes, often.keep_entries), (8_192, 16));
-        assert_eq!(often.interval, Duration::from_secs(2));
-        assert!(often.poll_interval <= often.interval, "{often:?}");
+        let frequent = resolved(text).expect("settings");
+        assert_eq!(
+            (frequent.threshold_bytes, frequent.keep_entries),
+            (8_192, 16)
+        );
+        assert_eq!(frequent.interval, Duration::from_secs(2));
+        assert!(frequent.poll_interval <= frequent.interval, "{frequent:?}");
     }
 
     #[test]

@@ -1,22 +1,22 @@
 use super::*;
 
 fn load(
-    flags: Partial,
+    flags: PartialSettings,
     env: &[(&str, &str)],
     file: &str,
-) -> Result<Settings, InvalidSettingsError> {
+) -> Result<ManagerConfig, InvalidSettingsError> {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("cluster-manager.yml");
     std::fs::write(&path, file).expect("written");
     let env = env.iter().map(|(k, v)| (k.to_string(), v.to_string()));
-    Settings::load(flags, env, Some(&path))
+    ManagerConfig::load(flags, env, Some(&path))
 }
 
 #[test]
 fn a_flag_wins_over_the_environment_and_that_over_the_file() {
-    let flags = Partial {
+    let flags = PartialSettings {
         name: Some("flag".into()),
-        ..Partial::default()
+        ..PartialSettings::default()
     };
     let env = [("KRAKEND_CM_NAME", "env"), ("KRAKEND_CM_GRACE_S", "7")];
     let settings = load(flags, &env, "name: file\ngrace_s: 9\nreap_s: 11").expect("settings");
@@ -26,22 +26,22 @@ fn a_flag_wins_over_the_environment_and_that_over_the_file() {
 
 #[test]
 fn an_unknown_key_is_refused_by_name_with_the_known_ones() {
-    let error = load(Partial::default(), &[], "nam: x").expect_err("refused");
+    let error = load(PartialSettings::default(), &[], "nam: x").expect_err("refused");
     let text = error.to_string();
     assert!(text.contains("`nam`") && text.contains("`name`"), "{text}");
 }
 
 #[test]
-fn a_variable_that_nobody_meant_does_nothing_and_an_unknown_one_is_told() {
+fn injected_and_empty_variables_are_ignored_and_an_unknown_one_warns() {
     let env = [
         ("KRAKEND_CM_PORT", "tcp://10.0.0.1:9897"),
         ("KRAKEND_CM_SERVICE_HOST", "10.0.0.1"),
         ("KRAKEND_CM_DATA_DIR", ""),
         ("KRAKEND_CM_GRACE", "7"),
     ];
-    let settings = load(Partial::default(), &env, "data_dir: \"\"").expect("settings");
-    let usual = Path::new("/var/lib/krakend-cluster-manager");
-    assert_eq!(settings.data_dir, usual);
+    let settings = load(PartialSettings::default(), &env, "data_dir: \"\"").expect("settings");
+    let default_dir = Path::new("/var/lib/krakend-cluster-manager");
+    assert_eq!(settings.data_dir, default_dir);
     let [warning] = settings.warnings.as_slice() else {
         panic!("{:?}", settings.warnings);
     };
@@ -53,28 +53,32 @@ fn a_variable_that_nobody_meant_does_nothing_and_an_unknown_one_is_told() {
 
 /// In a file, in the environment, and as flags.
 #[test]
-fn addresses_are_taken_as_they_were_meant_wherever_they_stand() {
-    let written = "http://a:7001, fd00::1:7001,c,";
-    let meant = ["a:7001", "[fd00::1]:7001", "c:7001"];
-    let flags = Partial {
-        peers: Some(vec![written.into()]),
-        ..Partial::default()
+fn addresses_are_normalized_in_every_source() {
+    let input = "http://a:7001, fd00::1:7001,c,";
+    let expected = ["a:7001", "[fd00::1]:7001", "c:7001"];
+    let flags = PartialSettings {
+        peers: Some(vec![input.into()]),
+        ..PartialSettings::default()
     };
-    let file = format!("peers: {written}");
+    let file = format!("peers: {input}");
     for settings in [
-        load(Partial::default(), &[], &file),
+        load(PartialSettings::default(), &[], &file),
         load(
-            Partial::default(),
+            PartialSettings::default(),
             &[],
             "peers: [a, [fd00::1]:7001, 'http://c']",
         ),
-        load(Partial::default(), &[("KRAKEND_CM_PEERS", written)], ""),
+        load(
+            PartialSettings::default(),
+            &[("KRAKEND_CM_PEERS", input)],
+            "",
+        ),
         load(flags, &[], ""),
     ] {
-        assert_eq!(settings.expect("settings").peers, meant);
+        assert_eq!(settings.expect("settings").peers, expected);
     }
     let text = "listen: '::'\nadvertise: fd00::1\nlisten_http: ':80'\nlog_level: WARNING";
-    let settings = load(Partial::default(), &[], text).expect("settings");
+    let settings = load(PartialSettings::default(), &[], text).expect("settings");
     assert_eq!(settings.listen_http, "[::]:80");
     assert_eq!(
         settings.advertised(&settings.listen_nodes),
@@ -84,10 +88,10 @@ fn addresses_are_taken_as_they_were_meant_wherever_they_stand() {
 }
 
 #[test]
-fn everything_that_is_wrong_is_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let file = "nam: x\nlog_level: loud\nbackup_every: 1h\nlisten_http: localhost\ngrace_s: soon";
-    let refused = load(Partial::default(), &[], file).expect_err("refused");
-    let text = refused.to_string();
+    let error = load(PartialSettings::default(), &[], file).expect_err("refused");
+    let text = error.to_string();
     for key in [
         "`nam`",
         "log_level",
@@ -101,28 +105,28 @@ fn everything_that_is_wrong_is_told_at_once() {
 }
 
 #[test]
-fn a_wrong_key_is_told_with_its_place_and_a_wrong_value_without_types() {
-    let told = |env: &[(&str, &str)], file: &str| {
-        let refused = load(Partial::default(), env, file).expect_err("refused");
-        refused.to_string()
+fn a_wrong_key_is_reported_with_its_position_and_a_wrong_value_without_type_names() {
+    let error_text = |env: &[(&str, &str)], file: &str| {
+        let error = load(PartialSettings::default(), env, file).expect_err("refused");
+        error.to_string()
     };
-    let text = told(&[], "name: x\nsecert_file: y");
+    let text = error_text(&[], "name: x\nsecert_file: y");
     assert!(
         text.ends_with(
             "there is no setting `secert_file` at line 2 column 1; did you mean `secret_file`?"
         ),
         "{text}"
     );
-    let text = told(&[("KRAKEND_CM_GRACE_S", "soon")], "");
+    let text = error_text(&[("KRAKEND_CM_GRACE_S", "soon")], "");
     assert!(text.ends_with("expected a whole number"), "{text}");
-    assert!(told(&[], "xyzzy: 1").contains("--help"));
-    assert!(told(&[], "listen: 127.0.0.1:9897").contains("without a port"));
+    assert!(error_text(&[], "xyzzy: 1").contains("--help"));
+    assert!(error_text(&[], "listen: 127.0.0.1:9897").contains("without a port"));
 }
 
 #[test]
 fn three_expected_managers_need_three_peers() {
     let text = load(
-        Partial::default(),
+        PartialSettings::default(),
         &[],
         "bootstrap_expect: 3\npeers: ['a:7001']",
     )
@@ -133,16 +137,20 @@ fn three_expected_managers_need_three_peers() {
 
 #[test]
 fn backups_need_a_directory_and_a_sensible_time() {
-    let settings = load(Partial::default(), &[], "backup_dir: /b\nbackup_every: 15m");
+    let settings = load(
+        PartialSettings::default(),
+        &[],
+        "backup_dir: /b\nbackup_every: 15m",
+    );
     let backups = settings.expect("settings").backups.expect("backups");
-    assert_eq!((backups.every_ms, backups.keep), (900_000, 24));
+    assert_eq!((backups.interval_ms, backups.keep), (900_000, 24));
     for (text, key) in [
         ("backup_every: 1h", "backup_dir"),
         ("backup_dir: /b\nbackup_every: 1", "backup_every"),
         ("backup_dir: /b\nbackup_every: 0s", "backup_every"),
         ("backup_dir: /b\nbackup_keep: 0", "backup_keep"),
     ] {
-        let error = load(Partial::default(), &[], text).expect_err(text);
+        let error = load(PartialSettings::default(), &[], text).expect_err(text);
         assert!(error.to_string().contains(key), "{error}");
     }
 }
@@ -153,7 +161,8 @@ fn snapshots_are_set_in_the_environment_as_in_the_file() {
         ("KRAKEND_CM_RAFT_SNAPSHOT_THRESHOLD_BYTES", "8192"),
         ("KRAKEND_CM_RAFT_SNAPSHOT_INTERVAL", "2s"),
     ];
-    let settings = load(Partial::default(), &env, "raft_trailing_logs: 16").expect("settings");
+    let settings =
+        load(PartialSettings::default(), &env, "raft_trailing_logs: 16").expect("settings");
     let snapshots = settings.snapshots;
     assert_eq!(
         (snapshots.threshold_bytes, snapshots.keep_entries),
@@ -164,7 +173,7 @@ fn snapshots_are_set_in_the_environment_as_in_the_file() {
 
 #[test]
 fn an_address_without_a_port_is_refused() {
-    let text = load(Partial::default(), &[], "listen_http: localhost")
+    let text = load(PartialSettings::default(), &[], "listen_http: localhost")
         .expect_err("refused")
         .to_string();
     assert!(

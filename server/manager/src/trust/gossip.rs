@@ -4,7 +4,7 @@ use krakend_domain::GossipKeyring;
 use krakend_gossip::{KeyRing, PacketKey};
 use zeroize::Zeroizing;
 
-use super::Ring;
+use super::SecretRing;
 
 /// A gossip key as nodes get it.
 pub struct GossipKey {
@@ -14,18 +14,20 @@ pub struct GossipKey {
 
 /// All keys that are accepted, the one in use first. Never empty: where no installed key can be derived, because its
 /// group secret is gone, the initial ones are better than silence.
-pub fn gossip_keys(ring: &Ring, keyring: &GossipKeyring) -> Vec<GossipKey> {
+pub fn gossip_keys(ring: &SecretRing, keyring: &GossipKeyring) -> Vec<GossipKey> {
     let installed = keyring.keys.iter().filter_map(|record| {
-        let held = ring.all().find(|held| held.id == record.secret)?;
+        let secret_keys = ring
+            .all()
+            .find(|secret_keys| secret_keys.id == record.secret)?;
         let key = GossipKey {
-            bytes: held.installed_gossip_key(&record.salt),
+            bytes: secret_keys.installed_gossip_key(&record.salt),
             encrypts: record.encrypts,
         };
         Some((Some(record.id), key))
     });
-    let initial = ring.all().map(|held| {
+    let initial = ring.all().map(|secret_keys| {
         let key = GossipKey {
-            bytes: held.gossip_key(),
+            bytes: secret_keys.gossip_key(),
             encrypts: false,
         };
         (None, key)
@@ -41,7 +43,7 @@ pub fn gossip_keys(ring: &Ring, keyring: &GossipKeyring) -> Vec<GossipKey> {
 }
 
 /// The same for our own gossip.
-pub fn gossip_ring(ring: &Ring, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
+pub fn gossip_ring(ring: &SecretRing, keyring: &GossipKeyring) -> anyhow::Result<KeyRing> {
     let keys = gossip_keys(ring, keyring);
     let keys = keys.iter().map(|key| match key.encrypts {
         true => PacketKey::encrypting(*key.bytes),
@@ -57,12 +59,12 @@ mod tests {
     use super::*;
     use crate::trust::GroupSecret;
 
-    fn ring() -> Ring {
+    fn ring() -> SecretRing {
         let secret = GroupSecret::parse(&"a".repeat(64), "the test").expect("a secret");
-        Ring::new(vec![secret], &SecretRecord::default()).expect("a ring")
+        SecretRing::new(vec![secret], &SecretRecord::default()).expect("a ring")
     }
 
-    fn installed(ring: &Ring, byte: u8) -> GossipKeyRecord {
+    fn installed(ring: &SecretRing, byte: u8) -> GossipKeyRecord {
         GossipKeyRecord {
             id: GossipKeyId([byte; 8]),
             secret: ring.in_use().id,

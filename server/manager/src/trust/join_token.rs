@@ -5,23 +5,23 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
-use super::Held;
+use super::SecretKeys;
 
 /// A join token as it is made for an operator. State keeps only its secret's SHA-256.
 pub struct JoinToken {
     pub id: Uuid,
     secret: Zeroizing<[u8; 32]>,
     /// The authority that it pins.
-    authority: Digest,
+    ca_fingerprint: Digest,
 }
 
 impl JoinToken {
     /// Its secret derives from the group's and the id, so that a repeated request gets the same token again.
-    pub fn of(group: &Held, id: Uuid) -> Self {
+    pub fn derive(keys: &SecretKeys, id: Uuid) -> Self {
         Self {
             id,
-            secret: group.secret.derive("join-token", id.as_bytes()),
-            authority: group.authority.fingerprint(),
+            secret: keys.secret.derive("join-token", id.as_bytes()),
+            ca_fingerprint: keys.ca.fingerprint(),
         }
     }
 
@@ -35,7 +35,7 @@ impl JoinToken {
             id: self.id,
             secret: URL_SAFE_NO_PAD.encode(self.secret.as_ref()),
             fleet: fleet.to_string(),
-            ca_sha256: self.authority.to_string(),
+            ca_sha256: self.ca_fingerprint.to_string(),
             role,
             managers,
         }

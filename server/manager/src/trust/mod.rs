@@ -6,22 +6,22 @@
 //!
 //! A rotation may stop anywhere: in each of its steps one secret in common is enough ([`Ring::certifier`]).
 
-mod authority;
-mod ended;
 mod gossip;
+mod group_ca;
+mod https_ca;
+mod invalid_token;
 mod join_token;
-mod keep;
-mod keyring;
 mod lease;
 mod secret;
-mod web;
+mod secret_ring;
+mod store;
 
-pub use authority::{Authority, CertifiedRole, not_after_ms, role_of};
-pub use ended::Ended;
 pub use gossip::{gossip_keys, gossip_ring};
+pub use group_ca::{CertifiedRole, GroupCa, not_after_ms, role_of};
+pub use https_ca::HttpsCa;
+pub use invalid_token::InvalidTokenReason;
 pub use join_token::JoinToken;
-pub use keep::{Trust, keep, missing_text, names};
-pub use keyring::{Held, Ring};
 pub use lease::LeaseSigner;
-pub use secret::{GroupSecret, MAX_SECRETS, SecretError};
-pub use web::WebAuthority;
+pub use secret::{GroupSecret, GroupSecretError, MAX_SECRETS};
+pub use secret_ring::{SecretKeys, SecretRing};
+pub use store::{TrustStore, joined_ids, missing_secret_message, run};

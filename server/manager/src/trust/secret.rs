@@ -24,7 +24,7 @@ impl std::fmt::Debug for GroupSecret {
 
 /// A group secret that cannot be had.
 #[derive(Debug, thiserror::Error)]
-pub enum SecretError {
+pub enum GroupSecretError {
     #[error(
         "the group secret {path} is missing: make one with `(umask 077; openssl rand -hex 32 > {path})` and copy the same file to every manager of the group"
     )]
@@ -32,18 +32,18 @@ pub enum SecretError {
     #[error("the group secret {0}")]
     Unusable(#[from] krakend_settings::SecretError),
     #[error("the group secret {path} cannot be written: {source}")]
-    Unwritten {
+    Unwritable {
         path: PathBuf,
         source: std::io::Error,
     },
     #[error(
-        "the group secret in {place} is not 64 hexadecimal digits (32 bytes): make one with `openssl rand -hex 32`"
+        "the group secret in {origin} is not 64 hexadecimal digits (32 bytes): make one with `openssl rand -hex 32`"
     )]
-    Malformed { place: String },
+    Malformed { origin: String },
     #[error(
-        "{place} holds more than {MAX_SECRETS} group secrets: remove those that are no longer used"
+        "{origin} holds more than {MAX_SECRETS} group secrets: remove those that are no longer used"
     )]
-    TooMany { place: String },
+    TooMany { origin: String },
 }
 
 /// Secrets that are held at a time: one in use, one to come, one to go, and one too many.
@@ -51,15 +51,15 @@ pub const MAX_SECRETS: usize = 4;
 
 impl GroupSecret {
     /// The first secret of a file: see [`Self::read_all`].
-    pub fn read(path: &Path) -> Result<Self, SecretError> {
+    pub fn read(path: &Path) -> Result<Self, GroupSecretError> {
         let mut secrets = Self::read_all(path)?;
         Ok(secrets.swap_remove(0))
     }
 
     /// Reads secrets, one on each line, the newest first, from a file that not everybody can read.
-    pub fn read_all(path: &Path) -> Result<Vec<Self>, SecretError> {
+    pub fn read_all(path: &Path) -> Result<Vec<Self>, GroupSecretError> {
         let secret = read_secret(path).map_err(|error| match error.is_missing() {
-            true => SecretError::Missing { path: path.into() },
+            true => GroupSecretError::Missing { path: path.into() },
             false => error.into(),
         })?;
         Self::parse_all(&secret.text, &path.display().to_string())
@@ -67,39 +67,39 @@ impl GroupSecret {
 
     /// Parses secrets that stand one after the other, the newest first; empty lines and `#` comments do not count.
     /// There is at least one on return, and none is there twice.
-    pub fn parse_all(text: &str, place: &str) -> Result<Vec<Self>, SecretError> {
+    pub fn parse_all(text: &str, origin: &str) -> Result<Vec<Self>, GroupSecretError> {
         let lines = text.lines().map(|line| line.split('#').next());
-        let words = lines
+        let items = lines
             .flatten()
             .flat_map(|line| line.split(|it: char| it == ',' || it.is_whitespace()));
         let mut secrets: Vec<Self> = Vec::new();
-        for word in words.filter(|word| !word.is_empty()) {
-            let secret = Self::parse(word, place)?;
+        for item in items.filter(|item| !item.is_empty()) {
+            let secret = Self::parse(item, origin)?;
             if !secrets.iter().any(|it| it.0 == secret.0) {
                 secrets.push(secret);
             }
         }
-        let place = place.to_owned();
+        let origin = origin.to_owned();
         match secrets.len() {
-            0 => Err(SecretError::Malformed { place }),
+            0 => Err(GroupSecretError::Malformed { origin }),
             1..=MAX_SECRETS => Ok(secrets),
-            _ => Err(SecretError::TooMany { place }),
+            _ => Err(GroupSecretError::TooMany { origin }),
         }
     }
 
     /// Parses 64 hexadecimal digits; `place` names where they stood.
-    pub fn parse(text: &str, place: &str) -> Result<Self, SecretError> {
-        let malformed = || SecretError::Malformed {
-            place: place.into(),
+    pub fn parse(text: &str, origin: &str) -> Result<Self, GroupSecretError> {
+        let malformed = || GroupSecretError::Malformed {
+            origin: origin.into(),
         };
         let digest: krakend_domain::Digest = text.trim().parse().map_err(|_| malformed())?;
         Ok(Self(Zeroizing::new(digest.0)))
     }
 
     /// Makes a secret and writes it, readable by its owner only.
-    pub fn create(path: &Path) -> Result<Self, SecretError> {
+    pub fn create(path: &Path) -> Result<Self, GroupSecretError> {
         let secret = Self(Zeroizing::new(rand::random()));
-        Self::keep(std::slice::from_ref(&secret), path)?;
+        Self::write_all(std::slice::from_ref(&secret), path)?;
         Ok(secret)
     }
 
@@ -110,7 +110,7 @@ impl GroupSecret {
     }
 
     /// Writes secrets, the newest first, readable by their owner only.
-    pub fn keep(secrets: &[Self], path: &Path) -> Result<(), SecretError> {
+    pub fn write_all(secrets: &[Self], path: &Path) -> Result<(), GroupSecretError> {
         let mut text = Zeroizing::new(String::new());
         for secret in secrets {
             text.push_str(&krakend_domain::Digest(*secret.0).to_string());
@@ -125,7 +125,7 @@ impl GroupSecret {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         };
-        write().map_err(|source| SecretError::Unwritten {
+        write().map_err(|source| GroupSecretError::Unwritable {
             path: path.into(),
             source,
         })
@@ -173,19 +173,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_of_secrets_is_refused_without_its_text() {
-        let refused = |text: &str| {
+    fn a_malformed_secret_list_is_rejected_without_quoting_it() {
+        let error_text = |text: &str| {
             let error = GroupSecret::parse_all(text, "the file").err();
             error.expect("refused").to_string()
         };
-        assert!(refused("").contains("64 hexadecimal digits"));
-        let half = refused(&format!("{}\nabcdef\n", "a".repeat(64)));
+        assert!(error_text("").contains("64 hexadecimal digits"));
+        let half = error_text(&format!("{}\nabcdef\n", "a".repeat(64)));
         assert!(
             half.contains("the file") && !half.contains("abcdef"),
             "{half}"
         );
         let many: String = (0..5).map(|n| format!("{n:064x}\n")).collect();
-        assert!(refused(&many).contains("more than 4"));
+        assert!(error_text(&many).contains("more than 4"));
     }
 
     #[test]

@@ -17,17 +17,17 @@ use krakend_gateway::{
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::judged;
+use super::validate_document;
 use crate::http::{
-    Api, bundles, deadline::deadline, document::raw, findings, problem::Failure,
-    read::linearizable, threads::blocking,
+    ApiContext, bundles, deadline::request_deadline, document::raw_document, findings,
+    problem::ApiError, read::linearizable, workers::run_blocking,
 };
 use crate::nodes::required_capabilities;
 
 /// A refusal names at most this many nodes.
-const MAX_NAMED: usize = 10;
+const MAX_LISTED_NODES: usize = 10;
 /// A refusal lists at most this many findings.
-const MAX_LISTED: usize = 200;
+const MAX_LISTED_FINDINGS: usize = 200;
 
 /// Query of a check and of a publication.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -43,38 +43,43 @@ impl AdmissionQuery {
     /// Judges a document that is to be published; returns its warnings and its digest.
     pub async fn admit(
         &self,
-        api: &Api,
+        api: &ApiContext,
         fleet: &FleetName,
         headers: &HeaderMap,
         body: &Bytes,
-    ) -> Result<(ConfigReport, Digest), Failure> {
+    ) -> Result<(ConfigReport, Digest), ApiError> {
         // First, because a node that is too old would reject the document in misleading words.
         Box::pin(require_capabilities(api, fleet, headers, body)).await?;
-        let (report, digest) = judged(api, fleet, headers, body).await?;
+        let (report, digest) = validate_document(api, fleet, headers, body).await?;
         require_unedited_preview(body).await?;
         if !self.allow_warnings && report.warnings().any(|it| it.drops_protection) {
-            let state = Box::pin(linearizable(api, deadline(headers)?)).await?.state;
+            let state = Box::pin(linearizable(api, request_deadline(headers)?))
+                .await?
+                .state;
             let fleet = fleet.clone();
-            let served = blocking(move || served_unprotected(&state, &fleet)).await?;
+            let served =
+                run_blocking(move || served_ineffective_protections(&state, &fleet)).await?;
             require_protection(&report, &served)?;
         }
         if !may_have_wildcards(body) {
             return Ok((report, digest));
         }
-        let state = Box::pin(linearizable(api, deadline(headers)?)).await?.state;
+        let state = Box::pin(linearizable(api, request_deadline(headers)?))
+            .await?
+            .state;
         let (fleet, body) = (fleet.clone(), body.clone());
         let with_removed_routes = move || {
             let serving = state.version(&fleet, state.serving_version(&fleet));
-            match serving.and_then(|it| raw(it).ok()) {
+            match serving.and_then(|it| raw_document(it).ok()) {
                 Some(serving) => report.with_removed_routes(&body, &serving),
                 None => report,
             }
         };
-        Ok((blocking(with_removed_routes).await?, digest))
+        Ok((run_blocking(with_removed_routes).await?, digest))
     }
 }
 
-fn running<'s>(
+fn running_nodes<'s>(
     state: &'s ClusterState,
     fleet: &'s FleetName,
 ) -> impl Iterator<Item = &'s NodeRecord> {
@@ -83,71 +88,72 @@ fn running<'s>(
 }
 
 async fn require_capabilities(
-    api: &Api,
+    api: &ApiContext,
     fleet: &FleetName,
     headers: &HeaderMap,
     body: &Bytes,
-) -> Result<(), Failure> {
-    let lacks = |required: &BTreeSet<NodeCapability>| {
-        api.group.inspect(|state| lack(state, fleet, required))
+) -> Result<(), ApiError> {
+    let local_error = |required: &BTreeSet<NodeCapability>| {
+        api.group
+            .inspect(|state| missing_capability_error(state, fleet, required))
     };
     // An upgraded fleet has them all, and then the document need not be parsed.
-    if lacks(&NodeCapability::ALL.into()).is_none() {
+    if local_error(&NodeCapability::ALL.into()).is_none() {
         return Ok(());
     }
     let body = body.clone();
-    let required = blocking(move || required_capabilities(&body)).await?;
-    if lacks(&required).is_none() {
+    let required = run_blocking(move || required_capabilities(&body)).await?;
+    if local_error(&required).is_none() {
         return Ok(());
     }
     // This manager may be behind.
-    let state = linearizable(api, deadline(headers)?).await?.state;
-    lack(&state, fleet, &required).map_or(Ok(()), Err)
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
+    missing_capability_error(&state, fleet, &required).map_or(Ok(()), Err)
 }
 
 /// Why the fleet cannot serve a document that needs these capabilities, if it cannot.
-fn lack(
+fn missing_capability_error(
     state: &ClusterState,
     fleet: &FleetName,
     required: &BTreeSet<NodeCapability>,
-) -> Option<Failure> {
+) -> Option<ApiError> {
     required.iter().find_map(|&capability| {
         let (feature, level) = (capability.description(), state.meta().feature_level);
         if level < PROFILE_LEVEL && !capability.is_embedded_only() {
             let detail = format!(
                 "the version uses {feature}, which needs feature level {PROFILE_LEVEL}; the group is at {level}: upgrade all managers, then run `feature-level raise`"
             );
-            return Some(Failure::new(StatusCode::CONFLICT, "feature-level", detail));
+            return Some(ApiError::new(StatusCode::CONFLICT, "feature-level", detail));
         }
         let needs = |node: &&NodeRecord| !capability.is_embedded_only() || node.gateway == GatewayKind::Embedded;
-        let lacking = running(state, fleet).filter(needs).filter(|it| !state.has_capability(it, capability));
+        let lacking = running_nodes(state, fleet).filter(needs).filter(|it| !state.has_capability(it, capability));
         let mut names: Vec<&str> = lacking.map(|node| node.name.as_str()).collect();
         names.sort_unstable();
-        let more = match names.len().saturating_sub(MAX_NAMED) {
+        let more = match names.len().saturating_sub(MAX_LISTED_NODES) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        names.truncate(MAX_NAMED);
+        names.truncate(MAX_LISTED_NODES);
         (!names.is_empty()).then(|| {
             let names = names.join(", ");
             let detail = format!("the version uses {feature}, which krakend-node on {names}{more} does not have: upgrade it there");
-            Failure::new(StatusCode::CONFLICT, "not-supported", detail)
+            ApiError::new(StatusCode::CONFLICT, "not-supported", detail)
         })
     })
 }
 
 /// Nodes render the sources of such a version, so an edit of its preview would have no effect.
-async fn require_unedited_preview(body: &Bytes) -> Result<(), Failure> {
-    let Some(rendering) = bundles::manifest(body)?.and_then(|it| it.render) else {
+async fn require_unedited_preview(body: &Bytes) -> Result<(), ApiError> {
+    let Some(rendering) = bundles::parse_manifest(body)?.and_then(|it| it.render) else {
         return Ok(());
     };
     let body = body.clone();
     let digest =
-        blocking(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
+        run_blocking(move || preview_digest(&serde_json::from_slice(&body).unwrap_or_default()));
     if digest.await? == rendering.preview_sha256 {
         return Ok(());
     }
-    Err(Failure::new(
+    Err(ApiError::new(
         StatusCode::UNPROCESSABLE_ENTITY,
         "invalid-configuration",
         "this document is only the preview of a template that each node renders, so an edit here would have no effect: edit the template (`config export --dir DIR`), and publish that",
@@ -155,36 +161,37 @@ async fn require_unedited_preview(body: &Bytes) -> Result<(), Failure> {
 }
 
 /// The ineffective protections of the versions that the fleet's nodes serve, or of its serving version while none serves any.
-fn served_unprotected(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
-    let applied = running(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
+fn served_ineffective_protections(state: &ClusterState, fleet: &FleetName) -> BTreeSet<String> {
+    let applied =
+        running_nodes(state, fleet).filter_map(|node| Some(node.applied.as_ref()?.number));
     let mut numbers: BTreeSet<u64> = applied.collect();
     if numbers.is_empty() {
         numbers.insert(state.serving_version(fleet));
     }
     let documents = numbers
         .into_iter()
-        .filter_map(|number| raw(state.version(fleet, number)?).ok());
+        .filter_map(|number| raw_document(state.version(fleet, number)?).ok());
     documents
         .flat_map(|document| dropped_protections(&document))
         .collect()
 }
 
 /// Refuses the document if it has ineffective protections beyond the `served` ones. The summary has an entry for each.
-fn require_protection(report: &ConfigReport, served: &BTreeSet<String>) -> Result<(), Failure> {
+fn require_protection(report: &ConfigReport, served: &BTreeSet<String>) -> Result<(), ApiError> {
     const ADVICE: &str = "to publish it all the same, pass --allow-warnings (allow_warnings=true)";
     let all = report.summary.iter().map(|kind| &kind.first);
     let added = all.filter(|it| it.drops_protection && !served.contains(&it.subject));
-    let errors = added.take(MAX_LISTED).map(|finding| Finding {
+    let errors = added.take(MAX_LISTED_FINDINGS).map(|finding| Finding {
         severity: FindingSeverity::Error,
         message: format!("{} ({ADVICE})", finding.message),
         ..finding.clone()
     });
-    let refusal = ConfigReport {
+    let error_report = ConfigReport {
         findings: errors.collect(),
         summary: Vec::new(),
     };
-    if refusal.has_errors() {
-        return Err(findings::refused(&refusal));
+    if error_report.has_errors() {
+        return Err(findings::invalid_configuration_error(&error_report));
     }
     Ok(())
 }

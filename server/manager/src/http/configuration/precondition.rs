@@ -3,20 +3,20 @@
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use krakend_domain::Digest;
 
-use crate::http::{conditional, problem::Failure};
+use crate::http::{conditional, problem::ApiError};
 
 /// `If-None-Match: *` for the first version, `If-Match: "<digest>"` for every other.
-pub fn precondition(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
+pub fn parse_precondition(headers: &HeaderMap) -> Result<Option<Digest>, ApiError> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
         (None, Some("*")) => Ok(None),
-        (Some(_), None) => if_match(headers),
-        (None, None) => Err(Failure::new(
+        (Some(_), None) => parse_if_match(headers),
+        (None, None) => Err(ApiError::new(
             StatusCode::PRECONDITION_REQUIRED,
             "precondition-required",
             "name the version that you started from: `If-Match` with the ETag of `GET /v1/fleets/{fleet}/versions`, or `If-None-Match: *` for a fleet's first version",
         )),
-        _ => Err(Failure::bad_request(
+        _ => Err(ApiError::bad_request(
             "bad-precondition",
             "send either `If-Match: \"<digest>\"` or `If-None-Match: *`, not both",
         )),
@@ -24,13 +24,14 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
 }
 
 /// The version that `If-Match` names, if there is one.
-pub fn if_match(headers: &HeaderMap) -> Result<Option<Digest>, Failure> {
+pub fn parse_if_match(headers: &HeaderMap) -> Result<Option<Digest>, ApiError> {
     let given = headers.get(header::IF_MATCH).map(HeaderValue::to_str);
     let Some(etag) = given else { return Ok(None) };
-    let wrong = |error: String| Failure::bad_request("bad-if-match", error);
-    let etag = etag.map_err(|error| wrong(format!("If-Match: {error}")))?;
-    let digest = conditional::digest_in(etag).parse().map(Some);
-    digest.map_err(|error: krakend_domain::DigestError| wrong(format!("If-Match {etag}: {error}")))
+    let invalid = |error: String| ApiError::bad_request("bad-if-match", error);
+    let etag = etag.map_err(|error| invalid(format!("If-Match: {error}")))?;
+    let digest = conditional::digest_from_etag(etag).parse().map(Some);
+    digest
+        .map_err(|error: krakend_domain::DigestError| invalid(format!("If-Match {etag}: {error}")))
 }
 
 #[cfg(test)]
@@ -39,8 +40,8 @@ mod tests {
 
     #[test]
     fn a_publication_without_a_precondition_is_refused_with_428() {
-        let failure = precondition(&HeaderMap::new()).expect_err("refused");
-        assert_eq!(failure.0.status, 428);
-        assert!(failure.0.detail.contains("If-None-Match"));
+        let error = parse_precondition(&HeaderMap::new()).expect_err("refused");
+        assert_eq!(error.0.status, 428);
+        assert!(error.0.detail.contains("If-None-Match"));
     }
 }

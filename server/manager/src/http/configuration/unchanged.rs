@@ -8,42 +8,51 @@ use krakend_api as api;
 use krakend_domain::{ClusterState, Command, Digest, FleetName, NodeState, VersionRecord};
 use krakend_raft::StateView;
 
-use super::{Submission, created, published};
+use super::{ValidatedPublication, created_response, published_response};
 use crate::http::{
-    Api, access::Caller, deadline::deadline, problem::Failure, read::linearizable, write,
+    ApiContext, access::ApiCaller, deadline::request_deadline, problem::ApiError,
+    read::linearizable, write,
 };
 
 /// The newest version, if the fleet is to serve this content already. Status and shape are those of a publication: pipelines publish
 /// each commit, and programs that know nothing of this take it for success, which it is.
-pub async fn answer(
-    api: &Api,
-    (caller, headers, request): (&Caller, &HeaderMap, &[&[u8]]),
-    submission: &Submission,
-) -> Result<Option<Response>, Failure> {
-    let view = linearizable(api, deadline(headers)?).await?;
-    let Some(newest) = served(&view.state, submission) else {
+pub async fn respond_if_unchanged(
+    api: &ApiContext,
+    (caller, headers, fingerprint): (&ApiCaller, &HeaderMap, &[&[u8]]),
+    submission: &ValidatedPublication,
+) -> Result<Option<Response>, ApiError> {
+    let view = linearizable(api, request_deadline(headers)?).await?;
+    let Some(newest) = reusable_version(&view.state, submission) else {
         return Ok(None);
     };
     let publication = &submission.publication;
-    caller.may(&view.state, &Command::Publish(publication.clone()))?;
+    caller.authorize_command(&view.state, &Command::Publish(publication.clone()))?;
     let (fleet, warnings) = (&publication.fleet, submission.warnings.clone());
     // It may be the newest because the first attempt of this request published it.
-    if let Some(first) = write::first(api, caller, headers, request).await {
-        return published(fleet, &first?, warnings).map(Some);
+    if let Some(replayed) = write::previous_result(api, caller, headers, fingerprint).await {
+        return published_response(fleet, &replayed?, warnings).map(Some);
     }
     let version = (newest.number, newest.digest);
-    Ok(Some(told(fleet, version, &view, warnings)))
+    Ok(Some(unchanged_response(fleet, version, &view, warnings)))
 }
 
 /// A gateway that refused it tries again only when it is published again. The same content may also be meant to overtake its own
 /// rollout, or to be judged with other options.
-fn served<'a>(state: &'a ClusterState, submission: &Submission) -> Option<&'a VersionRecord> {
+fn reusable_version<'a>(
+    state: &'a ClusterState,
+    submission: &ValidatedPublication,
+) -> Option<&'a VersionRecord> {
     let publication = &submission.publication;
     let newest = state.newest_version(&publication.fleet)?;
     if state.serving_version(&newest.fleet) != newest.number {
         let rollout = state.rollout_of(&newest.fleet, newest.number)?;
-        let has_other_options = submission.options.changes(state.judge_options(rollout));
-        if !rollout.is_in_progress() || submission.how.urgent.is_some() || has_other_options {
+        let has_other_options = submission
+            .judge_options
+            .changes(state.judge_options(rollout));
+        if !rollout.is_in_progress()
+            || submission.rollout_options.urgent.is_some()
+            || has_other_options
+        {
             return None;
         }
     }
@@ -53,7 +62,7 @@ fn served<'a>(state: &'a ClusterState, submission: &Submission) -> Option<&'a Ve
     (newest.digest == publication.digest && !is_refused).then_some(newest)
 }
 
-pub fn told(
+pub fn unchanged_response(
     fleet: &FleetName,
     (number, digest): (u64, Digest),
     view: &StateView,
@@ -69,7 +78,7 @@ pub fn told(
         unchanged: true,
         rollout: view.state.rollout_of(fleet, number).map(|it| it.id),
     };
-    let mut response = created(fleet, &digest, body);
+    let mut response = created_response(fleet, &digest, body);
     let name = HeaderName::from_static("x-cluster-index");
     response
         .headers_mut()

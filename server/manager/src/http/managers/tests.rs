@@ -17,19 +17,23 @@ fn member(id: u128, matched: u64, reachable: Option<bool>) -> MemberStatus {
 }
 
 #[test]
-fn the_lead_goes_to_the_furthest_that_answers_and_to_nobody_by_a_guess() {
+fn the_successor_is_the_most_up_to_date_reachable_voter_and_is_never_guessed() {
     let leader = Some(Uuid::from_u128(1));
-    let seen = |dead: Option<bool>| {
-        let leads = member(1, 9, Some(true));
-        successor(
-            vec![leads, member(2, 7, Some(true)), member(3, 9, dead)],
+    let choose = |third_reachable: Option<bool>| {
+        let leader_status = member(1, 9, Some(true));
+        choose_successor(
+            vec![
+                leader_status,
+                member(2, 7, Some(true)),
+                member(3, 9, third_reachable),
+            ],
             leader,
         )
     };
-    assert_eq!(seen(Some(true)).expect("one").id, Uuid::from_u128(3));
-    assert_eq!(seen(Some(false)).expect("one").id, Uuid::from_u128(2));
+    assert_eq!(choose(Some(true)).expect("one").id, Uuid::from_u128(3));
+    assert_eq!(choose(Some(false)).expect("one").id, Uuid::from_u128(2));
     // What a follower knows when the leader does not answer it.
     let unknown = (1..4).map(|id| member(id, 9, None)).collect();
-    let refused = successor(unknown, leader).expect_err("a guess");
-    assert!(refused.0.kind.ends_with("no-leader"), "{}", refused.0.kind);
+    let error = choose_successor(unknown, leader).expect_err("a guess");
+    assert!(error.0.kind.ends_with("no-leader"), "{}", error.0.kind);
 }

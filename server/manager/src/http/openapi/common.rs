@@ -10,7 +10,7 @@ use utoipa::{
 };
 
 /// Before the name of a parameter that is described in `common.json`.
-pub const REFERENCE: &str = "#/components/parameters/";
+pub const PARAMETER_REF_PREFIX: &str = "#/components/parameters/";
 
 macro_rules! common {
     ($($(#[$about:meta])* $name:ident: $($parameter:literal)*;)*) => {$(
@@ -19,7 +19,7 @@ macro_rules! common {
 
         impl IntoParams for $name {
             fn into_params(_: impl Fn() -> Option<ParameterIn>) -> Vec<Parameter> {
-                vec![$(Parameter::new(format!("{REFERENCE}{}", $parameter))),*]
+                vec![$(Parameter::new(format!("{PARAMETER_REF_PREFIX}{}", $parameter))),*]
             }
         }
     )*};
@@ -50,9 +50,9 @@ common! {
 }
 
 /// A KrakenD configuration, as a body.
-pub struct Configuration;
+pub struct ConfigurationSchema;
 
-impl PartialSchema for Configuration {
+impl PartialSchema for ConfigurationSchema {
     fn schema() -> RefOr<Schema> {
         let version = ObjectBuilder::new()
             .schema_type(SchemaType::AnyValue)
@@ -65,12 +65,13 @@ impl PartialSchema for Configuration {
     }
 }
 
-impl ToSchema for Configuration {}
+impl ToSchema for ConfigurationSchema {}
 
 /// One of these words. For `schema_with`, by which the comment of a field is lost.
-pub fn one_of<const N: usize>(words: [&str; N], about: &str) -> Object {
-    let word = ObjectBuilder::new().schema_type(Type::String);
-    word.enum_values(Some(words))
-        .description(Some(about))
+pub fn one_of<const N: usize>(values: [&str; N], description: &str) -> Object {
+    let schema = ObjectBuilder::new().schema_type(Type::String);
+    schema
+        .enum_values(Some(values))
+        .description(Some(description))
         .build()
 }

@@ -100,44 +100,44 @@ use super::{
         tokens::revoke,
     )
 )]
-struct Handlers;
+struct OpenApiHandlers;
 
 pub fn document() -> Value {
     let mut document: Value = serde_json::from_str(include_str!("common.json")).expect("JSON");
     let examples: Value = serde_json::from_str(include_str!("examples.json")).expect("JSON");
-    let mut told = serde_json::to_value(Handlers::openapi()).expect("JSON");
-    let mut schemas = told["components"]["schemas"].take();
-    schemas::complete(&mut schemas, &told["paths"]);
-    for (path, methods) in told["paths"].as_object_mut().expect("paths") {
+    let mut generated = serde_json::to_value(OpenApiHandlers::openapi()).expect("JSON");
+    let mut schemas = generated["components"]["schemas"].take();
+    schemas::complete(&mut schemas, &generated["paths"]);
+    for (path, methods) in generated["paths"].as_object_mut().expect("paths") {
         for (method, operation) in methods.as_object_mut().expect("operations") {
             rules::apply(path, method, operation, &document, &schemas);
             let id = operation["operationId"].as_str().expect("an id").to_owned();
-            show(operation, &examples[id]);
+            add_examples(operation, &examples[id]);
         }
     }
-    let refusals = document["components"]["responses"].as_object_mut();
-    for (name, refusal) in refusals.expect("answers") {
+    let responses = document["components"]["responses"].as_object_mut();
+    for (name, response) in responses.expect("answers") {
         if name != "NotModified" {
             let problem = json!({ "schema": { "$ref": "#/components/schemas/Problem" } });
-            refusal["content"] = json!({ "application/problem+json": problem });
+            response["content"] = json!({ "application/problem+json": problem });
         }
     }
-    document["paths"] = told["paths"].take();
+    document["paths"] = generated["paths"].take();
     document["components"]["schemas"] = schemas;
-    schemas::tidy(&mut document);
+    schemas::normalize(&mut document);
     document
 }
 
 /// Puts the examples where they belong: `body` is the request's, the others are the answer's by media type.
-fn show(operation: &mut Value, examples: &Value) {
-    for (of, example) in examples.as_object().into_iter().flatten() {
-        let content = match of.as_str() {
+fn add_examples(operation: &mut Value, examples: &Value) {
+    for (key, example) in examples.as_object().into_iter().flatten() {
+        let content = match key.as_str() {
             "body" => operation.pointer_mut("/requestBody/content/application~1json"),
-            of => {
-                let answers = operation["responses"].as_object_mut().expect("answers");
-                let mut done = answers.iter_mut().filter(|it| it.0.starts_with('2'));
-                let (_, answer) = done.next().expect("an answer");
-                answer["content"].get_mut(of)
+            key => {
+                let responses = operation["responses"].as_object_mut().expect("answers");
+                let mut successes = responses.iter_mut().filter(|it| it.0.starts_with('2'));
+                let (_, response) = successes.next().expect("an answer");
+                response["content"].get_mut(key)
             }
         };
         let content = content.unwrap_or_else(|| panic!("nobody has the example {example}"));

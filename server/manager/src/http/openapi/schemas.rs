@@ -5,37 +5,38 @@ use serde_json::{Map, Value, json};
 use super::super::problem_types;
 
 /// Texts with these names, or ends of names, are points in time. Others say so at the field.
-const TIMES: [&str; 7] = ["at", "since", "until", "time", "start", "now", "not_before"];
+const TIMESTAMP_SUFFIXES: [&str; 7] =
+    ["at", "since", "until", "time", "start", "now", "not_before"];
 
 pub fn complete(schemas: &mut Value, paths: &Value) {
-    let bodies = bodies(paths);
+    let bodies = request_schemas(paths);
     let schemas = schemas.as_object_mut().expect("schemas");
     let all = schemas.clone();
     for (name, schema) in schemas.iter_mut() {
         flatten(schema, &all);
         if !bodies.contains(name) {
-            require_what_may_be_null(schema);
+            require_nullable_fields(schema);
         }
     }
     schemas["Problem"]["properties"]["type"] =
         json!({ "$ref": "#/components/schemas/ProblemType" });
     schemas["Problem"]["examples"] = json!([{
-        "type": problem_type("no-such-fleet"), "title": "Not Found", "status": 404,
+        "type": problem_type_urn("no-such-fleet"), "title": "Not Found", "status": 404,
         "detail": "there is no fleet shop; the fleet `default` always exists", "indeterminate": false
     }]);
-    schemas.insert("ProblemType".to_owned(), problem_types());
+    schemas.insert("ProblemType".to_owned(), problem_type_schema());
     schemas.sort_keys();
 }
 
 /// Names of the schemas that requests have.
-fn bodies(paths: &Value) -> Vec<String> {
+fn request_schemas(paths: &Value) -> Vec<String> {
     let operations = paths.as_object().expect("paths").values();
     let operations = operations.flat_map(|path| path.as_object().expect("operations").values());
-    let bodies = operations.filter_map(|it| {
+    let request_schemas = operations.filter_map(|it| {
         let schema = &it["requestBody"]["content"]["application/json"]["schema"]["$ref"];
         schema.as_str()?.rsplit('/').next().map(str::to_owned)
     });
-    bodies.collect()
+    request_schemas.collect()
 }
 
 /// A type within another one whose fields are among those of the other, as they travel.
@@ -43,35 +44,37 @@ fn flatten(schema: &mut Value, all: &Map<String, Value>) {
     let Some(parts) = schema["allOf"].as_array().cloned() else {
         return;
     };
-    let mut whole = json!({ "type": "object", "description": schema["description"], "required": [], "properties": {} });
+    let mut merged = json!({ "type": "object", "description": schema["description"], "required": [], "properties": {} });
     for part in parts {
-        let name = part["$ref"].as_str().and_then(|to| to.rsplit('/').next());
+        let name = part["$ref"]
+            .as_str()
+            .and_then(|reference| reference.rsplit('/').next());
         let part = name.map_or(&part, |name| &all[name]);
         let required = part["required"].as_array().cloned().unwrap_or_default();
-        whole["required"]
+        merged["required"]
             .as_array_mut()
             .expect("a list")
             .extend(required);
         let properties = part["properties"].as_object().expect("fields").clone();
-        whole["properties"]
+        merged["properties"]
             .as_object_mut()
             .expect("fields")
             .extend(properties);
     }
-    *schema = whole;
+    *schema = merged;
 }
 
 /// An answer has each of its fields, and null where there is nothing to say. A field that can be left out is told to be no null.
-fn require_what_may_be_null(schema: &mut Value) {
+fn require_nullable_fields(schema: &mut Value) {
     let Some(properties) = schema.get("properties").and_then(Value::as_object) else {
         return;
     };
     let is_null = |it: &Value| *it == "null" || it["type"] == "null";
     let may_be_null = |it: &&Value| {
-        let mut forms = ["type", "oneOf"]
+        let mut variants = ["type", "oneOf"]
             .into_iter()
             .filter_map(|key| it[key].as_array());
-        forms.any(|forms| forms.iter().any(is_null))
+        variants.any(|variants| variants.iter().any(is_null))
     };
     let required = schema["required"].as_array().into_iter().flatten();
     let mut required: Vec<_> = required.filter_map(Value::as_str).collect();
@@ -86,28 +89,28 @@ fn require_what_may_be_null(schema: &mut Value) {
     }
 }
 
-fn problem_type(kind: &str) -> String {
+fn problem_type_urn(kind: &str) -> String {
     format!("urn:krakend-cluster-manager:problem:{kind}")
 }
 
-fn problem_types() -> Value {
+fn problem_type_schema() -> Value {
     let types = problem_types::by_name();
-    let told = types.iter().map(|(kind, statuses)| {
+    let descriptions = types.iter().map(|(kind, statuses)| {
         let statuses: Vec<_> = statuses.iter().map(u16::to_string).collect();
         format!("`{kind}` ({})", statuses.join(", "))
     });
-    let told: Vec<_> = told.collect();
-    let examples: Vec<_> = types.keys().map(|kind| problem_type(kind)).collect();
+    let descriptions: Vec<_> = descriptions.collect();
+    let examples: Vec<_> = types.keys().map(|kind| problem_type_urn(kind)).collect();
     json!({
         "type": "string",
-        "description": format!("Stable. {}. Further ones may come.", told.join("; ")),
+        "description": format!("Stable. {}. Further ones may come.", descriptions.join("; ")),
         "pattern": "^(about:blank|urn:krakend-cluster-manager:problem:[a-z0-9-]+)$",
         "examples": examples
     })
 }
 
 /// Lines of comments as text, numbers as JSON has them, and times.
-pub fn tidy(value: &mut Value) {
+pub fn normalize(value: &mut Value) {
     match value {
         Value::Object(map) => {
             if let Some(Value::String(text)) = map.get_mut("description") {
@@ -123,21 +126,23 @@ pub fn tidy(value: &mut Value) {
             }
             if let Some(Value::Object(properties)) = map.get_mut("properties") {
                 for (name, schema) in properties {
-                    tell_time(name, schema);
+                    mark_timestamp(name, schema);
                 }
             }
-            map.values_mut().for_each(tidy);
+            map.values_mut().for_each(normalize);
         }
-        Value::Array(items) => items.iter_mut().for_each(tidy),
+        Value::Array(items) => items.iter_mut().for_each(normalize),
         _ => {}
     }
 }
 
 /// See [`TIMES`].
-fn tell_time(name: &str, schema: &mut Value) {
-    let is_text = schema["type"] == "string" || schema["type"][0] == "string";
-    let mut ends = TIMES.iter().filter_map(|end| name.strip_suffix(end));
-    if is_text && ends.any(|before| before.is_empty() || before.ends_with('_')) {
+fn mark_timestamp(name: &str, schema: &mut Value) {
+    let is_string = schema["type"] == "string" || schema["type"][0] == "string";
+    let mut prefixes = TIMESTAMP_SUFFIXES
+        .iter()
+        .filter_map(|suffix| name.strip_suffix(suffix));
+    if is_string && prefixes.any(|prefix| prefix.is_empty() || prefix.ends_with('_')) {
         schema["format"] = json!("date-time");
     }
 }

@@ -2,7 +2,7 @@ use axum::http::{StatusCode, header};
 use serde_json::Value;
 
 use super::{
-    super::{routes, tests::Manager, with_documents},
+    super::{document_routes, routes, tests::TestManager},
     DOCUMENT, generate,
 };
 
@@ -22,12 +22,12 @@ fn operations(document: &Value) -> Vec<(&str, &str, &Value)> {
 
 #[test]
 fn the_description_is_what_the_code_says() {
-    let made = serde_json::to_string_pretty(&generate::document()).expect("JSON") + "\n";
+    let generated = serde_json::to_string_pretty(&generate::document()).expect("JSON") + "\n";
     // `cargo xtask openapi` says where it is wanted.
     if let Some(file) = std::env::var_os("OPENAPI_FILE") {
-        return std::fs::write(&file, made).expect("written");
+        return std::fs::write(&file, generated).expect("written");
     }
-    let same = made == DOCUMENT;
+    let same = generated == DOCUMENT;
     assert!(
         same,
         "openapi.json is not what the code says: run `cargo xtask openapi`"
@@ -36,18 +36,18 @@ fn the_description_is_what_the_code_says() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_route_is_described_with_each_of_its_methods() {
-    let manager = Manager::start().await;
+    let manager = TestManager::start().await;
     let document = document();
     let described = operations(&document).into_iter();
     let mut described: Vec<_> = described.map(|it| (it.0, it.1)).collect();
-    let all = routes().into_iter().chain(with_documents());
+    let all = routes().into_iter().chain(document_routes());
     for (path, _) in all {
         // No route takes it, and each says what it takes instead.
-        let answer = manager
-            .ask(&format!("PATCH {}", path.replace(['{', '}'], "")), None)
+        let response = manager
+            .send(&format!("PATCH {}", path.replace(['{', '}'], "")), None)
             .await;
-        assert_eq!(answer.status(), StatusCode::METHOD_NOT_ALLOWED, "{path}");
-        let allowed = answer.headers()[header::ALLOW].to_str().expect("methods");
+        assert_eq!(response.status(), StatusCode::METHOD_NOT_ALLOWED, "{path}");
+        let allowed = response.headers()[header::ALLOW].to_str().expect("methods");
         for method in allowed.to_lowercase().split(',').filter(|it| *it != "head") {
             let before = described.len();
             described.retain(|it| *it != (path, method));
@@ -63,7 +63,7 @@ async fn every_route_is_described_with_each_of_its_methods() {
 }
 
 /// These change nothing in the group: a browser's login, questions with a body, and what is so already in a new group.
-const NO_WRITES: [&str; 12] = [
+const UNAUDITED_OPERATIONS: [&str; 12] = [
     "delete_license",
     "delete_session",
     "diff_document",
@@ -80,13 +80,13 @@ const NO_WRITES: [&str; 12] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_operation_that_changes_something_is_audited() {
-    let manager = Manager::start().await;
+    let manager = TestManager::start().await;
     let document = document();
-    let told = || manager.api.group.stale().state.audit_from(0).count();
-    let (mut done, mut untold) = (Vec::new(), Vec::new());
+    let audit_count = || manager.api.group.stale().state.audit_from(0).count();
+    let (mut audited, mut unaudited) = (Vec::new(), Vec::new());
     for (path, method, operation) in operations(&document) {
         let id = operation["operationId"].as_str().expect("an id");
-        if method == "get" || NO_WRITES.contains(&id) {
+        if method == "get" || UNAUDITED_OPERATIONS.contains(&id) {
             continue;
         }
         let fleet = if method == "put" { "shop" } else { "default" };
@@ -98,32 +98,35 @@ async fn every_operation_that_changes_something_is_audited() {
             true => String::new(),
             false => example.to_string(),
         };
-        let before = told();
-        let answer = manager.tell(&method.to_uppercase(), &path, body).await;
-        if answer.status().is_success() {
-            match told() > before {
-                true => done.push(id),
-                false => untold.push(id),
+        let before = audit_count();
+        let response = manager.send_json(&method.to_uppercase(), &path, body).await;
+        if response.status().is_success() {
+            match audit_count() > before {
+                true => audited.push(id),
+                false => unaudited.push(id),
             }
         }
     }
-    assert!(untold.is_empty(), "not in the audit trail: {untold:?}");
-    assert!(done.len() > 6, "only these were done: {done:?}");
+    assert!(
+        unaudited.is_empty(),
+        "not in the audit trail: {unaudited:?}"
+    );
+    assert!(audited.len() > 6, "only these were done: {audited:?}");
     manager.stop().await;
 }
 
 /// What is told of a parameter of an operation, there or where all find it.
-fn parameter<'d>(document: &'d Value, operation: &'d Value, name: &str) -> Option<&'d Value> {
+fn find_parameter<'d>(document: &'d Value, operation: &'d Value, name: &str) -> Option<&'d Value> {
     let all = operation["parameters"].as_array()?.iter();
     let mut all = all.map(|it| match it["$ref"].as_str() {
-        Some(to) => document.pointer(&to[1..]).expect("a parameter"),
+        Some(reference) => document.pointer(&reference[1..]).expect("a parameter"),
         None => it,
     });
     all.find(|it| it["name"] == name)
 }
 
 #[test]
-fn every_list_comes_in_pages_that_are_asked_for_alike() {
+fn every_list_is_paginated_with_the_same_parameters() {
     let document = document();
     let mut found = 0;
     for (path, method, operation) in operations(&document) {
@@ -134,12 +137,18 @@ fn every_list_comes_in_pages_that_are_asked_for_alike() {
         let Some(list) = list.filter(|_| method == "get") else {
             continue;
         };
-        let limit = parameter(&document, operation, "limit").expect(path);
-        let told = limit["description"].as_str().unwrap_or_default();
-        assert!(told.ends_with("more than 1000 counts as 1000."), "{path}");
-        let cursor = parameter(&document, operation, "cursor").expect(path);
-        let told = cursor["description"].as_str().unwrap_or_default();
-        assert!(told.contains("`next_cursor` of the page before"), "{path}");
+        let limit = find_parameter(&document, operation, "limit").expect(path);
+        let description = limit["description"].as_str().unwrap_or_default();
+        assert!(
+            description.ends_with("more than 1000 counts as 1000."),
+            "{path}"
+        );
+        let cursor = find_parameter(&document, operation, "cursor").expect(path);
+        let description = cursor["description"].as_str().unwrap_or_default();
+        assert!(
+            description.contains("`next_cursor` of the page before"),
+            "{path}"
+        );
         let list = document.pointer(&list[1..]).expect("a schema");
         let next = &list["properties"]["next_cursor"]["type"];
         assert_eq!(*next, serde_json::json!(["string", "null"]), "{path}");
@@ -153,9 +162,11 @@ fn every_body_in_json_has_an_example() {
     let document = document();
     let mut found = 0;
     for (path, method, operation) in operations(&document) {
-        let answers = operation["responses"].as_object().expect("answers");
-        let done = answers.iter().filter(|(status, _)| status.starts_with('2'));
-        let bodies = done.map(|(_, answer)| answer);
+        let responses = operation["responses"].as_object().expect("answers");
+        let successes = responses
+            .iter()
+            .filter(|(status, _)| status.starts_with('2'));
+        let bodies = successes.map(|(_, response)| response);
         for body in bodies.chain([&operation["requestBody"]]) {
             let json = &body["content"]["application/json"];
             // The description itself is its own example.
@@ -177,9 +188,12 @@ fn every_reference_leads_somewhere() {
     fn walk(value: &Value, document: &Value) {
         match value {
             Value::Object(map) => {
-                if let Some(to) = map.get("$ref").and_then(Value::as_str) {
-                    let to = to.strip_prefix('#').expect("within the document");
-                    assert!(document.pointer(to).is_some(), "{to} is nowhere");
+                if let Some(reference) = map.get("$ref").and_then(Value::as_str) {
+                    let reference = reference.strip_prefix('#').expect("within the document");
+                    assert!(
+                        document.pointer(reference).is_some(),
+                        "{reference} is nowhere"
+                    );
                 }
                 map.values().for_each(|value| walk(value, document));
             }

@@ -9,7 +9,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::shown;
+use super::rollout_view;
 use crate::clock::rfc3339;
 
 /// At most one for each fleet.
@@ -17,54 +17,56 @@ pub fn alarms(state: &ClusterState, now: Millis) -> Vec<api::Alarm> {
     let latest = state
         .fleets()
         .filter_map(|it| state.latest_rollout(&it.name));
-    latest.filter_map(|it| alarm(state, it, now)).collect()
+    latest
+        .filter_map(|it| rollout_alarm(state, it, now))
+        .collect()
 }
 
-fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Alarm> {
+fn rollout_alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Alarm> {
     let reason = rollout.reason.as_ref()?;
-    let (switched, nodes) = shown::switched(state, rollout);
-    let on = format!("{switched} of {}", plural(nodes, "node"));
+    let (switched, nodes) = rollout_view::switched_counts(state, rollout);
+    let progress = format!("{switched} of {}", plural(nodes, "node"));
     let (abort, resume) = (rollout.command("abort"), rollout.command("resume"));
-    let hurt = match reason.affects_clients() && switched > 0 {
+    let client_impact = match reason.affects_clients() && switched > 0 {
         true => "Clients are affected",
         false => "Clients are not known to be affected",
     };
-    let way_out = match rollout.change {
+    let abort_hint = match rollout.change {
         RolloutChange::Restart => format!("`{abort}` ends it"),
         _ => format!("`{abort}` goes back"),
     };
     let unconfirmed = state.unconfirmed_rollbacks(rollout);
-    let (kind, what, next) = match (rollout.phase, reason) {
+    let (kind, status, advice) = match (rollout.phase, reason) {
         (RolloutPhase::RolledBack, _) if !unconfirmed.is_empty() => (
             "rollout-halted",
-            format!("failed, and {} did not confirm the way back", shown::names(&unconfirmed)),
+            format!("failed, and {} did not confirm the way back", rollout_view::format_node_names(&unconfirmed)),
             "Clients may still be affected: `krakend-cluster-manager nodes show` says why; drain or restart the node".into(),
         ),
         (_, RolloutReason::Paused { .. } | RolloutReason::Aborted { .. }) => return None,
         (_, RolloutReason::Backend { .. }) => (
             "rollout-paused",
-            format!("is paused on {on}"),
+            format!("is paused on {progress}"),
             format!("It goes on when the backend recovers, or with `{resume}`"),
         ),
         (_, RolloutReason::CheckUnreachable { .. }) => (
             "rollout-paused",
-            format!("is paused on {on}"),
+            format!("is paused on {progress}"),
             format!("It goes on when the check responds, or with `{resume}`"),
         ),
         (RolloutPhase::Halted, _) => (
             "rollout-halted",
-            format!("halted on {on}"),
-            format!("{hurt}; {way_out}"),
+            format!("halted on {progress}"),
+            format!("{client_impact}; {abort_hint}"),
         ),
         (RolloutPhase::Complete, _) => (
             "rollout-regressed",
-            format!("is on {on} and serves worse than the fleet did before"),
-            format!("{hurt}; unless a backend is to blame, {way_out}"),
+            format!("is on {progress} and serves worse than the fleet did before"),
+            format!("{client_impact}; unless a backend is to blame, {abort_hint}"),
         ),
         (RolloutPhase::RollingBack, _) => (
             "rollout-rolled-back",
-            format!("failed and is going back, still on {on}"),
-            hurt.into(),
+            format!("failed and is going back, still on {progress}"),
+            client_impact.into(),
         ),
         (RolloutPhase::RolledBack, _) if now < rollout.since_ms + WATCH_MS => (
             "rollout-rolled-back",
@@ -78,14 +80,16 @@ fn alarm(state: &ClusterState, rollout: &Rollout, now: Millis) -> Option<api::Al
     };
     let (subject, author, fleet) = (rollout.subject(), &rollout.author, &rollout.fleet);
     let reason = reason.to_string();
-    let stop = if reason.ends_with(['?', '.']) {
+    let punctuation = if reason.ends_with(['?', '.']) {
         ""
     } else {
         "."
     };
     Some(api::Alarm {
         kind: kind.into(),
-        message: format!("fleet {fleet}: {subject} by {author} {what}: {reason}{stop} {next}"),
+        message: format!(
+            "fleet {fleet}: {subject} by {author} {status}: {reason}{punctuation} {advice}"
+        ),
         since: rfc3339(rollout.since_ms),
         fleet: Some(fleet.to_string()),
     })
@@ -103,10 +107,10 @@ pub fn register_metrics(state: &ClusterState, registry: &mut Registry) {
         let Some(rollout) = state.latest_rollout(fleet) else {
             continue;
         };
-        let counts = shown::switched(state, rollout);
+        let counts = rollout_view::switched_counts(state, rollout);
         switched.get_or_create(&labels).set(counts.0.into());
         nodes.get_or_create(&labels).set(counts.1.into());
-        let phase = serde_json::to_value(shown::phase(rollout)).unwrap_or_default();
+        let phase = serde_json::to_value(rollout_view::phase(rollout)).unwrap_or_default();
         labels.push(("phase", phase.as_str().unwrap_or_default().into()));
         phases.get_or_create(&labels).set(1);
     }

@@ -11,14 +11,14 @@ use axum::{
 use krakend_api as api;
 use krakend_domain::{CheckKind, Command, ExternalCheck, is_label_key};
 
-use super::how::bad_policy;
+use super::options::bad_policy;
 use crate::external_check;
 use crate::http::{
-    Api, access::Admin, configuration::fleet_name, openapi::common, problem::Failure,
-    tokens::parse_object, write,
+    ApiContext, access::RequireAdmin, configuration::parse_fleet_name, openapi::common,
+    problem::ApiError, tokens::parse_json_object, write,
 };
 
-pub fn shown_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
+pub fn to_api_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
     let origin = || {
         let uri: Uri = check.url.parse().ok()?;
         Some(format!("{}://{}", uri.scheme_str()?, uri.authority()?))
@@ -53,26 +53,26 @@ pub fn shown_check(name: &str, check: &ExternalCheck) -> api::ExternalCheck {
     security(("bearer" = ["admin"])),
 )]
 pub async fn set(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path((fleet, name)): Path<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     if !is_label_key(&name) {
         let text = "a check's name has 1 to 63 letters, digits, dots, hyphens or underscores";
         return Err(bad_policy(text));
     }
-    let form = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
-    let check = external_check::validate(parse_object(&body, form)?);
+    let expected_shape = "{\"prometheus\", \"query\", \"min\"?, \"max\"?} or {\"webhook\"}";
+    let check = external_check::validate(parse_json_object(&body, expected_shape)?);
     let command = Command::SetExternalCheck {
-        fleet: fleet_name(&fleet)?,
+        fleet: parse_fleet_name(&fleet)?,
         name: name.clone(),
         check: Some(Box::new(check.map_err(|it| bad_policy(it.to_string()))?)),
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 4] = [b"PUT check", fleet.as_bytes(), name.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 4] = [b"PUT check", fleet.as_bytes(), name.as_bytes(), &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
@@ -86,18 +86,18 @@ pub async fn set(
     security(("bearer" = ["admin"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Admin(caller): Admin,
+    State(api): State<Arc<ApiContext>>,
+    RequireAdmin(caller): RequireAdmin,
     Path((fleet, name)): Path<(String, String)>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::SetExternalCheck {
-        fleet: fleet_name(&fleet)?,
+        fleet: parse_fleet_name(&fleet)?,
         name: name.clone(),
         check: None,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 3] = [b"DELETE check", fleet.as_bytes(), name.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 3] = [b"DELETE check", fleet.as_bytes(), name.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }

@@ -13,10 +13,10 @@ use krakend_domain::{Command, ExpectedFinding, JudgeOptions, JudgeSettings, Poli
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::how::bad_policy;
+use super::options::bad_policy;
 use crate::http::{
-    Api, access::Operator, configuration::fleet_name, openapi::common, problem::Failure,
-    tokens::parse_object, write,
+    ApiContext, access::RequireOperator, configuration::parse_fleet_name, openapi::common,
+    problem::ApiError, tokens::parse_json_object, write,
 };
 
 const PPM_PER_POINT: f64 = 10_000.0;
@@ -24,7 +24,7 @@ const PPM_PER_POINT: f64 = 10_000.0;
 /// Instructions to the judge for one rollout. They need feature level 12.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct JudgeQuery {
+pub struct JudgeOptionsQuery {
     /// Intended findings, separated by commas, each `FINDING[:ENDPOINT]` as in a diff's `declarable`
     expect: Option<String>,
     /// As in `JudgeSettings`, separated by commas, in addition to the fleet's
@@ -48,18 +48,18 @@ pub struct JudgeQuery {
     warm_up_s: Option<u64>,
 }
 
-impl JudgeQuery {
-    pub fn read(self) -> Result<JudgeOptions, Failure> {
+impl JudgeOptionsQuery {
+    pub fn into_options(self) -> Result<JudgeOptions, ApiError> {
         let options = JudgeOptions {
-            expected: expectations(self.expect.as_deref())?,
-            settings: settings(&api::JudgeSettings {
+            expected: parse_expectations(self.expect.as_deref())?,
+            settings: parse_settings(&api::JudgeSettings {
                 error_margin: self.error_margin,
                 client_error_margin: self.client_error_margin,
                 latency_factor: self.latency_factor,
                 latency_margin_ms: self.latency_margin_ms,
                 min_requests: self.min_requests,
                 warm_up_s: self.warm_up_s,
-                exclude: split(self.exclude.as_deref()),
+                exclude: split_list(self.exclude.as_deref()),
             })?,
         };
         options
@@ -70,11 +70,11 @@ impl JudgeQuery {
 }
 
 /// The value of the parameter `expect`.
-pub fn expectations(list: Option<&str>) -> Result<Vec<ExpectedFinding>, Failure> {
-    parse_each("expect", &split(list))
+pub fn parse_expectations(list: Option<&str>) -> Result<Vec<ExpectedFinding>, ApiError> {
+    parse_each("expect", &split_list(list))
 }
 
-fn split(list: Option<&str>) -> Vec<String> {
+fn split_list(list: Option<&str>) -> Vec<String> {
     let items = list.into_iter().flat_map(|it| it.split(','));
     items
         .filter(|it| !it.trim().is_empty())
@@ -85,12 +85,12 @@ fn split(list: Option<&str>) -> Vec<String> {
 fn parse_each<T: FromStr<Err = PolicyError>>(
     name: &str,
     texts: &[String],
-) -> Result<Vec<T>, Failure> {
+) -> Result<Vec<T>, ApiError> {
     let parsed: Result<Vec<T>, _> = texts.iter().map(|it| it.parse()).collect();
     parsed.map_err(|error| bad_policy(format!("{name}: {error}")))
 }
 
-fn settings(asked: &api::JudgeSettings) -> Result<JudgeSettings, Failure> {
+fn parse_settings(params: &api::JudgeSettings) -> Result<JudgeSettings, ApiError> {
     // A negative number becomes one that the check refuses.
     let scaled = |value: Option<f64>, scale: f64| {
         value.map(|it| {
@@ -102,13 +102,13 @@ fn settings(asked: &api::JudgeSettings) -> Result<JudgeSettings, Failure> {
         })
     };
     let settings = JudgeSettings {
-        error_margin_ppm: scaled(asked.error_margin, PPM_PER_POINT),
-        client_error_margin_ppm: scaled(asked.client_error_margin, PPM_PER_POINT),
-        latency_factor_percent: scaled(asked.latency_factor, 100.0),
-        latency_margin_ms: asked.latency_margin_ms,
-        min_requests: asked.min_requests,
-        warm_up_s: asked.warm_up_s,
-        exclude: parse_each("exclude", &asked.exclude)?,
+        error_margin_ppm: scaled(params.error_margin, PPM_PER_POINT),
+        client_error_margin_ppm: scaled(params.client_error_margin, PPM_PER_POINT),
+        latency_factor_percent: scaled(params.latency_factor, 100.0),
+        latency_margin_ms: params.latency_margin_ms,
+        min_requests: params.min_requests,
+        warm_up_s: params.warm_up_s,
+        exclude: parse_each("exclude", &params.exclude)?,
     };
     settings
         .validate()
@@ -116,7 +116,7 @@ fn settings(asked: &api::JudgeSettings) -> Result<JudgeSettings, Failure> {
     Ok(settings)
 }
 
-pub fn shown_settings(settings: &JudgeSettings) -> api::JudgeSettings {
+pub fn to_api_settings(settings: &JudgeSettings) -> api::JudgeSettings {
     let points = |ppm: Option<u32>| ppm.map(|it| f64::from(it) / PPM_PER_POINT);
     api::JudgeSettings {
         error_margin: points(settings.error_margin_ppm),
@@ -142,21 +142,21 @@ pub fn shown_settings(settings: &JudgeSettings) -> api::JudgeSettings {
     security(("bearer" = ["operator"])),
 )]
 pub async fn set(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::SetJudgeSettings {
-        fleet: fleet_name(&fleet)?,
-        settings: settings(&parse_object(
+        fleet: parse_fleet_name(&fleet)?,
+        settings: parse_settings(&parse_json_object(
             &body,
             "settings such as {\"error_margin\": 0.5}",
         )?)?,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 3] = [b"PUT judge", fleet.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 3] = [b"PUT judge", fleet.as_bytes(), &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }

@@ -2,10 +2,10 @@
 
 pub mod alarms;
 pub mod checks;
-pub mod how;
 pub mod judge;
+pub mod options;
 pub mod policy;
-pub mod shown;
+pub mod rollout_view;
 
 use std::sync::Arc;
 
@@ -25,18 +25,18 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{
-    Api,
-    access::{Caller, Operator, Viewer},
-    configuration::{ListQuery, existing, fleet_name},
-    deadline::deadline,
+    ApiContext,
+    access::{ApiCaller, RequireOperator, RequireViewer},
+    configuration::{NewestFirstQuery, parse_fleet_name, require_fleet},
+    deadline::request_deadline,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, linearizable, view},
-    tokens::parse,
-    write::{self, Written},
+    problem::ApiError,
+    read::{ReadOptions, json_response, linearizable, read_state},
+    tokens::parse_json,
+    write::{self, CommittedWrite},
 };
-use how::HowQuery;
-use judge::JudgeQuery;
+use judge::JudgeOptionsQuery;
+use options::RolloutOptionsQuery;
 
 const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
 
@@ -47,27 +47,27 @@ const TOPICS: [WatchTopic; 2] = [WatchTopic::Fleets, WatchTopic::Nodes];
     get,
     path = "/v1/fleets/{fleet}/rollouts",
     operation_id = "list_rollouts",
-    params(common::Fleet, ListQuery, common::Limit, common::Read),
+    params(common::Fleet, NewestFirstQuery, common::Limit, common::Read),
     responses((status = 200, body = api::RolloutList)),
     security(("bearer" = ["viewer"])),
 )]
 pub async fn list(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
-    Query(query): Query<ListQuery>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &TOPICS).await?;
-    existing(&view.state, &fleet)?;
+    Query(query): Query<NewestFirstQuery>,
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&view.state, &fleet)?;
     let (page, next_cursor) = query.page(view.state.rollouts(&fleet), |it| it.id);
-    let rollouts = page.iter().map(|it| shown::summary(&view.state, it));
+    let rollouts = page.iter().map(|it| rollout_view::summary(&view.state, it));
     let body = api::RolloutList {
         rollouts: rollouts.collect(),
         next_cursor,
     };
-    Ok(answer(&view, body))
+    Ok(json_response(&view, body))
 }
 
 /// One staged rollout with its batches and comparisons
@@ -80,17 +80,20 @@ pub async fn list(
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Path((fleet, id)): Path<(String, u64)>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &TOPICS).await?;
-    existing(&view.state, &fleet)?;
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &TOPICS).await?;
+    require_fleet(&view.state, &fleet)?;
     let rollout = view.state.rollout(&fleet, id);
     let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
-    Ok(answer(&view, shown::whole(&view.state, rollout)))
+    Ok(json_response(
+        &view,
+        rollout_view::full_view(&view.state, rollout),
+    ))
 }
 
 /// Restart all gateways of a fleet, or change them to the other engine
@@ -100,50 +103,58 @@ pub async fn show(
     post,
     path = "/v1/fleets/{fleet}/rollouts",
     operation_id = "begin_rollout",
-    params(common::Fleet, HowQuery, JudgeQuery, common::Write),
+    params(common::Fleet, RolloutOptionsQuery, JudgeOptionsQuery, common::Write),
     request_body(content = api::RolloutRequest),
     responses((status = 201, body = api::RolloutSummary)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn begin(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
-    Query(how): Query<HowQuery>,
-    Query(options): Query<JudgeQuery>,
+    Query(rollout_options): Query<RolloutOptionsQuery>,
+    Query(judge_options): Query<JudgeOptionsQuery>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let (fleet, how) = (fleet_name(&fleet)?, how.read(&caller)?);
-    let asked: api::RolloutRequest =
-        parse(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
-    let options = options.read()?;
-    let special = how::in_request(&how, &options);
-    let request: [&[u8]; 4] = [b"POST rollout", fleet.as_str().as_bytes(), &body, &special];
+) -> Result<Response, ApiError> {
+    let (fleet, rollout_options) = (
+        parse_fleet_name(&fleet)?,
+        rollout_options.into_options(&caller)?,
+    );
+    let params: api::RolloutRequest =
+        parse_json(&body, "{} or {\"gateway\": \"krakend\" | \"embedded\"}")?;
+    let judge_options = judge_options.into_options()?;
+    let options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
+    let fingerprint: [&[u8]; 4] = [
+        b"POST rollout",
+        fleet.as_str().as_bytes(),
+        &body,
+        &options_fingerprint,
+    ];
     let command = Command::BeginRollout {
         fleet: fleet.clone(),
-        gateway: asked.gateway.map(|kind| match kind {
+        gateway: params.gateway.map(|kind| match kind {
             api::GatewayKind::Krakend => GatewayKind::Krakend,
             api::GatewayKind::Embedded => GatewayKind::Embedded,
         }),
-        options: Box::new(how),
+        options: Box::new(rollout_options),
         by: caller.name.clone(),
     };
-    let command = command.with_judge_options(options);
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    told(&api, &headers, &fleet, &written, StatusCode::CREATED).await
+    let command = command.with_judge_options(judge_options);
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    rollout_response(&api, &headers, &fleet, &written, StatusCode::CREATED).await
 }
 
 /// Who asks.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct Attended {
+pub struct AttendedQuery {
     /// A person asks, whom a freeze does not stop. A browser's session always counts as one
     attended: Option<bool>,
 }
 
-impl Attended {
-    pub fn by(&self, caller: &Caller) -> bool {
+impl AttendedQuery {
+    pub fn is_attended(&self, caller: &ApiCaller) -> bool {
         caller.origin.web || self.attended.unwrap_or(false)
     }
 }
@@ -151,7 +162,7 @@ impl Attended {
 /// Query of a retry.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-pub struct AcceptQuery {
+pub struct AcceptFindingQuery {
     /// The finding that stopped the rollout does not stop its retry
     accept: Option<bool>,
 }
@@ -168,84 +179,90 @@ pub struct AcceptQuery {
         common::Fleet,
         ("rollout" = u64, Path, example = 1),
         ("action" = inline(api::RolloutAction), Path, example = "pause"),
-        HowQuery,
-        JudgeQuery,
-        AcceptQuery,
+        RolloutOptionsQuery,
+        JudgeOptionsQuery,
+        AcceptFindingQuery,
         common::Write,
     ),
     responses((status = 200, body = api::RolloutSummary)),
     security(("bearer" = ["operator"])),
 )]
 pub async fn steer(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path((fleet, id, verb)): Path<(String, u64, String)>,
-    Query(how): Query<HowQuery>,
-    Query(options): Query<JudgeQuery>,
-    Query(accept): Query<AcceptQuery>,
+    Query(rollout_options): Query<RolloutOptionsQuery>,
+    Query(judge_options): Query<JudgeOptionsQuery>,
+    Query(accept): Query<AcceptFindingQuery>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
     let action = RolloutAction::ALL.into_iter().find(|it| it.verb() == verb);
     let action = action.ok_or_else(|| {
-        Failure::not_found("a rollout's actions are pause, resume, approve, abort and retry")
+        ApiError::not_found("a rollout's actions are pause, resume, approve, abort and retry")
     })?;
-    let (how, options) = (how.read(&caller)?, options.read()?);
+    let (rollout_options, judge_options) = (
+        rollout_options.into_options(&caller)?,
+        judge_options.into_options()?,
+    );
     let accept = accept.accept.unwrap_or(false);
-    let mut special = how::in_request(&how, &options);
-    special.extend(accept.then_some(1));
-    let command = if special.is_empty() {
+    let mut options_fingerprint = options::fingerprint(&rollout_options, &judge_options);
+    options_fingerprint.extend(accept.then_some(1));
+    let command = if options_fingerprint.is_empty() {
         Command::SteerRollout {
             fleet: fleet.clone(),
             id,
             action,
             by: caller.name.clone(),
-            attended: how.attended,
+            attended: rollout_options.attended,
         }
     } else if action == RolloutAction::Retry {
         let retry = RolloutRetry {
             fleet: fleet.clone(),
             id,
-            options: how,
+            options: rollout_options,
             accept,
             by: caller.name.clone(),
         };
-        Command::RetryRollout(Box::new(retry)).with_judge_options(options)
+        Command::RetryRollout(Box::new(retry)).with_judge_options(judge_options)
     } else {
-        return Err(how::bad_policy(
+        return Err(options::bad_policy(
             "only a retry takes the parameters of a rollout",
         ));
     };
     let id = id.to_be_bytes();
-    let mut request = vec![
+    let mut fingerprint = vec![
         &b"POST steer"[..],
         fleet.as_str().as_bytes(),
         &id,
         verb.as_bytes(),
     ];
-    request.extend((!special.is_empty()).then_some(&special[..]));
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    told(&api, &headers, &fleet, &written, StatusCode::OK).await
+    fingerprint.extend((!options_fingerprint.is_empty()).then_some(&options_fingerprint[..]));
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    rollout_response(&api, &headers, &fleet, &written, StatusCode::OK).await
 }
 
 /// The rollout that a write names, as it is after that write.
-async fn told(
-    api: &Api,
+async fn rollout_response(
+    api: &ApiContext,
     headers: &HeaderMap,
     fleet: &FleetName,
-    written: &Written,
+    written: &CommittedWrite,
     status: StatusCode,
-) -> Result<Response, Failure> {
-    let CommandOutput::Rollout { id } = written.applied else {
+) -> Result<Response, ApiError> {
+    let CommandOutput::Rollout { id } = written.output else {
         let text = "unexpected result of a rollout's command";
-        return Err(Failure::new(
+        return Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "unexpected",
             text,
         ));
     };
-    let state = linearizable(api, deadline(headers)?).await?.state;
+    let state = linearizable(api, request_deadline(headers)?).await?.state;
     let rollout = state.rollout(fleet, id);
     let rollout = rollout.ok_or(CommandError::NoSuchRollout(id))?;
-    Ok(written.label((status, Json(shown::summary(&state, rollout))).into_response()))
+    Ok(
+        written
+            .with_headers((status, Json(rollout_view::summary(&state, rollout))).into_response()),
+    )
 }

@@ -14,20 +14,20 @@ use krakend_domain::{
     ClusterState, Command, FleetName, RolloutChange, RolloutOptions, WatchTopic, plan_batches,
 };
 
-use super::{checks::shown_check, how, judge::shown_settings, shown};
+use super::{checks::to_api_check, judge::to_api_settings, options, rollout_view};
 use crate::http::{
-    Api,
-    access::{Operator, Viewer},
-    configuration::{MAX_TEXT, existing, fleet_name},
-    deadline::deadline,
+    ApiContext,
+    access::{RequireOperator, RequireViewer},
+    configuration::{MAX_MESSAGE_CHARS, parse_fleet_name, require_fleet},
+    deadline::request_deadline,
     openapi::common,
-    problem::Failure,
-    read::{Read, answer, linearizable, view},
-    tokens::parse,
+    problem::ApiError,
+    read::{ReadOptions, json_response, linearizable, read_state},
+    tokens::parse_json,
     write,
 };
 
-fn of(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
+fn fleet_policy(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     let judge = state.fleet_judge(fleet);
     let checks = judge.checks.iter();
     let policy = state.policy(fleet);
@@ -41,12 +41,12 @@ fn of(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     });
     api::FleetPolicy {
         fleet: fleet.to_string(),
-        policy: policy.map(how::shown_policy),
-        judge: Some(shown_settings(&judge.settings)),
-        checks: checks.map(|(name, it)| shown_check(name, it)).collect(),
-        freeze: state.freeze(fleet).map(shown::freeze),
+        policy: policy.map(options::to_api_policy),
+        judge: Some(to_api_settings(&judge.settings)),
+        checks: checks.map(|(name, it)| to_api_check(name, it)).collect(),
+        freeze: state.freeze(fleet).map(rollout_view::freeze),
         preview: plan.map(|plan| api::RolloutPreview {
-            rules: how::shown_rules(&plan.rules),
+            rules: options::to_api_rules(&plan.rules),
             batches: plan
                 .batches
                 .iter()
@@ -67,15 +67,15 @@ fn of(state: &ClusterState, fleet: &FleetName) -> api::FleetPolicy {
     security(("bearer" = ["viewer"])),
 )]
 pub async fn show(
-    State(api): State<Arc<Api>>,
-    Viewer(_): Viewer,
+    State(api): State<Arc<ApiContext>>,
+    RequireViewer(_): RequireViewer,
     Path(fleet): Path<String>,
-    read: Read,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let view = view(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
-    existing(&view.state, &fleet)?;
-    Ok(answer(&view, of(&view.state, &fleet)))
+    read: ReadOptions,
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let view = read_state(&api, &read, &[WatchTopic::Fleets, WatchTopic::Nodes]).await?;
+    require_fleet(&view.state, &fleet)?;
+    Ok(json_response(&view, fleet_policy(&view.state, &fleet)))
 }
 
 /// Replace a fleet's rollout policy
@@ -91,23 +91,23 @@ pub async fn show(
     security(("bearer" = ["operator"])),
 )]
 pub async fn set(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let fleet = fleet_name(&fleet)?;
-    let asked = parse(&body, "a policy such as {\"recommended\": true}")?;
+) -> Result<Response, ApiError> {
+    let fleet = parse_fleet_name(&fleet)?;
+    let params = parse_json(&body, "a policy such as {\"recommended\": true}")?;
     let command = Command::SetPolicy {
         fleet: fleet.clone(),
-        policy: Some(how::policy(asked)?),
+        policy: Some(options::parse_policy(params)?),
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 3] = [b"PUT policy", fleet.as_str().as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
-    let view = linearizable(&api, deadline(&headers)?).await?;
-    Ok(written.label(Json(of(&view.state, &fleet)).into_response()))
+    let fingerprint: [&[u8]; 3] = [b"PUT policy", fleet.as_str().as_bytes(), &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
+    let view = linearizable(&api, request_deadline(&headers)?).await?;
+    Ok(written.with_headers(Json(fleet_policy(&view.state, &fleet)).into_response()))
 }
 
 /// Remove a fleet's rollout policy
@@ -122,18 +122,18 @@ pub async fn set(
     security(("bearer" = ["operator"])),
 )]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::SetPolicy {
-        fleet: fleet_name(&fleet)?,
+        fleet: parse_fleet_name(&fleet)?,
         policy: None,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"DELETE policy", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"DELETE policy", fleet.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
@@ -151,24 +151,24 @@ pub async fn remove(
     security(("bearer" = ["operator"])),
 )]
 pub async fn freeze(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Result<Response, Failure> {
-    let asked: api::FreezeRequest = parse(&body, "{\"reason\"?}")?;
-    if asked.reason.chars().count() > MAX_TEXT {
-        let text = format!("the reason is longer than {MAX_TEXT} characters");
-        return Err(Failure::bad_request("message-too-long", text));
+) -> Result<Response, ApiError> {
+    let params: api::FreezeRequest = parse_json(&body, "{\"reason\"?}")?;
+    if params.reason.chars().count() > MAX_MESSAGE_CHARS {
+        let text = format!("the reason is longer than {MAX_MESSAGE_CHARS} characters");
+        return Err(ApiError::bad_request("message-too-long", text));
     }
     let command = Command::SetFreeze {
-        fleet: fleet_name(&fleet)?,
-        reason: Some(asked.reason.trim().into()),
+        fleet: parse_fleet_name(&fleet)?,
+        reason: Some(params.reason.trim().into()),
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 3] = [b"PUT freeze", fleet.as_bytes(), &body];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 3] = [b"PUT freeze", fleet.as_bytes(), &body];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }
 
@@ -182,17 +182,17 @@ pub async fn freeze(
     security(("bearer" = ["operator"])),
 )]
 pub async fn unfreeze(
-    State(api): State<Arc<Api>>,
-    Operator(caller): Operator,
+    State(api): State<Arc<ApiContext>>,
+    RequireOperator(caller): RequireOperator,
     Path(fleet): Path<String>,
     headers: HeaderMap,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let command = Command::SetFreeze {
-        fleet: fleet_name(&fleet)?,
+        fleet: parse_fleet_name(&fleet)?,
         reason: None,
         by: caller.name.clone(),
     };
-    let request: [&[u8]; 2] = [b"DELETE freeze", fleet.as_bytes()];
-    let written = write::propose(&api, &caller, &headers, &request, command).await?;
+    let fingerprint: [&[u8]; 2] = [b"DELETE freeze", fleet.as_bytes()];
+    let written = write::propose(&api, &caller, &headers, &fingerprint, command).await?;
     Ok(written.no_content())
 }

@@ -1,0 +1,36 @@
+//! Hands each question of another manager to the part that can answer it.
+
+use std::sync::{Arc, Weak};
+
+use crate::{
+    group_metrics,
+    http::{self, ApiContext},
+    licensing, nodes,
+    relay::{self, NodeRequestError, RelayRequest, RelayResponse},
+};
+
+pub fn install_handler(api: &Arc<ApiContext>) {
+    // Weak, because the group keeps the handler and the API keeps the group.
+    let weak = Arc::downgrade(api);
+    api.group.set_relay(Box::new(move |body| {
+        let api = weak.clone();
+        Box::pin(
+            async move { postcard::to_stdvec(&dispatch(api, &body).await).unwrap_or_default() },
+        )
+    }));
+}
+
+async fn dispatch(api: Weak<ApiContext>, body: &[u8]) -> RelayResponse {
+    let stopping = || NodeRequestError::Leader("the leader is stopping".into());
+    let api = api.upgrade().ok_or_else(stopping)?;
+    let relayed: RelayRequest = postcard::from_bytes(body).map_err(relay::decode_error)?;
+    let payload = &relayed.payload;
+    Ok(match relayed.subject {
+        relay::GROUP_METRICS => group_metrics::handle_report(&api.metrics, payload).await,
+        relay::PEER_STATUS => http::handle_peer_status_request(&api, payload).await,
+        relay::LICENSE_VOTE => licensing::handle_vote_request(&api.licensing, payload),
+        relay::CANDIDATE_CHECK => nodes::handle_candidate_check(&api.nodes, payload).await,
+        relay::LIVE_STATISTICS => http::handle_live_statistics_request(&api, payload).await,
+        _ => nodes::handle_relayed(&api.nodes, &relayed).await?,
+    })
+}

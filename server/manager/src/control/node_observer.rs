@@ -1,0 +1,422 @@
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Instant,
+};
+
+use krakend_domain::{
+    ClusterState, FlapHistory, GossipLiveness, Millis, NodeId, NodeLiveness, NodeState,
+};
+use krakend_gossip::MemberState;
+
+use super::ControlLoopContext;
+
+/// A goodbye in gossip that is older than this leader counts after so much silence: the node may have come back since.
+const OLD_GOODBYE_GRACE_MS: u64 = 5_000;
+
+/// Unreachable nodes that are asked at most, at each look.
+const MAX_PROBES_PER_ROUND: usize = 64;
+
+/// Remembers what this leader has seen of each node.
+pub struct NodeObserver {
+    since: Instant,
+    histories: HashMap<NodeId, LivenessHistory>,
+}
+
+#[derive(Default)]
+struct LivenessHistory {
+    /// The last sign of life.
+    last_alive: Option<Instant>,
+    /// Since when it has a session that gossip knows nothing of.
+    blocked_since: Option<Instant>,
+    state: Option<NodeState>,
+    /// When that state began, by the group's time.
+    since_ms: Option<Millis>,
+    flaps: FlapHistory,
+    /// A goodbye stands in gossip that was there before its last sign of life.
+    outlived_goodbye: bool,
+    /// When this leader first saw that it is unreachable.
+    unreachable_since: Option<Instant>,
+}
+
+/// What there is to be seen of a node now.
+#[derive(Clone, Copy)]
+struct LivenessSignals {
+    state: NodeState,
+    since_ms: Millis,
+    session: bool,
+    gossip: GossipLiveness,
+    /// What gossip calls a goodbye was one for good.
+    left_for_good: bool,
+    /// When the newest question was asked in gossip that it has answered.
+    acked_probe_at: Option<Instant>,
+}
+
+impl NodeObserver {
+    /// A new leader has seen nothing: silence counts from its election.
+    pub fn new(since: Instant) -> Self {
+        Self {
+            since,
+            histories: HashMap::new(),
+        }
+    }
+
+    /// What gossip and sessions say now.
+    pub fn observe(
+        &mut self,
+        control: &ControlLoopContext,
+        state: &ClusterState,
+    ) -> BTreeMap<NodeId, NodeLiveness> {
+        let gossip: HashMap<_, _> = control
+            .gossip
+            .members()
+            .into_iter()
+            .map(|member| (NodeId(member.id), gossip_view(member.state)))
+            .collect();
+        let now = Instant::now();
+        self.histories.retain(|id, _| state.node(*id).is_some());
+        let mut observed = BTreeMap::new();
+        let mut probes = 0;
+        for node in state.nodes() {
+            let gossip = gossip.get(&node.id).copied();
+            let is_unreachable = node.state == NodeState::Unreachable;
+            let signals = LivenessSignals {
+                state: node.state,
+                since_ms: node.state_since_ms,
+                session: control.sessions.is_live(node.id),
+                gossip: gossip.unwrap_or(GossipLiveness::Unknown),
+                left_for_good: gossip == Some(GossipLiveness::Left)
+                    && control.gossip.has_left_permanently(node.id.0),
+                acked_probe_at: is_unreachable
+                    .then(|| control.gossip.confirmed_alive_at(node.id.0))
+                    .flatten(),
+            };
+            let history = self.histories.entry(node.id).or_default();
+            let observation = history.observe(signals, (now, self.since));
+            if signals.needs_probe(&observation) && probes < MAX_PROBES_PER_ROUND {
+                probes += 1;
+                control.gossip.check_liveness(node.id.0);
+            }
+            if signals.is_missing() {
+                control.gossip.check_liveness(node.id.0);
+            }
+            observed.insert(node.id, observation);
+        }
+        observed
+    }
+}
+
+impl LivenessSignals {
+    /// Gossip holds it for alive, perhaps since before it became unreachable. A suspect is asked by those who suspect it.
+    fn needs_probe(&self, observation: &NodeLiveness) -> bool {
+        self.state == NodeState::Unreachable
+            && self.gossip == GossipLiveness::Alive
+            && !self.session
+            && !observation.responded
+    }
+
+    /// It is gone without a word, as far as this manager knows. Others may have heard its goodbye while this one did not run, or
+    /// was cut off.
+    fn is_missing(&self) -> bool {
+        let silent = matches!(self.gossip, GossipLiveness::Unknown | GossipLiveness::Down);
+        silent && !self.session && self.state != NodeState::Removed
+    }
+}
+
+impl LivenessHistory {
+    fn observe(
+        &mut self,
+        signals: LivenessSignals,
+        (now, since): (Instant, Instant),
+    ) -> NodeLiveness {
+        let LivenessSignals {
+            state,
+            since_ms,
+            session,
+            mut gossip,
+            left_for_good,
+            acked_probe_at: probe_acked,
+        } = signals;
+        let ms = |from: Instant, to: Instant| to.saturating_duration_since(from).as_millis() as u64;
+        if self.state.replace(state) == Some(NodeState::Active) && state == NodeState::Unreachable {
+            self.flaps.record(ms(since, now));
+        }
+        self.unreachable_since = match state {
+            NodeState::Unreachable => Some(self.unreachable_since.unwrap_or(now)),
+            _ => None,
+        };
+        let probe_acked = self
+            .unreachable_since
+            .zip(probe_acked)
+            .is_some_and(|(since, probed_at)| probed_at >= since);
+        // The belief that kept it active before is no sign of life after that.
+        let alive = match state {
+            NodeState::Unreachable => probe_acked,
+            _ => gossip.is_alive(),
+        };
+        if session || alive {
+            self.last_alive = Some(now);
+        }
+        let goodbye = matches!(gossip, GossipLiveness::Left | GossipLiveness::Withdrawn);
+        // Its first session may be over before anybody looks: then the state tells that it has come back.
+        let previous_since_ms = self.since_ms.replace(since_ms);
+        let returned =
+            state == NodeState::Active && previous_since_ms.is_some_and(|it| it != since_ms);
+        self.outlived_goodbye = goodbye && (session || returned || self.outlived_goodbye);
+        // Between its first session and its place in gossip it has neither for a moment.
+        if gossip == GossipLiveness::Withdrawn && self.outlived_goodbye {
+            gossip = GossipLiveness::Unknown;
+        }
+        self.blocked_since = match session && !gossip.is_alive() {
+            true => Some(self.blocked_since.unwrap_or(now)),
+            false => None,
+        };
+        let silent_ms = ms(self.last_alive.unwrap_or(since), now);
+        let is_credible = self.last_alive.is_some() || silent_ms >= OLD_GOODBYE_GRACE_MS;
+        NodeLiveness {
+            has_session: session,
+            gossip,
+            silent_ms,
+            ever_seen: self.last_alive.is_some(),
+            left: gossip == GossipLiveness::Left && !self.outlived_goodbye && is_credible,
+            left_permanently: left_for_good,
+            responded: probe_acked,
+            blocked_ms: self.blocked_since.map_or(0, |from| ms(from, now)),
+            flaps: self.flaps.count(ms(since, now)),
+        }
+    }
+}
+
+fn gossip_view(state: MemberState) -> GossipLiveness {
+    match state {
+        MemberState::Alive => GossipLiveness::Alive,
+        MemberState::Suspect => GossipLiveness::Suspect,
+        MemberState::Down => GossipLiveness::Down,
+        MemberState::Left => GossipLiveness::Left,
+        MemberState::Withdrawn => GossipLiveness::Withdrawn,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    struct ObserverFixture {
+        history: LivenessHistory,
+        since: Instant,
+        now: Instant,
+        state: NodeState,
+        since_ms: Millis,
+        acked_probe_at: Option<Instant>,
+    }
+
+    impl ObserverFixture {
+        fn new() -> Self {
+            Self::with_state(NodeState::Active)
+        }
+
+        fn with_state(state: NodeState) -> Self {
+            let now = Instant::now();
+            Self {
+                history: LivenessHistory::default(),
+                since: now,
+                now,
+                state,
+                since_ms: 0,
+                acked_probe_at: None,
+            }
+        }
+
+        fn observe_after(
+            &mut self,
+            ms: u64,
+            session: bool,
+            gossip: GossipLiveness,
+        ) -> NodeLiveness {
+            self.now += Duration::from_millis(ms);
+            let signals = LivenessSignals {
+                state: self.state,
+                since_ms: self.since_ms,
+                session,
+                gossip,
+                left_for_good: false,
+                acked_probe_at: self.acked_probe_at,
+            };
+            self.history.observe(signals, (self.now, self.since))
+        }
+
+        /// Asked now, and answered at some time after that.
+        fn ack_probe(&mut self) {
+            self.acked_probe_at = Some(self.now);
+        }
+    }
+
+    #[test]
+    fn a_node_that_vanished_is_queried_until_it_is_removed() {
+        let gone = LivenessSignals {
+            state: NodeState::Active,
+            since_ms: 0,
+            session: false,
+            gossip: GossipLiveness::Unknown,
+            left_for_good: false,
+            acked_probe_at: None,
+        };
+        for state in [NodeState::Active, NodeState::Unreachable, NodeState::Down] {
+            assert!(LivenessSignals { state, ..gone }.is_missing(), "{state:?}");
+        }
+        let known = [
+            LivenessSignals {
+                state: NodeState::Removed,
+                ..gone
+            },
+            LivenessSignals {
+                session: true,
+                ..gone
+            },
+            LivenessSignals {
+                gossip: GossipLiveness::Left,
+                ..gone
+            },
+            LivenessSignals {
+                gossip: GossipLiveness::Alive,
+                ..gone
+            },
+        ];
+        assert!(known.iter().all(|signals| !signals.is_missing()));
+    }
+
+    #[test]
+    fn a_new_leader_does_not_take_its_old_gossip_for_a_sign_of_life() {
+        let mut fixture = ObserverFixture::with_state(NodeState::Unreachable);
+        fixture.ack_probe();
+        let stale = fixture.observe_after(10, false, GossipLiveness::Alive);
+        assert!(!stale.responded && !stale.ever_seen, "asked before it led");
+        let stale = fixture.observe_after(9_990, false, GossipLiveness::Alive);
+        assert_eq!(stale.silent_ms, 10_000);
+        fixture.ack_probe();
+        assert!(
+            fixture
+                .observe_after(100, false, GossipLiveness::Alive)
+                .responded
+        );
+    }
+
+    #[test]
+    fn a_probe_acked_before_the_node_became_unreachable_does_not_count() {
+        let mut fixture = ObserverFixture::with_state(NodeState::Unreachable);
+        fixture.observe_after(10, false, GossipLiveness::Down);
+        fixture.ack_probe();
+        assert!(
+            fixture
+                .observe_after(10, false, GossipLiveness::Alive)
+                .responded
+        );
+        fixture.state = NodeState::Active;
+        assert!(
+            !fixture
+                .observe_after(10, false, GossipLiveness::Alive)
+                .responded
+        );
+        fixture.state = NodeState::Unreachable;
+        assert!(
+            !fixture
+                .observe_after(10, false, GossipLiveness::Suspect)
+                .responded
+        );
+    }
+
+    #[test]
+    fn a_withdrawal_that_the_node_outlived_is_reported_as_silence() {
+        let mut fixture = ObserverFixture::new();
+        fixture.observe_after(10, false, GossipLiveness::Alive);
+        let gone = fixture.observe_after(10, false, GossipLiveness::Withdrawn);
+        assert_eq!(gone.gossip, GossipLiveness::Withdrawn);
+        fixture.observe_after(10, true, GossipLiveness::Withdrawn);
+        let silent = fixture.observe_after(10, false, GossipLiveness::Withdrawn);
+        assert_eq!(silent.gossip, GossipLiveness::Unknown);
+    }
+
+    #[test]
+    fn a_goodbye_counts_at_once_if_this_leader_saw_the_node_alive() {
+        let mut fixture = ObserverFixture::new();
+        assert!(
+            fixture
+                .observe_after(10, false, GossipLiveness::Alive)
+                .ever_seen
+        );
+        assert!(fixture.observe_after(10, false, GossipLiveness::Left).left);
+    }
+
+    #[test]
+    fn a_goodbye_from_before_this_leader_waits_for_the_session() {
+        let mut fixture = ObserverFixture::new();
+        assert!(
+            !fixture
+                .observe_after(4_999, false, GossipLiveness::Left)
+                .left
+        );
+        assert!(fixture.observe_after(1, false, GossipLiveness::Left).left);
+    }
+
+    #[test]
+    fn a_goodbye_that_the_node_outlived_never_counts_again() {
+        let mut fixture = ObserverFixture::new();
+        assert!(!fixture.observe_after(10, true, GossipLiveness::Left).left);
+        let silent = fixture.observe_after(60_000, false, GossipLiveness::Left);
+        assert!(
+            !silent.left,
+            "its UDP is blocked, and now its session is gone"
+        );
+        assert_eq!(silent.silent_ms, 60_000);
+        fixture.observe_after(10, false, GossipLiveness::Alive);
+        assert!(
+            fixture.observe_after(10, false, GossipLiveness::Left).left,
+            "a new one does"
+        );
+    }
+
+    #[test]
+    fn a_goodbye_does_not_count_if_the_node_returned_between_two_observations() {
+        let mut fixture = ObserverFixture::new();
+        fixture.observe_after(10, false, GossipLiveness::Alive);
+        assert!(fixture.observe_after(10, false, GossipLiveness::Left).left);
+        (fixture.state, fixture.since_ms) = (NodeState::Removed, 1);
+        fixture.observe_after(250, false, GossipLiveness::Left);
+        // It has got its lease, and is on its way into gossip.
+        (fixture.state, fixture.since_ms) = (NodeState::Active, 2);
+        assert!(!fixture.observe_after(250, false, GossipLiveness::Left).left);
+        assert!(!fixture.observe_after(250, false, GossipLiveness::Left).left);
+        fixture.observe_after(250, true, GossipLiveness::Alive);
+        assert!(fixture.observe_after(250, false, GossipLiveness::Left).left);
+    }
+
+    #[test]
+    fn blocked_gossip_is_timed_while_the_session_lasts() {
+        let mut fixture = ObserverFixture::new();
+        assert_eq!(
+            fixture
+                .observe_after(0, true, GossipLiveness::Down)
+                .blocked_ms,
+            0
+        );
+        assert_eq!(
+            fixture
+                .observe_after(700, true, GossipLiveness::Unknown)
+                .blocked_ms,
+            700
+        );
+        assert_eq!(
+            fixture
+                .observe_after(1, false, GossipLiveness::Down)
+                .blocked_ms,
+            0
+        );
+        assert_eq!(
+            fixture
+                .observe_after(1, true, GossipLiveness::Alive)
+                .blocked_ms,
+            0
+        );
+    }
+}

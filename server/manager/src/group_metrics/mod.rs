@@ -1,0 +1,223 @@
+//! What managers measure, for people: how long commits and fsyncs take, who follows how closely, how gossip is doing.
+//!
+//! Every ten seconds each manager tells the leader its own figures, and is told what the leader knows of all, with the last hour: so
+//! that is still known after a failover. None of it is in the log, and nothing is decided by it.
+
+mod aggregator;
+pub mod alarm;
+mod messages;
+mod propagation;
+mod window;
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use krakend_gossip::GossipHandle;
+use krakend_raft::GroupHandle;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+use crate::{clock, nodes::SessionRegistry, provision::Provisioner, relay, trust::TrustStore};
+use aggregator::{LocalMetrics, MetricsAggregator};
+use messages::{MetricsReport, RejectedPackets, SnapshotFileInfo};
+use propagation::has_departed;
+
+pub use messages::{GroupMetrics, MemberMetrics, MinuteMetrics};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Who asks again within this gets the same answer.
+const CACHE_TTL: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A manager that has just started hears of everybody who ever went: that is no news.
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
+
+/// What this manager measures and knows of the others' figures.
+pub struct MetricsCollector {
+    group: GroupHandle,
+    gossip: GossipHandle,
+    trust: Arc<TrustStore>,
+    sessions: Arc<SessionRegistry>,
+    provision: Arc<Provisioner>,
+    aggregator: Mutex<MetricsAggregator>,
+    /// The newest answer, and when it came.
+    cache: tokio::sync::Mutex<Option<(Instant, Arc<GroupMetrics>)>>,
+}
+
+impl MetricsCollector {
+    pub fn new(
+        group: &GroupHandle,
+        gossip: &GossipHandle,
+        trust: &Arc<TrustStore>,
+        sessions: &Arc<SessionRegistry>,
+        provision: &Arc<Provisioner>,
+    ) -> Self {
+        Self {
+            group: group.clone(),
+            gossip: gossip.clone(),
+            trust: trust.clone(),
+            sessions: sessions.clone(),
+            provision: provision.clone(),
+            aggregator: Mutex::new(MetricsAggregator::new(Instant::now())),
+            cache: tokio::sync::Mutex::default(),
+        }
+    }
+
+    fn aggregator(&self) -> MutexGuard<'_, MetricsAggregator> {
+        self.aggregator
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Measures until the manager stops.
+pub async fn run(collector: Arc<MetricsCollector>, stop: CancellationToken) -> anyhow::Result<()> {
+    tokio::select! {
+        () = record_departures(&collector) => {}
+        () = report_periodically(&collector) => {}
+        () = stop.cancelled() => {}
+    }
+    Ok(())
+}
+
+/// Notes when gossip tells that somebody has gone. In a task of its own, because what takes long here would count as gossip's time.
+async fn record_departures(collector: &MetricsCollector) {
+    let started = Instant::now();
+    let mut events = collector.gossip.events();
+    loop {
+        match events.recv().await {
+            Ok(member) if has_departed(&member) && started.elapsed() >= STARTUP_GRACE => {
+                collector
+                    .aggregator()
+                    .departures
+                    .record(member.id, Instant::now());
+            }
+            Ok(_) | Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => return std::future::pending().await,
+        }
+    }
+}
+
+async fn report_periodically(collector: &MetricsCollector) {
+    let mut interval = tokio::time::interval(REPORT_INTERVAL);
+    loop {
+        interval.tick().await;
+        current_metrics(collector).await;
+    }
+}
+
+/// What the leader knows now, or a second ago; without a leader what this manager knows.
+pub async fn current_metrics(collector: &MetricsCollector) -> Arc<GroupMetrics> {
+    let mut cached = collector.cache.lock().await;
+    if let Some((at, current_metrics)) = &*cached
+        && at.elapsed() < CACHE_TTL
+    {
+        return current_metrics.clone();
+    }
+    let is_leader = collector.group.leadership().borrow().is_me;
+    let current_metrics = Arc::new(match is_leader {
+        true => collect_as_leader(collector).await,
+        false => collect_as_follower(collector).await,
+    });
+    *cached = Some((Instant::now(), current_metrics.clone()));
+    current_metrics
+}
+
+/// What is wrong with each manager, as they said it lately; this one says it now.
+pub fn alarms(collector: &MetricsCollector) -> alarm::AlarmsByManager {
+    let mut alarms = collector.aggregator().alarms(Instant::now());
+    alarms.insert(
+        collector.group.identity().manager_id,
+        alarm::local_alarms(collector),
+    );
+    alarms
+}
+
+/// Answers a manager that tells its figures to this one, the leader.
+pub async fn handle_report(collector: &MetricsCollector, report: &[u8]) -> Vec<u8> {
+    // Of a later version that changed more than it may.
+    let Ok(report) = serde_json::from_slice::<MetricsReport>(report) else {
+        return Vec::new();
+    };
+    collector
+        .aggregator()
+        .record_report(report.clone(), Instant::now());
+    serde_json::to_vec(&collect_as_leader(collector).await.trim_for(&report)).unwrap_or_default()
+}
+
+async fn collect_as_leader(collector: &MetricsCollector) -> GroupMetrics {
+    let lags = collector.group.replication_lags().await;
+    let metrics = collector
+        .aggregator()
+        .leader_view(&read_local(collector), &lags);
+    with_local_metrics(collector, metrics)
+}
+
+async fn collect_as_follower(collector: &MetricsCollector) -> GroupMetrics {
+    let report = collector.aggregator().report(&read_local(collector));
+    let request = serde_json::to_vec(&report).unwrap_or_default();
+    let response = relay::call_leader(
+        &collector.group,
+        relay::GROUP_METRICS,
+        request,
+        RESPONSE_TIMEOUT,
+    )
+    .await;
+    let metrics = response.and_then(|it| serde_json::from_slice::<GroupMetrics>(&it).ok());
+    let mut aggregator = collector.aggregator();
+    match metrics {
+        Some(metrics) => aggregator.apply_leader_response(metrics, &report, Instant::now()),
+        None => with_local_metrics(collector, aggregator.leaderless_view()),
+    }
+}
+
+fn read_local(collector: &MetricsCollector) -> LocalMetrics {
+    let status = collector.group.status();
+    let last_index = status.last_log_index.unwrap_or(0);
+    let lag = status.members.iter().filter_map(|member| {
+        let lag = last_index.saturating_sub(member.matched?);
+        Some((member.id, lag))
+    });
+    let counters = collector.gossip.counters();
+    LocalMetrics {
+        at: Instant::now(),
+        now_ms: clock::now_ms(),
+        me: collector.group.identity().manager_id,
+        syncs: collector.group.fsync_durations(),
+        commits: collector.group.commit_durations(),
+        packets: RejectedPackets {
+            refused: counters.bad_mac + counters.malformed + counters.oversized,
+            replayed: counters.replayed,
+        },
+        last_index,
+        lag_entries: lag.collect(),
+        alarms: alarm::local_alarms(collector),
+    }
+}
+
+/// With what any manager knows by itself.
+fn with_local_metrics(collector: &MetricsCollector, metrics: GroupMetrics) -> GroupMetrics {
+    let mut round_trips = collector.gossip.round_trips();
+    round_trips.sort_unstable();
+    let snapshot = collector.group.disk().snapshot.map(|it| SnapshotFileInfo {
+        index: it.index,
+        written_ms: it
+            .written
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |it| it.as_millis() as u64),
+    });
+    GroupMetrics {
+        state_bytes: collector.group.state_bytes(),
+        snapshot,
+        probe_p50_us: quantile(&round_trips, 0.5).map(|it| it.as_micros() as u64),
+        probe_p99_us: quantile(&round_trips, 0.99).map(|it| it.as_micros() as u64),
+        ..metrics
+    }
+}
+
+/// What a share `q` of them did not exceed.
+pub fn quantile<T: Copy>(sorted: &[T], q: f64) -> Option<T> {
+    let rank = (sorted.len() as f64 * q).ceil() as usize;
+    sorted.get(rank.saturating_sub(1)).copied()
+}

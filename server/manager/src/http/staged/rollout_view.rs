@@ -1,0 +1,363 @@
+//! Staged rollouts as the API shows them.
+
+use krakend_api as api;
+use krakend_domain::{
+    BatchMember, ClusterState, ComparisonDetails, JudgeNote, NodeRecord, NodeState,
+    ResponseMetrics, Rollout, RolloutAction, RolloutChange, RolloutFreeze, RolloutPhase,
+    RolloutReason, TrafficComparison, plural,
+};
+
+use super::{judge::to_api_settings, options::to_api_rules};
+use crate::{clock::rfc3339, http::to_api};
+
+pub fn freeze(freeze: &RolloutFreeze) -> api::Freeze {
+    api::Freeze {
+        by: freeze.by.clone(),
+        reason: freeze.reason.clone(),
+        since: rfc3339(freeze.since_ms),
+    }
+}
+
+pub fn phase(rollout: &Rollout) -> api::RolloutPhase {
+    use api::RolloutPhase as ApiPhase;
+    match rollout.phase {
+        _ if rollout.is_paused() => ApiPhase::Paused,
+        RolloutPhase::Preparing => ApiPhase::Pending,
+        RolloutPhase::Switching if rollout.batch_index == 0 && rollout.rules.has_canary => {
+            ApiPhase::Canary
+        }
+        RolloutPhase::Switching => ApiPhase::Rolling,
+        RolloutPhase::Verifying => ApiPhase::Verifying,
+        RolloutPhase::AwaitingApproval => ApiPhase::AwaitingApproval,
+        RolloutPhase::Halted => ApiPhase::Halted,
+        RolloutPhase::RollingBack => ApiPhase::RollingBack,
+        RolloutPhase::RolledBack => ApiPhase::RolledBack,
+        RolloutPhase::Complete => ApiPhase::Complete,
+        RolloutPhase::Superseded => ApiPhase::Superseded,
+    }
+}
+
+pub fn summary(state: &ClusterState, rollout: &Rollout) -> api::RolloutSummary {
+    let (switched, nodes) = switched_counts(state, rollout);
+    let (change, gateway) = match rollout.change {
+        RolloutChange::Version => (api::RolloutChange::Version, None),
+        RolloutChange::Restart => (api::RolloutChange::Restart, None),
+        RolloutChange::Gateway(kind) => (api::RolloutChange::Gateway, Some(to_api::gateway(kind))),
+    };
+    let actions = RolloutAction::ALL
+        .into_iter()
+        .filter(|it| rollout.allows(*it));
+    let actions = actions.map(|action| match action {
+        RolloutAction::Pause => api::RolloutAction::Pause,
+        RolloutAction::Resume => api::RolloutAction::Resume,
+        RolloutAction::Approve => api::RolloutAction::Approve,
+        RolloutAction::Abort => api::RolloutAction::Abort,
+        RolloutAction::Retry => api::RolloutAction::Retry,
+    });
+    let unconfirmed = state.unconfirmed_rollbacks(rollout);
+    let notes = notes(state, rollout).map(|it| api::RolloutNote {
+        kind: it.kind().into(),
+        message: it.to_string(),
+    });
+    let blocking = blocking_nodes(state, rollout);
+    api::RolloutSummary {
+        blocking_nodes: blocking.iter().map(|it| it.name.clone()).collect(),
+        not_judged: rollout.phase == RolloutPhase::Complete && rollout.is_unjudged(),
+        notes: notes.collect(),
+        unconfirmed_nodes: unconfirmed.iter().map(|it| it.name.clone()).collect(),
+        id: rollout.id,
+        fleet: rollout.fleet.to_string(),
+        change,
+        version: rollout.version,
+        from_version: rollout.from,
+        gateway,
+        author: rollout.author.clone(),
+        phase: phase(rollout),
+        message: status_message(state, rollout, &unconfirmed),
+        reason: rollout.reason.as_ref().map(|reason| api::RolloutReason {
+            kind: reason.kind().into(),
+            message: reason.to_string(),
+            node: reason.node().map(|it| it.name.clone()),
+            expect: reason.expectation().map(|it| it.to_string()),
+        }),
+        started_at: rfc3339(rollout.started_ms),
+        ended_at: rollout.ended_ms.map(rfc3339),
+        watched_until: rollout.watched_until_ms.map(rfc3339),
+        nodes,
+        nodes_switched: switched,
+        actions: actions.collect(),
+    }
+}
+
+/// Nodes that have the change, and all that take part.
+pub fn switched_counts(state: &ClusterState, rollout: &Rollout) -> (u32, u32) {
+    let has_change = |member: &&BatchMember| match member_step(state, rollout, member) {
+        api::RolloutStep::Applied => true,
+        api::RolloutStep::RollingBack => member.applied_ms.is_some(),
+        _ => false,
+    };
+    let switched = rollout.members().filter(has_change).count();
+    (switched as u32, rollout.members().count() as u32)
+}
+
+/// A suspicion matters only while it extends a window.
+fn notes<'s>(state: &'s ClusterState, rollout: &Rollout) -> impl Iterator<Item = &'s JudgeNote> {
+    let is_verifying = rollout.phase == RolloutPhase::Verifying;
+    let notes = state.comparison_details(rollout).into_iter();
+    let notes = notes.flat_map(|it| &it.1.notes);
+    notes.filter(move |it| is_verifying || !matches!(it, JudgeNote::Suspected(_)))
+}
+
+/// The members that are away, while they use up the allowance of unavailable nodes or are the last ones of their batch.
+fn blocking_nodes<'s>(state: &'s ClusterState, rollout: &Rollout) -> Vec<&'s NodeRecord> {
+    let nodes = rollout.members().filter_map(|it| state.node(it.id));
+    let inactive: Vec<_> = nodes.filter(|it| it.state != NodeState::Active).collect();
+    let batch = rollout.batches.get(rollout.batch_index).into_iter();
+    let mut waiting = batch
+        .flat_map(|it| it.members())
+        .filter(|it| it.ordered.is_none());
+    let is_blocked = inactive.len() >= rollout.rules.max_unavailable as usize
+        || waiting.any(|member| inactive.iter().any(|it| it.id == member.id));
+    if rollout.phase == RolloutPhase::Switching && is_blocked {
+        inactive
+    } else {
+        Vec::new()
+    }
+}
+
+fn status_message(state: &ClusterState, rollout: &Rollout, unconfirmed: &[&NodeRecord]) -> String {
+    let (switched, nodes) = switched_counts(state, rollout);
+    let blocking = blocking_nodes(state, rollout);
+    let min_requests = state.judge_options(rollout).settings.min_requests();
+    let comparison = rollout.comparison();
+    let lacks_baseline = comparison.is_some_and(|it| it.lacks_baseline(min_requests));
+    let is_extended =
+        comparison.is_some_and(|it| it.until_ms >= it.since_ms + rollout.rules.verify_ms);
+    let suspicion = notes(state, rollout).find(|it| matches!(it, JudgeNote::Suspected(_)));
+    let subject = rollout.subject();
+    let progress = format!("{switched} of {}", plural(nodes, "node"));
+    let reason_suffix = rollout
+        .reason
+        .as_ref()
+        .map_or(String::new(), |it| format!(": {it}"));
+    let was_tried = rollout.members().any(|it| it.ordered.is_some()) || !unconfirmed.is_empty();
+    let can_roll_back = rollout.change != RolloutChange::Restart;
+    let target_suffix = match rollout.change {
+        RolloutChange::Version => format!(" to v{}", rollout.from),
+        _ => String::new(),
+    };
+    match rollout.phase {
+        _ if rollout.is_paused() => format!("Paused {subject} on {progress}{reason_suffix}"),
+        RolloutPhase::Preparing | RolloutPhase::Switching
+            if nodes == 0 && rollout.change == RolloutChange::Version =>
+        {
+            format!("Waiting for a node with a seat to try {subject} on")
+        }
+        RolloutPhase::Preparing => format!("Preparing {subject} on {}", plural(nodes, "node")),
+        RolloutPhase::Switching if !blocking.is_empty() => format!(
+            "Holding {subject} on {progress} for unreachable {}, at most for the node deadline of {} s",
+            format_node_names(&blocking),
+            rollout.rules.node_deadline_ms / 1_000
+        ),
+        RolloutPhase::Switching if rollout.batch_index == 0 && rollout.rules.has_canary => {
+            format!("Rolling out {subject} to the canary")
+        }
+        RolloutPhase::Switching => format!("Rolling out {subject}: on {progress}"),
+        RolloutPhase::Verifying if rollout.waits_for_traffic() && lacks_baseline => format!(
+            "Not judged: {subject} is on {progress}, and there are no other or earlier requests to compare with"
+        ),
+        RolloutPhase::Verifying if rollout.waits_for_traffic() => {
+            format!("Waiting for traffic: too few requests to judge {subject} on {progress}")
+        }
+        RolloutPhase::Verifying if is_extended && suspicion.is_some() => {
+            format!(
+                "Verifying {subject} on {progress} for longer, because a difference may be chance"
+            )
+        }
+        RolloutPhase::Verifying => match state.fleet_judge(&rollout.fleet).checks.len() {
+            0 => format!("Verifying {subject} on {progress}"),
+            checks => format!(
+                "Verifying {subject} on {progress}, with {}",
+                plural(checks, "external check")
+            ),
+        },
+        RolloutPhase::AwaitingApproval if comparison.is_some_and(|it| it.quiet) => {
+            format!("Waiting for approval of {subject}, which is on {progress} and not judged")
+        }
+        RolloutPhase::AwaitingApproval => {
+            format!("Waiting for approval of {subject}, which is on {progress}")
+        }
+        RolloutPhase::Halted => format!("Halted {subject} on {progress}{reason_suffix}"),
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack if !was_tried => {
+            format!("Stopped {subject} before any node switched{reason_suffix}")
+        }
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack if !can_roll_back => {
+            format!("Stopped {subject}{reason_suffix}")
+        }
+        RolloutPhase::RollingBack => {
+            format!("Rolling {subject} back{target_suffix}{reason_suffix}")
+        }
+        RolloutPhase::RolledBack if !unconfirmed.is_empty() => {
+            format!(
+                "Could not roll {subject} back{target_suffix} on {}{reason_suffix}",
+                format_node_names(unconfirmed)
+            )
+        }
+        RolloutPhase::RolledBack => format!("Rolled {subject} back{target_suffix}{reason_suffix}"),
+        RolloutPhase::Complete if rollout.is_watched() && rollout.reason.is_some() => {
+            format!("Completed {subject}, but the fleet serves worse since{reason_suffix}")
+        }
+        RolloutPhase::Complete if rollout.is_unjudged() => {
+            format!(
+                "Completed {subject} on {}, not judged",
+                plural(nodes, "node")
+            )
+        }
+        RolloutPhase::Complete => format!("Completed {subject} on {}", plural(nodes, "node")),
+        RolloutPhase::Superseded => format!("A newer publication replaced {subject}"),
+    }
+}
+
+/// The first few names, and the number of the others.
+pub fn format_node_names(nodes: &[&NodeRecord]) -> String {
+    const MAX_LISTED_NODES: usize = 3;
+    let names: Vec<_> = nodes
+        .iter()
+        .take(MAX_LISTED_NODES)
+        .map(|it| it.name.as_str())
+        .collect();
+    match nodes.len() - names.len() {
+        0 => names.join(", "),
+        others => format!("{} and {others} more", names.join(", ")),
+    }
+}
+
+fn member_step(state: &ClusterState, rollout: &Rollout, member: &BatchMember) -> api::RolloutStep {
+    use api::RolloutStep as Step;
+    let node = state.node(member.id);
+    let epoch = state.meta().epoch;
+    let is_rollback = matches!(
+        rollout.phase,
+        RolloutPhase::RollingBack | RolloutPhase::RolledBack
+    ) && rollout.change != RolloutChange::Restart;
+    let is_running = !rollout.is_finished();
+    let has_order = |node| {
+        let order = state.order(node);
+        node.serves(order.version, (epoch, order.generation))
+    };
+    let has_switched = member.applied_ms.is_some()
+        || (is_running && node.is_some_and(|it| rollout.has_switched(member, it, epoch)));
+    if refusal(rollout, member).is_some() {
+        Step::Refused
+    } else if member.excluded {
+        Step::LeftOut
+    } else if member.ordered.is_none() {
+        match is_running && node.is_none_or(|it| it.state != NodeState::Active) {
+            true => Step::Held,
+            false => Step::Pending,
+        }
+    } else if is_rollback {
+        let has_change = |it: &NodeRecord| {
+            rollout.is_latest
+                && it.state == NodeState::Active
+                && rollout.change == RolloutChange::Version
+                && it.serves(rollout.version, (0, 0))
+        };
+        match (is_running && !node.is_some_and(has_order)) || node.is_some_and(has_change) {
+            true => Step::RollingBack,
+            false => Step::RolledBack,
+        }
+    } else if has_switched {
+        Step::Applied
+    } else if is_running {
+        Step::Applying
+    } else {
+        Step::Pending
+    }
+}
+
+fn refusal<'a>(rollout: &'a Rollout, member: &BatchMember) -> Option<&'a String> {
+    match rollout.reason.as_ref()? {
+        RolloutReason::NotPrepared { node, text } | RolloutReason::Refused { node, text } => {
+            (node.id == member.id).then_some(text)
+        }
+        _ => None,
+    }
+}
+
+pub fn full_view(state: &ClusterState, rollout: &Rollout) -> api::StagedRollout {
+    let node = |member: &BatchMember| {
+        let (node, step) = (state.node(member.id), member_step(state, rollout, member));
+        let applied = node.and_then(|it| it.applied.as_ref());
+        let applied = applied.filter(|_| step == api::RolloutStep::Applied);
+        let applied_ms = member.applied_ms.or(applied.map(|it| it.at_ms));
+        let ordered_ms = member.ordered.map(|(_, at_ms)| at_ms);
+        api::RolloutNode {
+            id: member.id.to_string(),
+            name: member.name.clone(),
+            node_state: to_api::node_state(node.map_or(NodeState::Removed, |it| it.state)),
+            step,
+            ordered_at: ordered_ms.map(rfc3339),
+            took_ms: applied_ms
+                .zip(ordered_ms)
+                .map(|(to, from)| to.saturating_sub(from)),
+            refusal: refusal(rollout, member).cloned(),
+        }
+    };
+    let details = state.comparison_details(rollout);
+    let details_of = |index| details.filter(|it| it.0 == index).map(|it| &it.1);
+    let options = state.judge_options(rollout);
+    let batches = rollout.batches.iter().enumerate();
+    let batches = batches.map(|(index, batch)| api::RolloutBatch {
+        nodes: batch.members.iter().map(node).collect(),
+        passed: batch.passed,
+        comparison: (batch.comparison.as_ref()).map(|it| comparison(it, details_of(index))),
+    });
+    // A new leader begins the window anew.
+    let since_ms = rollout.comparison().map_or(0, |it| it.since_ms);
+    let until_ms = since_ms.max(rollout.since_ms) + rollout.rules.verify_ms;
+    let until_ms = until_ms.max(rollout.warm_from_ms(state));
+    api::StagedRollout {
+        summary: summary(state, rollout),
+        rules: to_api_rules(&rollout.rules),
+        expected: options.expected.iter().map(ToString::to_string).collect(),
+        judge: to_api_settings(&options.settings),
+        urgent: rollout.options.urgent.clone(),
+        batch: rollout.batch_index as u32,
+        verifying_until: (rollout.phase == RolloutPhase::Verifying).then(|| rfc3339(until_ms)),
+        batches: batches.collect(),
+    }
+}
+
+fn comparison(it: &TrafficComparison, details: Option<&ComparisonDetails>) -> api::Comparison {
+    let endpoints = it.endpoints.iter().enumerate();
+    let endpoints = endpoints.map(|(index, it)| api::ComparedEndpoint {
+        before: details
+            .and_then(|it| it.endpoints_before.get(index))
+            .map(compared_side),
+        method: it.method.clone(),
+        endpoint: it.path.clone(),
+        new: compared_side(&it.new),
+        old: compared_side(&it.old),
+    });
+    api::Comparison {
+        since: rfc3339(it.since_ms),
+        until: rfc3339(it.until_ms),
+        before: details.map(|it| compared_side(&it.before)),
+        against_before: it.against_history,
+        quiet: it.quiet,
+        new: compared_side(&it.new),
+        old: compared_side(&it.old),
+        endpoints: endpoints.collect(),
+    }
+}
+
+fn compared_side(it: &ResponseMetrics) -> api::ComparedSide {
+    api::ComparedSide {
+        requests: it.requests,
+        errors: it.errors,
+        client_errors: it.client_errors,
+        rejections: it.rejections,
+        p99_ms: it.p99_us.map(|us| us as f64 / 1_000.0),
+    }
+}

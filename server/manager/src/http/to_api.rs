@@ -1,0 +1,330 @@
+//! From the state to what the API shows.
+
+use krakend_api as api;
+use krakend_domain::{
+    ClusterEvent, ClusterState, EventKind, FileDrift, GatewayKind, LatencySketch, LicenseClaims,
+    LicenseState, LicenseStatus, NodeRecord, NodeState, SampleSummary, TokenRole, VersionRecord,
+    VersionStatus,
+};
+
+use super::{ApiContext, access::ApiCaller};
+use crate::clock::rfc3339;
+
+pub fn session(caller: &ApiCaller) -> api::Session {
+    api::Session {
+        name: caller.name.clone(),
+        role: role(caller.role),
+        expires_at: caller.expires_ms.map(rfc3339),
+    }
+}
+
+pub fn role(role: TokenRole) -> api::Role {
+    match role {
+        TokenRole::Viewer => api::Role::Viewer,
+        TokenRole::Operator => api::Role::Operator,
+        TokenRole::Admin => api::Role::Admin,
+    }
+}
+
+pub fn node(api: &ApiContext, state: &ClusterState, node: &NodeRecord) -> api::Node {
+    let desired = Some(state.order(node).version).filter(|it| *it > 0);
+    let recent = state.recent_samples(node.id);
+    let is_inactive = !matches!(node.state, NodeState::Active);
+    let last = recent
+        .and_then(|recent| recent.back())
+        .filter(|_| !is_inactive);
+    let applied = node.applied.as_ref();
+    let duplicate = super::duplicate_ids::find(api, node.id);
+    let contact_age_ms = api.nodes.sessions.last_message_age_ms(node.id);
+    let last_contact_ms = contact_age_ms.map(|ago| crate::clock::now_ms().saturating_sub(ago));
+    api::Node {
+        id: node.id.to_string(),
+        name: node.name.clone(),
+        fleet: node.fleet.to_string(),
+        state: node_state(node.state),
+        state_since: rfc3339(node.state_since_ms),
+        removal_reason: removal_reason(state, node),
+        down_at: (node.state == NodeState::Unreachable)
+            .then(|| rfc3339(node.state_since_ms + api.settings.grace_ms)),
+        gateway_address: node.gateway_address.clone(),
+        gossip_address: node.gossip_address.clone(),
+        gateway: gateway(node.gateway),
+        gateway_version: node.gateway_version.clone(),
+        version: node.version.clone(),
+        joined_at: rfc3339(node.joined_ms),
+        labels: state.labels(node.id).cloned().unwrap_or_default(),
+        capabilities: state.capabilities(node),
+        ephemeral: state.is_ephemeral(node.id),
+        overrides: state
+            .node_profile(node.id)
+            .map(|it| it.overrides.clone())
+            .unwrap_or_default(),
+        ejected_hosts: super::ejected_hosts::for_node(state, node),
+        desired_version: desired,
+        applied_version: applied.map(|applied| applied.number),
+        applied_digest: applied.map(|applied| applied.digest.to_string()),
+        applied_generation: applied.map(|applied| applied.generation),
+        applied_at: applied.map(|applied| rfc3339(applied.at_ms)),
+        refusal: desired
+            .and_then(|number| node.refusal_of(number))
+            .map(|refusal| refusal.text.clone()),
+        ready: api.nodes.sessions.info(node.id).map(|info| info.ready),
+        holds_seat: node
+            .seat
+            .is_taken(state.decision_time(crate::clock::group_time_ms(state))),
+        gossip_blocked_since: state
+            .gossip_blockage(node.id)
+            .map(|note| rfc3339(note.gossip_blocked_since_ms)),
+        lease_expires_at: (node.lease_until_ms > 0).then(|| rfc3339(node.lease_until_ms)),
+        free_version_since: state
+            .free_version_since(node, crate::clock::group_time_ms(state))
+            .map(rfc3339),
+        requests_per_s: last.map(|last| rate(last.requests, last)),
+        errors_per_s: last.map(|last| rate(last.errors, last)),
+        latency_p99_ms: last.and_then(|last| last.latency.decode().quantile(0.99)),
+        recent_requests_per_s: recent.map_or_else(Vec::new, |recent| sparkline(recent.iter())),
+        memory_bytes: last.map(|last| last.memory_bytes),
+        cpu_percent: last.map(|last| 100.0 * last.cpu_ms as f64 / duration_ms(last)),
+        connections: last.map(|last| last.connections),
+        draining_since: state
+            .draining(node.id)
+            .map(|draining| rfc3339(draining.since_ms)),
+        drift: state.drift(node.id).map(drift),
+        duplicate_since: duplicate
+            .as_ref()
+            .map(|it| rfc3339(crate::clock::now_ms().saturating_sub(it.age_ms))),
+        duplicate_addresses: duplicate.map_or_else(Vec::new, |it| it.addresses.into()),
+        moved: state.address_change(node.id).map(|it| api::NodeMove {
+            at: rfc3339(it.at_ms),
+            gateway_address: it.gateway_address.clone(),
+            gossip_address: it.gossip_address.clone(),
+            returns: it.return_count,
+        }),
+        session_manager: last_contact_ms.map(|_| api.settings.name.clone()),
+        heard_at: last_contact_ms.map(rfc3339),
+        gossip: None,
+    }
+}
+
+pub fn gateway(kind: GatewayKind) -> api::GatewayKind {
+    match kind {
+        GatewayKind::Krakend => api::GatewayKind::Krakend,
+        GatewayKind::Embedded => api::GatewayKind::Embedded,
+    }
+}
+
+/// Why a node was removed; nobody knows of one that never reported.
+pub fn removal_reason(state: &ClusterState, node: &NodeRecord) -> Option<String> {
+    let former = state.former_node(node.id);
+    let former = former.filter(|it| node.state == NodeState::Removed && !it.reason.is_empty());
+    former.map(|it| it.reason.clone())
+}
+
+fn drift(drift: &FileDrift) -> api::Drift {
+    api::Drift {
+        found_at: rfc3339(drift.found_ms),
+        file: drift.file.clone(),
+        expected_digest: drift.expected.to_string(),
+        found_digest: drift.found.map(|it| it.to_string()).unwrap_or_default(),
+        reason: drift.reason.clone(),
+    }
+}
+
+fn duration_ms(sample: &SampleSummary) -> f64 {
+    sample.end_ms.saturating_sub(sample.start_ms).max(1) as f64
+}
+
+fn rate(count: u64, sample: &SampleSummary) -> f64 {
+    count as f64 * 1000.0 / duration_ms(sample)
+}
+
+/// Rates, oldest first, with a hole where samples are missing.
+fn sparkline<'a>(recent: impl Iterator<Item = &'a SampleSummary>) -> Vec<Option<f64>> {
+    let mut rates = Vec::new();
+    let mut end = None;
+    for sample in recent {
+        let has_gap = end.is_some_and(|end| sample.start_ms > end + duration_ms(sample) as u64 / 2);
+        if has_gap {
+            rates.push(None);
+        }
+        rates.push(Some(rate(sample.requests, sample)));
+        end = Some(sample.end_ms);
+    }
+    rates
+}
+
+pub fn node_state(state: NodeState) -> api::NodeState {
+    match state {
+        NodeState::Active => api::NodeState::Active,
+        NodeState::Unreachable => api::NodeState::Unreachable,
+        NodeState::Down => api::NodeState::Down,
+        NodeState::Removed => api::NodeState::Removed,
+    }
+}
+
+pub fn latency(sketch: &LatencySketch) -> api::Latency {
+    api::Latency {
+        p50_ms: sketch.quantile(0.5),
+        p90_ms: sketch.quantile(0.9),
+        p99_ms: sketch.quantile(0.99),
+        p999_ms: sketch.quantile(0.999),
+    }
+}
+
+pub fn version(state: &ClusterState, version: &VersionRecord) -> api::VersionSummary {
+    let rollout = state.rollout_of(&version.fleet, version.number);
+    api::VersionSummary {
+        number: version.number,
+        digest: version.digest.to_string(),
+        parent: version.parent.map(|parent| parent.to_string()),
+        author: version.author.clone(),
+        message: version.message.clone(),
+        published_at: rfc3339(version.published_ms),
+        size_bytes: version.size_bytes,
+        pruned: !version.has_document(),
+        rollout_phase: rollout.map(|it| super::staged::rollout_view::phase(it)),
+        status: Some(match state.version_status(&version.fleet, version.number) {
+            VersionStatus::Staged => api::VersionStatus::Staged,
+            VersionStatus::Ordered => api::VersionStatus::Ordered,
+            VersionStatus::Served => api::VersionStatus::Served,
+            VersionStatus::Refused => api::VersionStatus::Refused,
+            VersionStatus::RolledBack => api::VersionStatus::RolledBack,
+        }),
+        is_rollback: state.is_rollback(&version.fleet, version.number),
+        replaces: Some(state.replaced_version(&version.fleet, version.number)).filter(|it| *it > 0),
+    }
+}
+
+pub fn license(state: &ClusterState, now_ms: u64) -> api::License {
+    let claims = state.license().map(|license| &license.claims);
+    // While a jump of the clock is held, the licence stands where it stood before.
+    let base = license_from_claims(
+        claims,
+        state.seats_used(now_ms),
+        state.decision_time(now_ms),
+    );
+    let record = state.license();
+    api::License {
+        group: record.and_then(|record| crate::license::named_group(&record.token)),
+        checks: crate::licensing::checks(state),
+        installed_by: record.map(|record| record.installed_by.clone()),
+        installed_at: record.map(|record| rfc3339(record.installed_ms)),
+        ..base
+    }
+}
+
+/// A licence at a time.
+pub fn license_from_claims(
+    claims: Option<&LicenseClaims>,
+    seats_used: u32,
+    now_ms: u64,
+) -> api::License {
+    let status = LicenseStatus::at(claims, now_ms);
+    api::License {
+        state: match status.state {
+            LicenseState::Valid => api::LicenseState::Valid,
+            LicenseState::Expiring => api::LicenseState::Expiring,
+            LicenseState::Grace => api::LicenseState::Grace,
+            LicenseState::Free => api::LicenseState::Free,
+        },
+        subscriber: claims.map(|claims| claims.subscriber.clone()),
+        over_by: seats_used.saturating_sub(status.limits.max_nodes),
+        level: status.limits.level,
+        max_nodes: status.limits.max_nodes,
+        seats_used,
+        features: status.limits.features,
+        not_before: claims.map(|claims| rfc3339(claims.not_before_ms)),
+        expires_at: claims.map(|claims| rfc3339(claims.expires_ms)),
+        grace_ends_at: status.grace_ends_ms.map(rfc3339),
+        days_left: status.days_left,
+        free_max_nodes: krakend_domain::FREE_MAX_NODES,
+        group: None,
+        notice_days: status.notice_days,
+        checks: Vec::new(),
+        installed_by: None,
+        installed_at: None,
+        signed_with: None,
+    }
+}
+
+pub fn event(event: &ClusterEvent) -> api::Event {
+    api::Event {
+        index: event.index,
+        position: event.position,
+        time: rfc3339(event.time_ms),
+        kind: event_kind(event.kind),
+        fleet: event.fleet.as_ref().map(ToString::to_string),
+        subject_id: event.subject_id.map(|id| id.to_string()),
+        subject_name: event.subject_name.clone(),
+        version: event.version,
+        message: event.message.clone(),
+    }
+}
+
+fn event_kind(kind: EventKind) -> api::EventKind {
+    match kind {
+        EventKind::GroupFormed => api::EventKind::GroupFormed,
+        EventKind::ManagerJoined => api::EventKind::ManagerJoined,
+        EventKind::LeaderElected => api::EventKind::LeaderElected,
+        EventKind::NodeJoined => api::EventKind::NodeJoined,
+        EventKind::NodeActive => api::EventKind::NodeActive,
+        EventKind::NodeUnreachable => api::EventKind::NodeUnreachable,
+        EventKind::NodeDown => api::EventKind::NodeDown,
+        EventKind::NodeRemoved => api::EventKind::NodeRemoved,
+        EventKind::VersionPublished => api::EventKind::VersionPublished,
+        EventKind::VersionApplied => api::EventKind::VersionApplied,
+        EventKind::VersionRefused => api::EventKind::VersionRefused,
+        EventKind::LicenseInstalled => api::EventKind::LicenseInstalled,
+        EventKind::LicenseRemoved => api::EventKind::LicenseRemoved,
+        EventKind::LicenseStateChanged => api::EventKind::LicenseStateChanged,
+        EventKind::TokenCreated => api::EventKind::TokenCreated,
+        EventKind::TokenRevoked => api::EventKind::TokenRevoked,
+        EventKind::FleetCreated => api::EventKind::FleetCreated,
+        EventKind::ManagerPromoted => api::EventKind::ManagerPromoted,
+        EventKind::ManagerRemoved => api::EventKind::ManagerRemoved,
+        EventKind::ManagerMoved => api::EventKind::ManagerMoved,
+        EventKind::LeadershipTransferred => api::EventKind::LeadershipTransferred,
+        EventKind::GroupRestored => api::EventKind::GroupRestored,
+        EventKind::GroupRecovered => api::EventKind::GroupRecovered,
+        EventKind::BackupFailed => api::EventKind::BackupFailed,
+        EventKind::BackupSaved => api::EventKind::BackupSaved,
+        EventKind::ClockHeld => api::EventKind::ClockHeld,
+        EventKind::ClockConfirmed => api::EventKind::ClockConfirmed,
+        EventKind::ClockReset => api::EventKind::ClockReset,
+        EventKind::ClockOff => api::EventKind::ClockOff,
+        EventKind::ClockRight => api::EventKind::ClockRight,
+        EventKind::FeatureLevelRaised => api::EventKind::FeatureLevelRaised,
+        EventKind::SecretRotated => api::EventKind::SecretRotated,
+        EventKind::LicenseNotice => api::EventKind::LicenseNotice,
+        EventKind::LicenseUnverified => api::EventKind::LicenseUnverified,
+        EventKind::LicenseVerified => api::EventKind::LicenseVerified,
+        EventKind::GossipBlocked => api::EventKind::GossipBlocked,
+        EventKind::GossipOpen => api::EventKind::GossipOpen,
+        EventKind::GossipKeysChanged => api::EventKind::GossipKeysChanged,
+        EventKind::NodeDrained => api::EventKind::NodeDrained,
+        EventKind::NodeUndrained => api::EventKind::NodeUndrained,
+        EventKind::GatewayRestarted => api::EventKind::GatewayRestarted,
+        EventKind::GatewayRestartFailed => api::EventKind::GatewayRestartFailed,
+        EventKind::DriftFound => api::EventKind::DriftFound,
+        EventKind::DriftGone => api::EventKind::DriftGone,
+        EventKind::NodeLeaseEnded => api::EventKind::NodeLeaseEnded,
+        EventKind::NodeMoved => api::EventKind::NodeMoved,
+        EventKind::VersionsPruned => api::EventKind::VersionsPruned,
+        EventKind::FleetRemoved => api::EventKind::FleetRemoved,
+        EventKind::AlarmRaised => api::EventKind::AlarmRaised,
+        EventKind::AlarmCleared => api::EventKind::AlarmCleared,
+        EventKind::ManagerUnreachable => api::EventKind::ManagerUnreachable,
+        EventKind::ManagerReachable => api::EventKind::ManagerReachable,
+        EventKind::RolloutStarted => api::EventKind::RolloutStarted,
+        EventKind::RolloutAdvanced => api::EventKind::RolloutAdvanced,
+        EventKind::RolloutPaused => api::EventKind::RolloutPaused,
+        EventKind::RolloutResumed => api::EventKind::RolloutResumed,
+        EventKind::RolloutHalted => api::EventKind::RolloutHalted,
+        EventKind::RolloutRolledBack => api::EventKind::RolloutRolledBack,
+        EventKind::RolloutCompleted => api::EventKind::RolloutCompleted,
+        EventKind::PolicyChanged => api::EventKind::PolicyChanged,
+        EventKind::FleetFrozen => api::EventKind::FleetFrozen,
+        EventKind::FleetUnfrozen => api::EventKind::FleetUnfrozen,
+        EventKind::EnrollmentRefused => api::EventKind::EnrollmentRefused,
+    }
+}

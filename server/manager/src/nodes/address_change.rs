@@ -1,0 +1,26 @@
+use krakend_domain::{ClusterState, NodeRegistration};
+
+/// Logs that a node comes from another address than the group knows.
+pub(super) fn log(state: &ClusterState, registration: &NodeRegistration) {
+    let Some(stored) = state.node(registration.node_id) else {
+        return;
+    };
+    let mut updated = stored.clone();
+    updated
+        .gateway_address
+        .clone_from(&registration.gateway_address);
+    updated
+        .gossip_address
+        .clone_from(&registration.gossip_address);
+    if updated.has_moved_from(stored) {
+        tracing::warn!(
+            "{} ({}) moved: it serves at {} and gossips from {} now, not at {} and {}",
+            registration.name,
+            registration.node_id.to_prefixed_string(),
+            updated.gateway_address,
+            updated.gossip_address,
+            stored.gateway_address,
+            stored.gossip_address
+        );
+    }
+}

@@ -1,0 +1,290 @@
+//! Who a caller's certificate says that it is, and its exchange for a newer one.
+
+use std::net::SocketAddr;
+
+use krakend_domain::{
+    CertificateLifetime, ClusterState, Command, FleetName, NodeCertificate, NodeId, SecretId,
+};
+use krakend_proto::{
+    node as wire,
+    tls::{CertificateDer, CertificateVerdict},
+};
+use krakend_raft::ProposeError;
+use tonic::{Request, Status};
+
+use super::{LOOKUP_TIMEOUT, NodeServiceContext, find_in_state};
+use crate::{
+    clock,
+    propose::propose,
+    trust::{CertifiedRole, GroupCa, not_after_ms, role_of},
+};
+
+/// Renewals that a rotation makes at a time: one in so many milliseconds.
+const RENEWAL_SPACING_MS: u64 = 20;
+const MAX_SPREAD_MS: u64 = 300_000;
+const DAY_MS: u64 = 86_400_000;
+
+/// A node by its certificate.
+#[derive(Clone)]
+pub struct AuthenticatedNode {
+    pub node_id: NodeId,
+    /// For which it was enrolled.
+    pub fleet: FleetName,
+    pub certificate: NodeCertificate,
+    expired: bool,
+    /// Where its connection comes from, which may be the address of a router.
+    pub peer: Option<SocketAddr>,
+}
+
+/// A certificate that opens nothing.
+pub enum NodeAuthError {
+    /// Said to the node in its own terms.
+    Rejected(wire::Refused),
+    Status(Status),
+}
+
+impl From<NodeAuthError> for Status {
+    fn from(error: NodeAuthError) -> Self {
+        match error {
+            NodeAuthError::Rejected(rejection) => Self::permission_denied(rejection.message),
+            NodeAuthError::Status(status) => status,
+        }
+    }
+}
+
+fn rejection(code: &str, message: String) -> NodeAuthError {
+    NodeAuthError::Rejected(wire::Refused {
+        code: code.into(),
+        message,
+    })
+}
+
+/// The node that the caller's certificate names, as long as that holds.
+pub fn authenticated_node<T>(
+    context: &NodeServiceContext,
+    request: &Request<T>,
+) -> Result<AuthenticatedNode, NodeAuthError> {
+    let authenticated_node = authenticated_node_allow_expired(context, request)?;
+    if authenticated_node.expired {
+        let end = clock::rfc3339(authenticated_node.certificate.not_after_ms);
+        return Err(rejection(
+            "certificate-expired",
+            format!("this node's certificate expired at {end}: renewing it"),
+        ));
+    }
+    Ok(authenticated_node)
+}
+
+/// The same, also for a certificate that has run out and may be exchanged.
+pub fn authenticated_node_allow_expired<T>(
+    context: &NodeServiceContext,
+    request: &Request<T>,
+) -> Result<AuthenticatedNode, NodeAuthError> {
+    let certificates = request.peer_certs().ok_or_else(|| {
+        NodeAuthError::Status(Status::unauthenticated(
+            "no client certificate: enrol with a join token first",
+        ))
+    })?;
+    let identity = verify_chain(context, &certificates)?;
+    Ok(AuthenticatedNode {
+        peer: request.remote_addr(),
+        ..identity
+    })
+}
+
+fn verify_chain(
+    context: &NodeServiceContext,
+    chain: &[CertificateDer<'_>],
+) -> Result<AuthenticatedNode, NodeAuthError> {
+    let ring = context.trust.ring();
+    let secret = |root: usize| ring.all().nth(root).map_or(ring.in_use().id, |it| it.id);
+    let (secret, expired) = match context.trust.node_tls().verify_client(chain) {
+        CertificateVerdict::Trusted { root } => (secret(root), false),
+        CertificateVerdict::Expired { root, not_after_ms } => {
+            check_renewable(context, not_after_ms)?;
+            (secret(root), true)
+        }
+        CertificateVerdict::Unknown { reason } => {
+            return Err(rejection(
+                "certificate-unknown",
+                format!(
+                    "this node's certificate is not trusted by this group ({reason}): the group secret was rotated and the old one removed while the node was away, or it is another group's. Put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file: it enrols again automatically and keeps its id"
+                ),
+            ));
+        }
+    };
+    let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
+    match role_of(leaf) {
+        // With this code a node that still has a valid join secret or token enrols as a new one.
+        Ok(CertifiedRole::Node(id, _)) if context.group.inspect(|state| state.is_revoked(NodeId(id))) => Err(rejection(
+            "certificate-unknown",
+            "an operator revoked this node: with a valid join secret or a new join token it enrols as a new one".into(),
+        )),
+        Ok(CertifiedRole::Node(id, fleet)) => Ok(AuthenticatedNode {
+            node_id: NodeId(id),
+            fleet,
+            certificate: NodeCertificate {
+                secret,
+                not_after_ms: not_after_ms(leaf),
+            },
+            expired,
+            peer: None,
+        }),
+        Ok(CertifiedRole::Manager(_)) => Err(NodeAuthError::Status(Status::permission_denied(
+            "a manager's certificate cannot open a node session",
+        ))),
+        Err(reason) => Err(NodeAuthError::Status(Status::unauthenticated(reason))),
+    }
+}
+
+fn check_renewable(context: &NodeServiceContext, not_after_ms: u64) -> Result<(), NodeAuthError> {
+    let now_ms = clock::group_time_ms(&context.group.stale().state);
+    if CertificateLifetime::may_renew(not_after_ms, now_ms) {
+        return Ok(());
+    }
+    Err(rejection(
+        "certificate-outlived",
+        format!(
+            "this node's certificate expired at {}, more than {} days ago: put a new join token (`krakend-cluster-manager token create-join`) into the node's join token file; it enrols again automatically and keeps its id",
+            clock::rfc3339(not_after_ms),
+            CertificateLifetime::GRACE_MS / DAY_MS
+        ),
+    ))
+}
+
+/// Certifies a node's key with the secret in use.
+pub fn issue(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    fleet: &FleetName,
+    csr_pem: &str,
+) -> Result<String, Status> {
+    // One of the old authority would have to be exchanged at once.
+    if let Some(id) = context.trust.missing_secret(&context.group) {
+        return Err(Status::unavailable(crate::trust::missing_secret_message(
+            id,
+        )));
+    }
+    let end_ms =
+        clock::group_time_ms(&context.group.stale().state) + context.trust.lifetime.lifetime_ms;
+    let ring = context.trust.ring();
+    let issued = ring
+        .in_use()
+        .ca
+        .issue_node(node_id.0, fleet, csr_pem, end_ms);
+    issued.map_err(|error| Status::invalid_argument(format!("the certificate request: {error}")))
+}
+
+/// Exchanges a node's certificate. One that has run out is exchanged for nodes that the group knows.
+pub async fn renew(
+    context: &NodeServiceContext,
+    identity: &AuthenticatedNode,
+    request: &wire::RenewRequest,
+) -> Result<wire::RenewResponse, Status> {
+    if request.csr_pem.len() > 16 * 1024 {
+        return Err(Status::invalid_argument("the request is too long"));
+    }
+    GroupCa::validate_csr(&request.csr_pem)
+        .map_err(|error| Status::invalid_argument(format!("the certificate request: {error}")))?;
+    let node_id = identity.node_id;
+    let fleet = |state: &ClusterState| state.node(node_id).map(|node| node.fleet.clone());
+    let stored_fleet = match identity.expired {
+        true => find_in_state(context, LOOKUP_TIMEOUT, fleet).await?,
+        false => context.group.inspect(fleet),
+    };
+    if identity.expired && stored_fleet.is_none() {
+        return Err(Status::permission_denied(
+            "the certificate has expired and the group does not know this node any more: put a new join token into its join token file",
+        ));
+    }
+    let fleet = stored_fleet.as_ref().unwrap_or(&identity.fleet);
+    let certificate_pem = issue(context, node_id, fleet, &request.csr_pem)?;
+    tracing::info!(
+        "renewed the certificate of {}",
+        node_id.to_prefixed_string()
+    );
+    Ok(wire::RenewResponse { certificate_pem })
+}
+
+/// The certificate that a node says it has on disk now.
+pub fn verify_stored(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    pem: &str,
+) -> Option<NodeCertificate> {
+    use rustls::pki_types::pem::PemObject;
+    let chain = CertificateDer::pem_slice_iter(pem.as_bytes());
+    let chain: Vec<_> = chain.take(4).collect::<Result<_, _>>().ok()?;
+    let identity = verify_chain(context, &chain).ok()?;
+    (identity.node_id == node_id).then_some(identity.certificate)
+}
+
+/// Writes down what a node's certificate stands on, for whoever rotates the secret.
+pub async fn record(
+    context: &NodeServiceContext,
+    node_id: NodeId,
+    certificate: NodeCertificate,
+) -> Result<(), Status> {
+    let state = context.group.stale().state;
+    if state.certificate(node_id) == Some(&certificate) {
+        return Ok(());
+    }
+    let command = Command::RecordCertificate {
+        node_id,
+        certificate,
+    };
+    match propose(&context.group, command).await {
+        Ok(_) | Err(ProposeError::Rejected { .. }) => Ok(()),
+        Err(error) => Err(Status::unavailable(error.to_string())),
+    }
+}
+
+/// Writes down where a node's own figures can be read. A hint for Prometheus: without it the session goes on.
+pub async fn record_metrics_address(context: &NodeServiceContext, node_id: NodeId, address: &str) {
+    let state = context.group.stale().state;
+    let is_valid = address.parse::<std::net::SocketAddr>().is_ok();
+    if !is_valid || state.metrics_address(node_id) == Some(address) {
+        return;
+    }
+    let command = Command::SetMetricsAddress {
+        node_id,
+        address: address.into(),
+    };
+    if let Err(error) = propose(&context.group, command).await {
+        tracing::debug!("a metrics address was not written: {error}");
+    }
+}
+
+/// Whether a node should fetch a new certificate.
+pub fn is_renewal_due(context: &NodeServiceContext, certificate: &NodeCertificate) -> bool {
+    let now_ms = clock::group_time_ms(&context.group.stale().state);
+    let in_use: SecretId = context.trust.ring().in_use().id;
+    certificate.secret != in_use
+        || context
+            .trust
+            .lifetime
+            .is_renewal_due(certificate.not_after_ms, now_ms)
+}
+
+/// Whom a node believes, and whether it should fetch a new certificate.
+pub fn trust_message(context: &NodeServiceContext, certificate: &NodeCertificate) -> wire::Trust {
+    let ring = context.trust.ring();
+    let state = context.group.stale().state;
+    let spread_ms = state.nodes().count() as u64 * RENEWAL_SPACING_MS;
+    wire::Trust {
+        ca_pem: ring.roots_pem(),
+        lease_verifying_keys: lease_keys(context),
+        renew: is_renewal_due(context, certificate),
+        spread_ms: spread_ms
+            .min(MAX_SPREAD_MS)
+            .min(context.trust.lifetime.lifetime_ms / 12),
+        time_ms: clock::group_time_ms(&state),
+    }
+}
+
+/// What leases may be signed with, the one in use first.
+pub fn lease_keys(context: &NodeServiceContext) -> Vec<bytes::Bytes> {
+    let ring = context.trust.ring();
+    let keys = ring.all().map(|it| it.lease_signer.verifying_key());
+    keys.map(|key| key.to_vec().into()).collect()
+}

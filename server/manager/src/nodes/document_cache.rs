@@ -1,0 +1,122 @@
+//! Versions as nodes download them. A whole fleet asks for the same one at the same time, so it is unpacked and hashed once.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use krakend_domain::{Digest, NodeCapability, StoredBundleFile, VersionRecord};
+use sha2::Digest as _;
+use tokio::sync::OnceCell;
+
+use super::{MAX_DOCUMENT_BYTES, required_capabilities};
+
+const MAX_ENTRIES: usize = 8;
+const IDLE_TTL: Duration = Duration::from_secs(10);
+
+/// A document as it was published.
+#[derive(Clone, Debug)]
+pub struct UnpackedDocument {
+    pub body: Bytes,
+    pub sha256: Digest,
+    required: Arc<OnceCell<BTreeSet<NodeCapability>>>,
+}
+
+impl UnpackedDocument {
+    /// Worked out once, and only where some node lacks a capability.
+    pub async fn required_capabilities(&self) -> BTreeSet<NodeCapability> {
+        let required = self.required.get_or_init(|| async {
+            let body = self.body.clone();
+            let required = tokio::task::spawn_blocking(move || required_capabilities(&body));
+            required
+                .await
+                .unwrap_or_else(|_| NodeCapability::ALL.into())
+        });
+        required.await.clone()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DocumentCacheKey {
+    /// No two versions have the same.
+    Generation(u64),
+    File(Digest),
+}
+
+struct DocumentCacheEntry {
+    key: DocumentCacheKey,
+    last_used: Instant,
+    document: Arc<OnceCell<Result<UnpackedDocument, String>>>,
+}
+
+/// The documents that were asked for lately.
+#[derive(Default)]
+pub struct DocumentCache(Mutex<Vec<DocumentCacheEntry>>);
+
+impl DocumentCache {
+    pub async fn get(&self, version: &VersionRecord) -> Result<UnpackedDocument, String> {
+        self.unpacked(
+            DocumentCacheKey::Generation(version.generation),
+            &version.body,
+        )
+        .await
+    }
+
+    pub async fn file(
+        &self,
+        sha256: Digest,
+        file: &StoredBundleFile,
+    ) -> Result<UnpackedDocument, String> {
+        self.unpacked(DocumentCacheKey::File(sha256), &file.body)
+            .await
+    }
+
+    async fn unpacked(
+        &self,
+        key: DocumentCacheKey,
+        packed: &Bytes,
+    ) -> Result<UnpackedDocument, String> {
+        let document = {
+            let mut entries = self.lock();
+            let index = entries.iter().position(|it| it.key == key);
+            let document = index
+                .map(|index| entries.remove(index).document)
+                .unwrap_or_default();
+            entries.truncate(MAX_ENTRIES - 1);
+            let entry = DocumentCacheEntry {
+                key,
+                last_used: Instant::now(),
+                document: document.clone(),
+            };
+            entries.insert(0, entry);
+            document
+        };
+        let unpacked = document.get_or_init(|| async {
+            let packed = packed.clone();
+            let unpacked = tokio::task::spawn_blocking(move || unpack(&packed)).await;
+            unpacked.map_err(|error| error.to_string())?
+        });
+        unpacked.await.clone()
+    }
+
+    /// Returns the memory of those that nobody asks for any more.
+    pub fn evict_idle(&self) {
+        self.lock().retain(|it| it.last_used.elapsed() < IDLE_TTL);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<DocumentCacheEntry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn unpack(packed: &[u8]) -> Result<UnpackedDocument, String> {
+    let body = zstd::bulk::decompress(packed, MAX_DOCUMENT_BYTES);
+    let body = body.map_err(|error| error.to_string())?;
+    Ok(UnpackedDocument {
+        sha256: Digest(sha2::Sha256::digest(&body).into()),
+        body: body.into(),
+        required: Arc::default(),
+    })
+}

@@ -1,0 +1,428 @@
+use std::{
+    collections::HashMap,
+    net::SocketAddr,
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use krakend_domain::NodeCapability;
+use krakend_domain::NodeId;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{
+    candidates::CandidateDocuments,
+    duplicate_id::SESSION_TIME_SLICE,
+    live_statistics::LiveStatistics,
+    request_queue::{NodeRequestQueue, QueuedNodeRequest},
+    rollouts::SharedRolloutState,
+    seat_queue::SeatQueue,
+    seat_waiters::SeatlessNode,
+};
+
+/// A session without a message for so long counts as silent.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Twins are shown for so long after both were seen.
+const DUPLICATE_ID_TTL: Duration = Duration::from_secs(120);
+/// Beyond so many ids, those of which nothing was heard for an hour are forgotten.
+const MAX_RUN_HISTORIES: usize = 8_192;
+const RUN_HISTORY_TTL: Duration = Duration::from_secs(3_600);
+
+/// The sessions that this manager has, as leader, and whom it refused.
+#[derive(Default)]
+pub struct SessionRegistry {
+    live: Mutex<HashMap<NodeId, SessionEntry>>,
+    /// Number of the next session: none is used twice, so an old one that ends late ends no other.
+    next_number: AtomicU64,
+    pub(super) seatless: Mutex<HashMap<NodeId, SeatlessNode>>,
+    runs: Mutex<HashMap<NodeId, NodeRunHistory>>,
+    pub(super) seat_queue: SeatQueue,
+    pub(super) statistics_limiter: StatisticsLimiter,
+    pub(super) candidates: CandidateDocuments,
+    /// What their nodes have counted lately.
+    pub live_statistics: LiveStatistics,
+    pub rollouts: SharedRolloutState,
+}
+
+/// Statistics that are proposed at the same time, in parts of [`PART_BYTES`].
+const MAX_STATISTICS_PERMITS: usize = 64;
+/// What nodes send at once after an outage.
+const BYTES_PER_PERMIT: usize = 32 * 1024;
+
+/// Statistics wait for each other, and nobody waits for more than 2 MiB of them: a thousand nodes that report at once
+/// would stand before a publication in the log, where nothing can be overtaken.
+pub(super) struct StatisticsLimiter(Semaphore);
+
+impl StatisticsLimiter {
+    /// Waits for room for so many bytes, and holds it.
+    pub async fn acquire(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let permits = bytes
+            .div_ceil(BYTES_PER_PERMIT)
+            .clamp(1, MAX_STATISTICS_PERMITS);
+        // It is never closed.
+        self.0.acquire_many(permits as u32).await.ok()
+    }
+}
+
+impl Default for StatisticsLimiter {
+    fn default() -> Self {
+        Self(Semaphore::new(MAX_STATISTICS_PERMITS))
+    }
+}
+
+/// Which processes have held sessions under one id. A process that ended never comes back under its run's id; one
+/// that does, after another had its place, lives beside that other one.
+struct NodeRunHistory {
+    current: NodeRun,
+    previous: Option<NodeRun>,
+    /// When two were first and last seen to share the id.
+    duplicate_period: Option<(Instant, Instant)>,
+    updated_at: Instant,
+}
+
+/// One process.
+struct NodeRun {
+    id: Uuid,
+    location: NodeLocation,
+}
+
+/// Where a process is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLocation {
+    /// Where it serves, as it says.
+    pub gateway: String,
+    /// Where its session comes from.
+    pub peer: Option<SocketAddr>,
+}
+
+impl NodeLocation {
+    /// Two machines behind routers may serve at the same private address; then their connections tell them apart.
+    fn format_pair(pair: [&Self; 2]) -> [String; 2] {
+        let same = pair[0].gateway == pair[1].gateway;
+        pair.map(|location| match location.peer.filter(|_| same) {
+            Some(peer) => format!("{} (connected from {peer})", location.gateway),
+            None => location.gateway.clone(),
+        })
+    }
+}
+
+impl NodeRunHistory {
+    fn duplicate(&self, id: NodeId) -> Option<DuplicateNodeId> {
+        let (first, last) = self.duplicate_period?;
+        let previous = self.previous.as_ref()?;
+        let duplicate = DuplicateNodeId {
+            id,
+            addresses: NodeLocation::format_pair([&self.current.location, &previous.location]),
+            age_ms: first.elapsed().as_millis() as u64,
+        };
+        (last.elapsed() < DUPLICATE_ID_TTL).then_some(duplicate)
+    }
+}
+
+/// An id that two processes use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DuplicateNodeId {
+    pub id: NodeId,
+    /// Where each is.
+    pub addresses: [String; 2],
+    /// Milliseconds since they were first seen to share it.
+    pub age_ms: u64,
+}
+
+struct SessionEntry {
+    number: u64,
+    last_message_at: Instant,
+    info: SessionInfo,
+    cancel: CancellationToken,
+    node_clock_ms: u64,
+    request_sender: mpsc::Sender<QueuedNodeRequest>,
+}
+
+/// What a node last said of itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SessionInfo {
+    pub ready: bool,
+    /// Whether its gateway can be asked about a document that is not published.
+    pub checks_documents: bool,
+    /// Whether it can be asked to prepare, to restart by an order, and to change its gateway.
+    pub prepares: bool,
+    /// The epoch of another group whose lease it has, if that makes it reject this group's leases.
+    pub foreign_epoch: Option<u64>,
+    /// Those of [`Capability::ALL`] that it announced.
+    pub capabilities: [Option<NodeCapability>; NodeCapability::ALL.len()],
+}
+
+/// Ends its session's entry when dropped, unless a newer session has taken its place.
+pub struct SessionGuard<'a> {
+    /// As in the node's hello. [`Sessions::info`] has nothing while the node is silent.
+    pub announced: SessionInfo,
+    sessions: &'a SessionRegistry,
+    node_id: NodeId,
+    number: u64,
+}
+
+impl SessionRegistry {
+    /// Notes which process begins a session, and where it is. True when two processes turn out to share the id.
+    pub fn record_run(&self, node_id: NodeId, run: Uuid, location: &NodeLocation) -> bool {
+        let mut runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        if runs.len() >= MAX_RUN_HISTORIES {
+            runs.retain(|_, it| it.updated_at.elapsed() < RUN_HISTORY_TTL);
+        }
+        let current = NodeRun {
+            id: run,
+            location: location.clone(),
+        };
+        let updated_at = Instant::now();
+        let Some(history) = runs.get_mut(&node_id) else {
+            let fresh = NodeRunHistory {
+                current,
+                previous: None,
+                duplicate_period: None,
+                updated_at,
+            };
+            runs.insert(node_id, fresh);
+            return false;
+        };
+        history.updated_at = updated_at;
+        if history.current.id == run {
+            history.current = current;
+            return false;
+        }
+        let returned = history.previous.as_ref().is_some_and(|it| it.id == run);
+        history.previous = Some(std::mem::replace(&mut history.current, current));
+        let period = history
+            .duplicate_period
+            .filter(|(_, last)| last.elapsed() <= DUPLICATE_ID_TTL);
+        if returned {
+            let first = period.map_or(updated_at, |(first, _)| first);
+            history.duplicate_period = Some((first, updated_at));
+        }
+        returned && period.is_none()
+    }
+
+    /// Whether another process than `run` uses the id as well, and has the session only since a moment ago.
+    pub(super) fn is_reserved_by_duplicate(&self, node_id: NodeId, run: Uuid) -> bool {
+        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_reserved = runs.get(&node_id).is_some_and(|it| {
+            it.duplicate(node_id).is_some()
+                && it.current.id != run
+                && it.updated_at.elapsed() < SESSION_TIME_SLICE
+        });
+        drop(runs);
+        is_reserved && self.is_live(node_id)
+    }
+
+    /// Ids that two processes have used within the last minutes.
+    pub fn duplicates(&self) -> Vec<DuplicateNodeId> {
+        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = runs.iter().filter_map(|(id, it)| it.duplicate(*id));
+        found.collect()
+    }
+
+    /// The two that use this id, if so.
+    pub fn duplicate_of(&self, node_id: NodeId) -> Option<DuplicateNodeId> {
+        let runs = self.runs.lock().unwrap_or_else(PoisonError::into_inner);
+        runs.get(&node_id)?.duplicate(node_id)
+    }
+
+    /// A node has one session: the newer ends the older.
+    pub fn register(
+        &self,
+        node_id: NodeId,
+        info: SessionInfo,
+        cancel: CancellationToken,
+    ) -> (SessionGuard<'_>, NodeRequestQueue) {
+        self.seatless().remove(&node_id);
+        let mut live = self.lock();
+        if let Some(old) = live.get(&node_id) {
+            old.cancel.cancel();
+        }
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let (request_sender, requests) = NodeRequestQueue::new();
+        let entry = SessionEntry {
+            number,
+            last_message_at: Instant::now(),
+            info,
+            cancel,
+            node_clock_ms: 0,
+            request_sender,
+        };
+        live.insert(node_id, entry);
+        let guard = SessionGuard {
+            announced: info,
+            sessions: self,
+            node_id,
+            number,
+        };
+        (guard, requests)
+    }
+
+    /// Where the node is asked things; `None` without a session that lives.
+    pub fn request_sender(&self, node_id: NodeId) -> Option<mpsc::Sender<QueuedNodeRequest>> {
+        let live = self.lock();
+        live.get(&node_id)
+            .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
+            .map(|entry| entry.request_sender.clone())
+    }
+
+    /// Milliseconds since the newest message of the node, where it has a session here.
+    pub fn last_message_age_ms(&self, node_id: NodeId) -> Option<u64> {
+        let live = self.lock();
+        let last_message_at = live.get(&node_id)?.last_message_at;
+        Some(last_message_at.elapsed().as_millis() as u64)
+    }
+
+    pub fn is_live(&self, node_id: NodeId) -> bool {
+        let live = self.lock();
+        live.get(&node_id)
+            .is_some_and(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
+    }
+
+    pub fn info(&self, node_id: NodeId) -> Option<SessionInfo> {
+        let live = self.lock();
+        live.get(&node_id)
+            .filter(|entry| entry.last_message_at.elapsed() < SILENCE_TIMEOUT)
+            .map(|entry| entry.info)
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, SessionEntry>> {
+        self.live
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+}
+
+impl SessionGuard<'_> {
+    /// The node's boot clock, as it told it last: with a lease it gets that back, and charges the time since.
+    pub fn set_node_clock(&self, boot_ms: u64) {
+        if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
+            && entry.number == self.number
+        {
+            entry.node_clock_ms = boot_ms;
+        }
+    }
+
+    pub fn node_clock_ms(&self) -> u64 {
+        let live = self.sessions.lock();
+        live.get(&self.node_id)
+            .map_or(0, |entry| entry.node_clock_ms)
+    }
+
+    /// A message came.
+    pub fn record_activity(&self, ready: Option<bool>) {
+        if let Some(entry) = self.sessions.lock().get_mut(&self.node_id)
+            && entry.number == self.number
+        {
+            entry.last_message_at = Instant::now();
+            if let Some(ready) = ready {
+                entry.info.ready = ready;
+            }
+        }
+    }
+}
+
+impl Drop for SessionGuard<'_> {
+    fn drop(&mut self) {
+        let mut live = self.sessions.lock();
+        if live
+            .get(&self.node_id)
+            .is_some_and(|entry| entry.number == self.number)
+        {
+            live.remove(&self.node_id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn location(gateway: &str, port: u16) -> NodeLocation {
+        NodeLocation {
+            gateway: gateway.into(),
+            peer: Some(SocketAddr::from(([203, 0, 113, 1], port))),
+        }
+    }
+
+    #[test]
+    fn two_behind_one_router_at_one_private_address_are_told_apart_by_their_connections() {
+        let sessions = SessionRegistry::default();
+        let id = NodeId(Uuid::from_u128(1));
+        let [one, two] = [1, 2].map(Uuid::from_u128);
+        for (run, port) in [(one, 40_001), (two, 40_002), (one, 40_003)] {
+            sessions.record_run(id, run, &location("192.168.0.10:8080", port));
+        }
+        let duplicate = sessions.duplicate_of(id).expect("both are seen");
+        let expected = [40_003, 40_002]
+            .map(|port| format!("192.168.0.10:8080 (connected from 203.0.113.1:{port})"));
+        assert_eq!(duplicate.addresses, expected);
+    }
+
+    #[test]
+    fn a_node_that_waited_for_a_seat_and_went_away_waits_no_more_and_keeps_its_place() {
+        let sessions = SessionRegistry::default();
+        let id = NodeId(Uuid::from_u128(1));
+        assert!(sessions.record_no_seat(id, "edge-1"));
+        let position = sessions.refresh_waiter(id);
+        sessions.mark_waiter_disconnected(id);
+        assert!(sessions.waiter_names().is_empty());
+        assert_eq!(sessions.refresh_waiter(id), position);
+        assert_eq!(sessions.waiter_names(), ["edge-1"]);
+    }
+
+    #[test]
+    fn a_session_that_ends_late_ends_no_newer_one() {
+        let sessions = SessionRegistry::default();
+        let id = NodeId(Uuid::from_u128(1));
+        let begin = || sessions.register(id, SessionInfo::default(), CancellationToken::new());
+        let (oldest, _requests) = begin();
+        let (second, _requests) = begin();
+        drop(second);
+        assert!(!sessions.is_live(id));
+        let (_third, _requests) = begin();
+        drop(oldest);
+        assert!(sessions.is_live(id));
+    }
+
+    #[test]
+    fn a_process_that_returns_after_another_is_told_from_one_that_restarted() {
+        let sessions = SessionRegistry::default();
+        let id = NodeId(Uuid::from_u128(1));
+        let [one, two, three] = [1, 2, 3].map(Uuid::from_u128);
+        let [here, there] = ["10.0.0.1:8080", "10.0.0.2:8080"].map(|at| location(at, 1));
+        for run in [one, one, two, three] {
+            assert!(!sessions.record_run(id, run, &here), "restarts");
+        }
+        assert!(sessions.duplicates().is_empty());
+        assert!(
+            !sessions.is_reserved_by_duplicate(id, two),
+            "no twin is known"
+        );
+        assert!(sessions.record_run(id, two, &there), "it lives");
+        assert!(
+            !sessions.is_reserved_by_duplicate(id, three),
+            "it has no session"
+        );
+        let (session, _requests) =
+            sessions.register(id, SessionInfo::default(), CancellationToken::new());
+        assert!(sessions.is_reserved_by_duplicate(id, three));
+        assert!(!sessions.is_reserved_by_duplicate(id, two), "it is its own");
+        drop(session);
+        assert!(!sessions.record_run(id, three, &here), "told once");
+        let duplicates = sessions.duplicates();
+        assert_eq!(duplicates.len(), 1);
+        assert_eq!(duplicates[0].id, id);
+        assert_eq!(duplicates[0].addresses, ["10.0.0.1:8080", "10.0.0.2:8080"]);
+        assert_eq!(
+            sessions.duplicate_of(id).map(|it| it.addresses),
+            Some(duplicates[0].addresses.clone())
+        );
+        let other = NodeId(Uuid::from_u128(2));
+        assert_eq!(sessions.duplicate_of(other), None);
+    }
+}

@@ -1,0 +1,142 @@
+//! Why a token opens nothing: whoever shows it is told.
+
+use std::fmt;
+
+use krakend_domain::{AuditRecord, ClusterState, Digest, Millis, TokenId};
+use sha2::{Digest as _, Sha256};
+
+use super::{SecretKeys, SecretRing};
+use crate::clock::rfc3339;
+
+/// Of the newest revocations so many are looked at: a token's text derives anew for each.
+const MAX_REVOCATIONS_SEARCHED: usize = 500;
+
+/// What became of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InvalidTokenReason {
+    Expired(Millis),
+    Revoked(Millis),
+    /// As far as this state goes: a newer one may know it.
+    Unknown,
+}
+
+impl InvalidTokenReason {
+    /// Of an API token by which nobody is let in.
+    pub fn for_api_token(state: &ClusterState, ring: &SecretRing, sha256: &Digest) -> Self {
+        let mut stored = state.tokens().filter(|token| token.sha256 == *sha256);
+        if let Some(at) = stored.next().and_then(|token| token.expires_ms) {
+            return Self::Expired(at);
+        }
+        let is_presented = |id: TokenId| {
+            let derives = |keys: &SecretKeys| {
+                let texts = [keys.token_text(id), keys.first_token_text(id)];
+                texts.iter().any(|text| digest(text.as_bytes()) == *sha256)
+            };
+            ring.all().any(derives)
+        };
+        // Only the path of the request names the token by its id.
+        let id = |record: &AuditRecord| record.actor.request.rsplit('/').next()?.parse().ok();
+        Self::find_revocation(state, "revoke-token", |it| id(it).is_some_and(is_presented))
+    }
+
+    /// Of a join token that the state does not have, by the secret that was shown.
+    pub fn for_join_token(
+        state: &ClusterState,
+        ring: &SecretRing,
+        (id, secret_sha256): (TokenId, &Digest),
+    ) -> Self {
+        if !ring
+            .all()
+            .any(|keys| keys.join_token(id).secret_sha256() == *secret_sha256)
+        {
+            return Self::Unknown;
+        }
+        let id = id.to_string();
+        Self::find_revocation(state, "revoke-join-token", |it| it.subject == id)
+    }
+
+    /// Revoked tokens are gone from the state; the audit trail tells of them.
+    fn find_revocation(
+        state: &ClusterState,
+        action: &str,
+        is_match: impl Fn(&AuditRecord) -> bool,
+    ) -> Self {
+        let records = state.audit().rev().filter(|it| it.action == action);
+        let mut newest = records.take(MAX_REVOCATIONS_SEARCHED);
+        let found = newest.find(|record| is_match(record));
+        found.map_or(Self::Unknown, |record| Self::Revoked(record.time_ms))
+    }
+}
+
+fn digest(bytes: &[u8]) -> Digest {
+    Digest(Sha256::digest(bytes).into())
+}
+
+impl fmt::Display for InvalidTokenReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Expired(at) => write!(f, "this token expired at {}", rfc3339(*at)),
+            Self::Revoked(at) => write!(f, "this token was revoked at {}", rfc3339(*at)),
+            Self::Unknown => f.write_str(
+                "unknown token: it is incomplete, belongs to another group, or expired over a week ago",
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_domain::{
+        AuditActor, AuditChannel, Command, FleetName, GatewayKind, JoinRole, JoinTokenRecord,
+        SecretRecord,
+    };
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::{test_support::TestGroup, trust::GroupSecret};
+
+    #[test]
+    fn a_revocation_is_revealed_only_to_the_holder_of_the_join_token() {
+        let secret = GroupSecret::parse(&"a".repeat(64), "the test").expect("a secret");
+        let ring = SecretRing::new(vec![secret], &SecretRecord::default()).expect("a ring");
+        let token = ring.in_use().join_token(Uuid::from_u128(8));
+        let (id, secret_sha256) = (token.id, token.secret_sha256());
+        let mut group = TestGroup::bootstrapped(GatewayKind::Embedded);
+        group.apply(Command::CreateJoinToken(JoinTokenRecord {
+            id,
+            fleet: FleetName::default_fleet(),
+            secret_sha256,
+            created_by: "admin".into(),
+            expires_ms: group.now + 1_000,
+            max_uses: 1,
+            uses: 0,
+            role: JoinRole::Node,
+        }));
+        let revoke = Command::RevokeToken {
+            id,
+            by: "admin".into(),
+        };
+        group.apply(Command::Audited {
+            actor: AuditActor {
+                token_id: None,
+                name: "admin".into(),
+                role: None,
+                address: None,
+                via: AuditChannel::Api,
+                request: format!("DELETE /v1/tokens/{id}"),
+                action: None,
+            },
+            command: Box::new(revoke),
+        });
+        let reason = |secret| InvalidTokenReason::for_join_token(&group.state, &ring, (id, secret));
+        assert_eq!(
+            reason(&secret_sha256),
+            InvalidTokenReason::Revoked(group.now)
+        );
+        assert_eq!(
+            reason(&Digest([1; 32])),
+            InvalidTokenReason::Unknown,
+            "a guess"
+        );
+    }
+}

@@ -1,0 +1,401 @@
+//! What this manager trusts by, kept up to date while it runs: secrets, authorities, its own certificate.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+
+use anyhow::Context;
+use krakend_domain::{CertificateLifetime, SecretId, SecretRecord};
+use krakend_gossip::GossipHandle;
+use krakend_proto::tls::{ClientAuthMode, ReloadableTls, TlsMaterial, TrustedTime};
+use krakend_raft::GroupHandle;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::watch,
+};
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::{GroupSecret, SecretRing, gossip_ring};
+use crate::clock;
+
+/// How often the state's word on the secret is looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the file is read. A signal (SIGHUP) makes it sooner; it is read anyway, because a secret that is mounted
+/// into a container changes by a link that sends no signal.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// A manager that has heard no leader for longer does not know what time it is for the others.
+const MAX_STALENESS_MS: u64 = 60_000;
+/// Longer than any authority lives: the certificate of a manager that does not know the time. A bounded one might have
+/// run out for the others, who would not let it in to learn better. It takes a bounded one as soon as it knows.
+const NO_EXPIRY_MS: u64 = u64::MAX;
+
+/// The group's time once there is a group; nothing before.
+#[derive(Clone, Default)]
+struct GroupClock(Arc<OnceLock<GroupHandle>>);
+
+impl GroupClock {
+    fn now_ms(&self) -> Option<u64> {
+        let state = self.0.get()?.stale().state;
+        state.meta().group_id.map(|_| clock::group_time_ms(&state))
+    }
+
+    /// The same, as long as a living leader keeps it up to date.
+    fn fresh_ms(&self) -> Option<u64> {
+        let view = self.0.get()?.stale();
+        self.now_ms()
+            .filter(|_| view.staleness_ms <= MAX_STALENESS_MS)
+    }
+}
+
+/// Secrets and certificates of this manager as they are now.
+pub struct TrustStore {
+    ring: watch::Sender<Arc<SecretRing>>,
+    /// `None`: the secrets are from the environment, which does not change.
+    file: Option<PathBuf>,
+    manager_tls: ReloadableTls,
+    node_tls: ReloadableTls,
+    pub lifetime: CertificateLifetime,
+    not_after_ms: Mutex<u64>,
+    time: GroupClock,
+    file_error: Mutex<Option<(String, u64)>>,
+}
+
+impl TrustStore {
+    /// With the secrets that were read, newest first.
+    pub fn new(
+        secrets: Vec<GroupSecret>,
+        file: Option<PathBuf>,
+        lifetime: CertificateLifetime,
+    ) -> anyhow::Result<Self> {
+        let ring = SecretRing::new(secrets, &SecretRecord::default())
+            .context("deriving the group's authority")?;
+        let time = GroupClock::default();
+        let material = tls_material(&ring, Uuid::new_v4(), NO_EXPIRY_MS)?;
+        let trusted = || {
+            let time = time.clone();
+            TrustedTime::new(move || time.now_ms())
+        };
+        Ok(Self {
+            manager_tls: ReloadableTls::new(&material, ClientAuthMode::Required, trusted())?,
+            node_tls: ReloadableTls::new(&material, ClientAuthMode::Optional, trusted())?,
+            ring: watch::Sender::new(Arc::new(ring)),
+            file,
+            lifetime,
+            not_after_ms: Mutex::new(NO_EXPIRY_MS),
+            time,
+            file_error: Mutex::default(),
+        })
+    }
+
+    /// The secrets of this moment.
+    pub fn ring(&self) -> Arc<SecretRing> {
+        self.ring.borrow().clone()
+    }
+
+    /// Follows the secrets.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<SecretRing>> {
+        self.ring.subscribe()
+    }
+
+    /// TLS of the managers' port, both ways.
+    pub fn manager_tls(&self) -> ReloadableTls {
+        self.manager_tls.clone()
+    }
+
+    /// TLS of the nodes' port. A certificate is optional there, because enrolment has none yet; the service judges it.
+    pub fn node_tls(&self) -> &ReloadableTls {
+        &self.node_tls
+    }
+
+    /// End of this manager's own certificate.
+    pub fn not_after_ms(&self) -> u64 {
+        *self
+            .not_after_ms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the secret file is not followed, and since when.
+    pub fn file_error(&self) -> Option<(String, u64)> {
+        let file_error = self
+            .file_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        file_error.clone()
+    }
+
+    /// From now on the time is the group's, and its word on the secret counts. An error says what the file lacks.
+    pub fn attach_group(&self, group: &GroupHandle) -> Result<(), String> {
+        let _ = self.time.0.set(group.clone());
+        let record = group.stale().state.secret().clone();
+        let ring = self.ring();
+        if let Some(id) = record.in_use.filter(|id| !ring.contains(*id)) {
+            return Err(format!(
+                "the group uses the secret {id}, but this manager has only {}: put the one in use into its secret file as the first line; `krakend-cluster-manager secret status` on another manager shows who has it",
+                joined_ids(&ring.ids())
+            ));
+        }
+        self.set_ring(group, ring.with_record(&record));
+        Ok(())
+    }
+
+    /// Goes on with these secrets, and with a certificate of the one in use.
+    fn set_ring(&self, group: &GroupHandle, ring: SecretRing) {
+        group.set_secrets(&ring.ids(), ring.in_use().id);
+        self.ring.send_replace(Arc::new(ring));
+        self.renew(group.identity().manager_id);
+    }
+
+    fn renew(&self, id: Uuid) {
+        let expiry_ms = self
+            .time
+            .fresh_ms()
+            .map(|now_ms| now_ms + self.lifetime.lifetime_ms);
+        let expiry_ms = expiry_ms.unwrap_or(NO_EXPIRY_MS);
+        let result = tls_material(&self.ring(), id, expiry_ms).and_then(|material| {
+            self.manager_tls.reload(&material)?;
+            Ok(self.node_tls.reload(&material)?)
+        });
+        match result {
+            Ok(()) => {
+                *self
+                    .not_after_ms
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner) = expiry_ms
+            }
+            Err(error) => tracing::error!("cannot renew this manager's certificate: {error:#}"),
+        }
+    }
+
+    /// Reads the file again. What cannot be used changes nothing, and is said.
+    fn reload_file(&self, group: &GroupHandle) {
+        let Some(file) = &self.file else { return };
+        let read = GroupSecret::read_all(file).map_err(|error| error.to_string());
+        let result = match read {
+            Ok(secrets) => self.update_secrets(group, secrets),
+            Err(error) => Err(error),
+        };
+        let mut last_error = self
+            .file_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        match result {
+            Ok(()) => *last_error = None,
+            Err(text)
+                if last_error
+                    .as_ref()
+                    .is_none_or(|(previous, _)| *previous != text) =>
+            {
+                tracing::error!("keeping the current secrets: {text}");
+                *last_error = Some((text, clock::now_ms()));
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The one in use is kept whatever the file says: without it this manager could speak to nobody.
+    fn update_secrets(
+        &self,
+        group: &GroupHandle,
+        mut secrets: Vec<GroupSecret>,
+    ) -> Result<(), String> {
+        let ring = self.ring();
+        let in_use = ring.in_use();
+        let is_missing = !secrets.iter().any(|it| it.id() == in_use.id);
+        if is_missing {
+            secrets.push(in_use.secret.clone());
+        }
+        let ids: Vec<_> = secrets.iter().map(GroupSecret::id).collect();
+        if ids != ring.ids() {
+            let record = group.stale().state.secret().clone();
+            let next = SecretRing::new(secrets, &record).map_err(|error| error.to_string())?;
+            tracing::info!("the group secrets are now {}", joined_ids(&ids));
+            self.set_ring(group, next);
+        }
+        match is_missing {
+            true => Err(format!(
+                "the secret in use, {}, is not in the file: it is kept in memory until this manager stops; put it back, or `krakend-cluster-manager secret rotate` first",
+                in_use.id
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Follows the state's word on the secret, and renews the certificate in time.
+    fn refresh(&self, group: &GroupHandle) {
+        let record = group.stale().state.secret().clone();
+        let ring = self.ring();
+        let can_switch_to = |id: &SecretId| *id != ring.in_use().id && ring.contains(*id);
+        if let Some(id) = record.in_use.filter(can_switch_to) {
+            tracing::info!("the group has switched to the secret {id}");
+            self.set_ring(group, ring.with_record(&record));
+        }
+        let expiry_ms = self.not_after_ms();
+        match self.time.fresh_ms() {
+            Some(now_ms) if self.lifetime.is_renewal_due(expiry_ms, now_ms) => {
+                self.renew(group.identity().manager_id);
+                tracing::info!(
+                    "this manager's certificate is renewed until {}",
+                    clock::rfc3339(self.not_after_ms())
+                );
+            }
+            // The time is known now, or was set back.
+            Some(now_ms) if expiry_ms > now_ms.saturating_add(self.lifetime.lifetime_ms) => {
+                self.renew(group.identity().manager_id);
+            }
+            None if expiry_ms != NO_EXPIRY_MS => self.renew(group.identity().manager_id),
+            _ => {}
+        }
+    }
+
+    /// The state's secret in use, where this manager lacks it.
+    pub fn missing_secret(&self, group: &GroupHandle) -> Option<SecretId> {
+        let in_use = group.stale().state.secret().in_use;
+        in_use.filter(|id| !self.ring().contains(*id))
+    }
+}
+
+/// Names with commas.
+pub fn joined_ids(ids: &[SecretId]) -> String {
+    let joined_ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    joined_ids.join(", ")
+}
+
+/// A certificate that every other authority that is held vouches for: one secret in common is enough for two managers
+/// to believe each other.
+fn tls_material(ring: &SecretRing, id: Uuid, not_after_ms: u64) -> anyhow::Result<TlsMaterial> {
+    let others: Vec<_> = ring.cross_signers().map(|it| &it.ca).collect();
+    let leaf = ring
+        .certifier()
+        .ca
+        .issue_manager(id, &others, not_after_ms)?;
+    Ok(TlsMaterial {
+        roots_pem: ring.roots_pem(),
+        chain_pem: leaf.chain_pem,
+        key_pem: leaf.key_pem,
+    })
+}
+
+/// Keeps everything up to date until the manager stops.
+pub async fn run(
+    trust: Arc<TrustStore>,
+    group: GroupHandle,
+    gossip: GossipHandle,
+    stop: CancellationToken,
+) -> anyhow::Result<()> {
+    let mut sighup = signal(SignalKind::hangup())?;
+    let mut changes = trust.subscribe();
+    let mut next_read = Instant::now() + RELOAD_INTERVAL;
+    let mut last_missing = None;
+    let mut ring_revision = 0;
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return Ok(()),
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            _ = sighup.recv() => next_read = Instant::now(),
+        }
+        if Instant::now() >= next_read {
+            next_read = Instant::now() + RELOAD_INTERVAL;
+            trust.reload_file(&group);
+        }
+        trust.refresh(&group);
+        let state = group.stale().state;
+        let revision = state.keyring().revision;
+        if changes.has_changed().unwrap_or(false) || revision != ring_revision {
+            ring_revision = revision;
+            let ring = changes.borrow_and_update().clone();
+            gossip.set_keys(gossip_ring(&ring, state.keyring())?);
+        }
+        let missing = trust.missing_secret(&group);
+        if missing != last_missing {
+            last_missing = missing;
+            if let Some(id) = missing {
+                tracing::error!("{}", missing_secret_message(id));
+            }
+        }
+    }
+}
+
+/// What to do about a secret that the group uses and this manager lacks.
+pub fn missing_secret_message(id: SecretId) -> String {
+    format!(
+        "the group uses the secret {id}, which this manager lacks: put it into its secret file as the first line, before the others remove the old one"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use krakend_proto::tls::{CertificateDer, CertificateVerdict};
+    use rustls::pki_types::pem::PemObject;
+
+    use super::*;
+
+    fn secret(digit: &str) -> GroupSecret {
+        GroupSecret::parse(&digit.repeat(64), "the test").expect("a secret")
+    }
+
+    fn presented(ring: &SecretRing) -> TlsMaterial {
+        tls_material(ring, Uuid::nil(), 1_800_000_000_000).expect("made")
+    }
+
+    fn chain(pem: &str) -> Vec<CertificateDer<'static>> {
+        let chain = CertificateDer::pem_slice_iter(pem.as_bytes());
+        chain.collect::<Result<_, _>>().expect("certificates")
+    }
+
+    fn trusts(ring: &SecretRing, chain: &[CertificateDer<'_>]) -> bool {
+        let live = ReloadableTls::new(
+            &presented(ring),
+            ClientAuthMode::Required,
+            TrustedTime::unknown(),
+        );
+        let verdict = live.expect("usable").verify_client(chain);
+        matches!(verdict, CertificateVerdict::Trusted { .. })
+    }
+
+    #[test]
+    fn managers_in_every_phase_of_a_rotation_trust_each_other() {
+        let (old, new) = (secret("a"), secret("b"));
+        let both = vec![new.clone(), old.clone()];
+        let previous = SecretRecord::default();
+        let after = SecretRecord {
+            in_use: Some(new.id()),
+            former: vec![old.id()],
+            ..SecretRecord::default()
+        };
+        let ring = |secrets: &[GroupSecret], record: &SecretRecord| {
+            SecretRing::new(secrets.to_vec(), record).expect("a ring")
+        };
+        let phases = [
+            ring(std::slice::from_ref(&old), &previous),
+            ring(&both, &previous),
+            ring(&both, &after),
+            ring(std::slice::from_ref(&new), &after),
+        ];
+        for (index, one) in phases.iter().enumerate() {
+            for (other_index, other) in phases.iter().enumerate() {
+                let share_no_secret = index.abs_diff(other_index) == 3;
+                let pem = presented(other).chain_pem;
+                assert_eq!(
+                    trusts(one, &chain(&pem)),
+                    !share_no_secret,
+                    "{index} {other_index}"
+                );
+            }
+        }
+        // Whoever has the old secret, and everything that managers ever showed, is nobody to the new one.
+        let forger = &phases[0].in_use().ca;
+        let forged = forger
+            .issue_manager(Uuid::nil(), &[], 1_900_000_000_000)
+            .expect("forged");
+        let mut forged = chain(&forged.chain_pem);
+        for phase in &phases {
+            forged.extend(chain(&presented(phase).chain_pem).into_iter().skip(1));
+        }
+        assert!(trusts(&phases[2], &forged), "the old secret still counts");
+        assert!(!trusts(&phases[3], &forged), "it is removed");
+    }
+}
