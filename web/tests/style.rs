@@ -11,13 +11,13 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-fn files(folder: &Path, extension: &str, into: &mut Vec<PathBuf>) {
+fn collect_files(folder: &Path, extension: &str, paths: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("folder is there") {
         let path = entry.expect("entry is readable").path();
         if path.is_dir() {
-            files(&path, extension, into);
+            collect_files(&path, extension, paths);
         } else if path.extension().is_some_and(|e| e == extension) {
-            into.push(path);
+            paths.push(path);
         }
     }
 }
@@ -42,7 +42,9 @@ fn tokens() -> BTreeMap<String, [[f64; 3]; 2]> {
 }
 
 fn colour(hex: &str) -> [f64; 3] {
-    [0, 2, 4].map(|at| f64::from(u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal")))
+    [0, 2, 4].map(|index| {
+        f64::from(u8::from_str_radix(&hex[index..index + 2], 16).expect("hexadecimal"))
+    })
 }
 
 /// Relative luminance (WCAG 2.2).
@@ -63,14 +65,14 @@ fn contrast(a: [f64; 3], b: [f64; 3]) -> f64 {
     (a.max(b) + 0.05) / (a.min(b) + 0.05)
 }
 
-fn assert_contrast(pairs: &[(&str, &str)], least: f64) {
+fn assert_contrast(pairs: &[(&str, &str)], min_ratio: f64) {
     let tokens = tokens();
-    for (front, back) in pairs {
+    for (foreground, background) in pairs {
         for (theme, name) in ["light", "dark"].into_iter().enumerate() {
-            let ratio = contrast(tokens[*front][theme], tokens[*back][theme]);
+            let ratio = contrast(tokens[*foreground][theme], tokens[*background][theme]);
             assert!(
-                ratio >= least,
-                "{front} on {back}, {name}: {ratio:.2} is below {least}"
+                ratio >= min_ratio,
+                "{foreground} on {background}, {name}: {ratio:.2} is below {min_ratio}"
             );
         }
     }
@@ -137,15 +139,15 @@ fn controls_marks_and_lines_stand_out() {
 #[test]
 fn every_colour_is_a_token() {
     let mut sheets = Vec::new();
-    files(&root().join("style"), "css", &mut sheets);
+    collect_files(&root().join("style"), "css", &mut sheets);
     let tokens = read(&root().join("style/00-tokens.css"));
     for path in sheets.iter().filter(|p| !p.ends_with("00-tokens.css")) {
-        for (at, line) in read(path).lines().enumerate() {
+        for (index, line) in read(path).lines().enumerate() {
             assert!(
                 !line.contains(": #") && !line.contains("rgb("),
                 "{}:{}: {line}",
                 path.display(),
-                at + 1
+                index + 1
             );
             for name in line
                 .split("var(--")
@@ -156,7 +158,7 @@ fn every_colour_is_a_token() {
                     tokens.contains(&format!("--{name}:")),
                     "{}:{}: --{name}",
                     path.display(),
-                    at + 1
+                    index + 1
                 );
             }
         }
@@ -170,7 +172,7 @@ fn nothing_inline_that_the_content_security_policy_forbids() {
         root().join("boot.js"),
         root().join("favicon.svg"),
     ];
-    files(&root().join("src"), "rs", &mut sources);
+    collect_files(&root().join("src"), "rs", &mut sources);
     let forbidden = [
         "style=",
         "style:",
@@ -183,8 +185,12 @@ fn nothing_inline_that_the_content_security_policy_forbids() {
     ];
     for path in &sources {
         let text = read(path);
-        for what in forbidden {
-            assert!(!text.contains(what), "{} contains {what}", path.display());
+        for pattern in forbidden {
+            assert!(
+                !text.contains(pattern),
+                "{} contains {pattern}",
+                path.display()
+            );
         }
     }
     let page = read(&root().join("index.html"));
@@ -199,9 +205,9 @@ fn nothing_inline_that_the_content_security_policy_forbids() {
 }
 
 #[test]
-fn the_pieces_that_tests_look_for_are_there() {
+fn the_test_ids_that_browser_tests_use_exist() {
     let mut sources = Vec::new();
-    files(&root().join("src"), "rs", &mut sources);
+    collect_files(&root().join("src"), "rs", &mut sources);
     let all: String = sources.iter().map(|path| read(path)).collect();
     for id in [
         "login-token",

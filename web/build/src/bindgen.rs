@@ -13,8 +13,8 @@ use anyhow::{Context, Result};
 use sha2::{Digest, Sha256};
 
 /// The library with which wasm-bindgen reads modules, in the release that it uses.
-const WALRUS: &str = "0.27";
-const MAIN: &str = r#"fn main() -> Result<(), Box<dyn std::error::Error>> {
+const WALRUS_VERSION: &str = "0.27";
+const WRAPPER_SOURCE: &str = r#"fn main() -> Result<(), Box<dyn std::error::Error>> {
     let args: Vec<String> = std::env::args().collect();
     let [_, input, out] = args.as_slice() else { return Err("usage: bindgen INPUT OUT".into()) };
     let mut module = walrus::ModuleConfig::new()
@@ -36,11 +36,11 @@ const MAIN: &str = r#"fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// The program.
 #[derive(Clone, Debug)]
-pub struct Bindgen {
+pub struct BindgenTool {
     program: PathBuf,
 }
 
-impl Bindgen {
+impl BindgenTool {
     /// Writes `app.js` and `app_bg.wasm` into `out`.
     ///
     /// # Errors
@@ -57,34 +57,35 @@ impl Bindgen {
 ///
 /// # Errors
 /// The lock file names no version, or the build failed.
-pub fn ensure(root: &Path, cache: &Path) -> Result<Bindgen> {
+pub fn ensure_built(root: &Path, cache: &Path) -> Result<BindgenTool> {
     let lock = std::fs::read_to_string(root.join("Cargo.lock")).context("read Cargo.lock")?;
     let version = locked_version(&lock)
         .context("Cargo.lock names no wasm-bindgen: run `cargo metadata` once")?;
-    let digest = Sha256::digest(format!("{MAIN}{WALRUS}"));
+    let digest = Sha256::digest(format!("{WRAPPER_SOURCE}{WALRUS_VERSION}"));
     let program: String = digest.iter().take(4).map(|b| format!("{b:02x}")).collect();
     let dir = cache.join(format!("bindgen-{version}-{program}"));
     let program = dir.join("target/release/bindgen");
     if program.is_file() {
-        return Ok(Bindgen { program });
+        return Ok(BindgenTool { program });
     }
     eprintln!("dashboard: building wasm-bindgen {version}, once for all clones");
     std::fs::create_dir_all(dir.join("src"))
         .with_context(|| format!("create {}", dir.display()))?;
     let manifest = format!(
         "[package]\nname = \"bindgen\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[workspace]\n\n[dependencies]\n\
-         wasm-bindgen-cli-support = \"={version}\"\nwalrus = \"{WALRUS}\"\n\n[profile.release]\nopt-level = 2\ndebug = false\n"
+         wasm-bindgen-cli-support = \"={version}\"\nwalrus = \"{WALRUS_VERSION}\"\n\n[profile.release]\nopt-level = 2\ndebug = false\n"
     );
     std::fs::write(dir.join("Cargo.toml"), manifest)
         .context("write the manifest of wasm-bindgen's program")?;
-    std::fs::write(dir.join("src/main.rs"), MAIN).context("write wasm-bindgen's program")?;
+    std::fs::write(dir.join("src/main.rs"), WRAPPER_SOURCE)
+        .context("write wasm-bindgen's program")?;
     let mut cargo = crate::cargo("cargo");
     cargo
         .current_dir(&dir)
         .args(["build", "--release", "--target-dir"])
         .arg(dir.join("target"));
     super::run_tool(&mut cargo, "build wasm-bindgen")?;
-    Ok(Bindgen { program })
+    Ok(BindgenTool { program })
 }
 
 fn locked_version(lock: &str) -> Option<String> {

@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use sha2::{Digest, Sha256};
 
-const STAMP: &str = ".inputs";
+const STAMP_FILE: &str = ".inputs";
 /// Everything that goes into the dashboard, and the tool that builds it.
-const FOLDERS: [&str; 2] = ["web", "server/api"];
-const FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
+const INPUT_DIRS: [&str; 2] = ["web", "server/api"];
+const INPUT_FILES: [&str; 2] = ["Cargo.toml", "Cargo.lock"];
 
 /// Digest over names and contents of all inputs.
 ///
 /// # Errors
 /// An input cannot be read.
 pub fn digest(root: &Path) -> Result<String> {
-    let mut files: Vec<PathBuf> = FILES.iter().map(|f| root.join(f)).collect();
-    for folder in FOLDERS {
-        collect(&root.join(folder), &mut files)?;
+    let mut files: Vec<PathBuf> = INPUT_FILES.iter().map(|f| root.join(f)).collect();
+    for folder in INPUT_DIRS {
+        collect_files(&root.join(folder), &mut files)?;
     }
     files.sort();
     let mut hasher = Sha256::new();
@@ -34,7 +34,7 @@ pub fn digest(root: &Path) -> Result<String> {
         .collect())
 }
 
-fn collect(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
+fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     let entries =
         std::fs::read_dir(folder).with_context(|| format!("read {}", folder.display()))?;
     for entry in entries {
@@ -43,10 +43,10 @@ fn collect(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
             .path();
         if path.is_dir() {
             if !path.ends_with("web/dist") {
-                collect(&path, into)?;
+                collect_files(&path, files)?;
             }
         } else {
-            into.push(path);
+            files.push(path);
         }
     }
     Ok(())
@@ -55,7 +55,7 @@ fn collect(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
 /// True when `dist` was built from inputs with this digest.
 #[must_use]
 pub fn is_current(dist: &Path, digest: &str) -> bool {
-    let stamp = std::fs::read_to_string(dist.join(STAMP)).unwrap_or_default();
+    let stamp = std::fs::read_to_string(dist.join(STAMP_FILE)).unwrap_or_default();
     stamp == digest && dist.join("index.html").is_file()
 }
 
@@ -63,6 +63,6 @@ pub fn is_current(dist: &Path, digest: &str) -> bool {
 ///
 /// # Errors
 /// The stamp cannot be written.
-pub fn store(dist: &Path, digest: &str) -> Result<()> {
-    std::fs::write(dist.join(STAMP), digest).context("write web/dist/.inputs")
+pub fn write_stamp(dist: &Path, digest: &str) -> Result<()> {
+    std::fs::write(dist.join(STAMP_FILE), digest).context("write web/dist/.inputs")
 }

@@ -4,8 +4,8 @@
 //! it is there, and the files get names with a digest of their content. What takes long (the standard library, the dependencies,
 //! wasm-bindgen) is kept under the user's cache directory, so a fresh clone builds only the dashboard itself.
 
+mod assets;
 mod bindgen;
-mod bundle;
 mod inputs;
 mod toolchain;
 
@@ -16,13 +16,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-pub use bundle::read_manifest;
+pub use assets::read_manifest;
 
 /// The oldest wasm-opt that is used. Release 108 exports the wrong table where a module has two, and the page stays empty.
-const WASM_OPT_RELEASE: u32 = 116;
+const MIN_WASM_OPT_RELEASE: u32 = 116;
 
 /// The crates of this repository that the dashboard consists of.
-const OWN: [&str; 2] = ["krakend-web", "krakend-api"];
+const WORKSPACE_CRATES: [&str; 2] = ["krakend-web", "krakend-api"];
 
 /// Builds the dashboard of the repository `root` into `dist`, unless that is up to date.
 ///
@@ -37,15 +37,15 @@ pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
     }
     let toolchain = toolchain::find()?;
     let cache = cache_dir()?;
-    let _turn = take_turn(&cache)?;
-    let bindgen = bindgen::ensure(root, &cache)?;
+    let _lock = lock_cache(&cache)?;
+    let bindgen = bindgen::ensure_built(root, &cache)?;
     let wasm = compile(root, &toolchain, &cache)?;
-    let work = tempfile_dir(&cache)?;
-    bindgen.generate(&wasm, &work)?;
-    shrink(&work.join("app_bg.wasm"))?;
-    bundle::write(&root.join("web"), &work, dist)?;
-    inputs::store(dist, &digest)?;
-    std::fs::remove_dir_all(&work).with_context(|| format!("remove {}", work.display()))?;
+    let work_dir = create_work_dir(&cache)?;
+    bindgen.generate(&wasm, &work_dir)?;
+    shrink(&work_dir.join("app_bg.wasm"))?;
+    assets::write(&root.join("web"), &work_dir, dist)?;
+    inputs::write_stamp(dist, &digest)?;
+    std::fs::remove_dir_all(&work_dir).with_context(|| format!("remove {}", work_dir.display()))?;
     eprintln!(
         "dashboard: built in {:.0} s",
         started.elapsed().as_secs_f32()
@@ -58,10 +58,10 @@ pub fn build(root: &Path, dist: &Path, force: bool) -> Result<()> {
 /// # Errors
 /// Neither is known.
 pub fn cache_dir() -> Result<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME")
+    let xdg_cache = std::env::var_os("XDG_CACHE_HOME")
         .filter(|dir| !dir.is_empty())
         .map(PathBuf::from);
-    let base = named.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
+    let base = xdg_cache.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
     Ok(base
         .context("neither XDG_CACHE_HOME nor HOME is set: set one")?
         .join("krakend-cluster-manager"))
@@ -73,7 +73,7 @@ pub fn can_compile() -> bool {
 }
 
 /// All clones build in one directory, one after the other.
-fn take_turn(cache: &Path) -> Result<File> {
+fn lock_cache(cache: &Path) -> Result<File> {
     let path = cache.join("web.lock");
     let file = std::fs::create_dir_all(cache).and_then(|()| File::create(&path));
     file.and_then(|file| file.lock().map(|()| file))
@@ -82,7 +82,7 @@ fn take_turn(cache: &Path) -> Result<File> {
 
 /// A cargo that the surrounding build does not reach: its flags would make this one build everything anew, or for another target.
 fn cargo(program: &str) -> Command {
-    const INHERITED: [&str; 10] = [
+    const INHERITED_ENV_PREFIXES: [&str; 10] = [
         "RUSTFLAGS",
         "RUSTC_WRAPPER",
         "RUSTC_WORKSPACE_WRAPPER",
@@ -97,21 +97,24 @@ fn cargo(program: &str) -> Command {
     let mut cargo = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if INHERITED.iter().any(|prefix| text.starts_with(prefix)) {
+        if INHERITED_ENV_PREFIXES
+            .iter()
+            .any(|prefix| text.starts_with(prefix))
+        {
             cargo.env_remove(&name);
         }
     }
     cargo
 }
 
-fn tempfile_dir(cache: &Path) -> Result<PathBuf> {
+fn create_work_dir(cache: &Path) -> Result<PathBuf> {
     let dir = cache.join(format!("web-{}", std::process::id()));
     std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
     Ok(dir)
 }
 
-fn compile(root: &Path, toolchain: &toolchain::Toolchain, cache: &Path) -> Result<PathBuf> {
-    let target_dir = cache.join(format!("wasm-{}", toolchain.key()));
+fn compile(root: &Path, toolchain: &toolchain::WasmToolchain, cache: &Path) -> Result<PathBuf> {
+    let target_dir = cache.join(format!("wasm-{}", toolchain.cache_key()));
     if !target_dir.is_dir() {
         eprintln!(
             "dashboard: first build with this compiler; it takes some minutes, later ones seconds"
@@ -124,7 +127,7 @@ fn compile(root: &Path, toolchain: &toolchain::Toolchain, cache: &Path) -> Resul
         .args(["clean", "--quiet", "--profile", "web"])
         .args(["--target", toolchain::TARGET, "--target-dir"])
         .arg(&target_dir);
-    for package in OWN {
+    for package in WORKSPACE_CRATES {
         cargo.args(["--package", package]);
     }
     run_tool(&mut cargo, "forget the dashboard's last build")?;
@@ -146,9 +149,9 @@ fn shrink(wasm: &Path) -> Result<()> {
         eprintln!("dashboard: no wasm-opt on the PATH, the module stays a little larger");
         return Ok(());
     };
-    if release < WASM_OPT_RELEASE {
+    if release < MIN_WASM_OPT_RELEASE {
         eprintln!(
-            "dashboard: wasm-opt {release} is too old (from {WASM_OPT_RELEASE} on), the module stays a little larger"
+            "dashboard: wasm-opt {release} is too old (from {MIN_WASM_OPT_RELEASE} on), the module stays a little larger"
         );
         return Ok(());
     }

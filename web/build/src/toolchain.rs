@@ -11,9 +11,9 @@ pub const TARGET: &str = "wasm32-unknown-unknown";
 
 /// A way to compile for [`TARGET`].
 #[derive(Clone, Debug)]
-pub enum Toolchain {
+pub enum WasmToolchain {
     /// The active toolchain has the target's standard library.
-    Plain { version: String },
+    Active { version: String },
     /// Debian's compiler and its sources of the standard library, which cargo builds along.
     Debian { version: String, linker: PathBuf },
 }
@@ -26,16 +26,17 @@ const DEBIAN_STD: &str = "/usr/lib/rustlib/src/rust/library/std/Cargo.toml";
 ///
 /// # Errors
 /// Neither way works; the message says what to install.
-pub fn find() -> Result<Toolchain> {
-    let libraries = output("rustc", &["--print", "target-libdir", "--target", TARGET]);
+pub fn find() -> Result<WasmToolchain> {
+    let libraries = command_output("rustc", &["--print", "target-libdir", "--target", TARGET]);
     if libraries.is_some_and(|dir| Path::new(&dir).is_dir()) {
-        return Ok(Toolchain::Plain {
-            version: output("rustc", &["-Vv"]).unwrap_or_default(),
+        return Ok(WasmToolchain::Active {
+            version: command_output("rustc", &["-Vv"]).unwrap_or_default(),
         });
     }
-    let version = output(DEBIAN_RUSTC, &["-Vv"]).filter(|_| Path::new(DEBIAN_STD).is_file());
+    let version =
+        command_output(DEBIAN_RUSTC, &["-Vv"]).filter(|_| Path::new(DEBIAN_STD).is_file());
     match (version, find_linker()) {
-        (Some(version), Some(linker)) => Ok(Toolchain::Debian { version, linker }),
+        (Some(version), Some(linker)) => Ok(WasmToolchain::Debian { version, linker }),
         (Some(_), None) => {
             bail!("no linker for WebAssembly: install one with `apt-get install -y lld`")
         }
@@ -46,15 +47,15 @@ pub fn find() -> Result<Toolchain> {
     }
 }
 
-impl Toolchain {
+impl WasmToolchain {
     /// Names the directory of what this toolchain has built. Cargo itself notices changed dependencies inside it.
     #[must_use]
-    pub fn key(&self) -> String {
-        let (way, version) = match self {
-            Self::Plain { version } => ("plain", version),
+    pub fn cache_key(&self) -> String {
+        let (kind, version) = match self {
+            Self::Active { version } => ("plain", version),
             Self::Debian { version, .. } => ("debian", version),
         };
-        let digest = Sha256::digest(format!("{way}\n{version}\n"));
+        let digest = Sha256::digest(format!("{kind}\n{version}\n"));
         digest.iter().take(6).map(|b| format!("{b:02x}")).collect()
     }
 
@@ -62,7 +63,7 @@ impl Toolchain {
     #[must_use]
     pub fn cargo(&self) -> Command {
         match self {
-            Self::Plain { .. } => crate::cargo("cargo"),
+            Self::Active { .. } => crate::cargo("cargo"),
             Self::Debian { linker, .. } => {
                 let mut cargo = crate::cargo(DEBIAN_CARGO);
                 // `-Zbuild-std` is unstable, and Debian's compiler is a stable one.
@@ -77,20 +78,20 @@ impl Toolchain {
 
 /// rustc's own lld, of any installed toolchain, or LLVM's.
 fn find_linker() -> Option<PathBuf> {
-    let active = output("rustc", &["--print", "sysroot"]).map(PathBuf::from);
+    let active = command_output("rustc", &["--print", "sysroot"]).map(PathBuf::from);
     let rustup = std::env::home_dir().map(|home| home.join(".rustup/toolchains"));
     let installed = rustup
         .and_then(|dir| std::fs::read_dir(dir).ok())
         .into_iter()
         .flatten()
         .filter_map(|entry| entry.ok().map(|e| e.path()));
-    let own = active.into_iter().chain(installed).find_map(|sysroot| {
+    let rust_lld = active.into_iter().chain(installed).find_map(|sysroot| {
         let hosts = std::fs::read_dir(sysroot.join("lib/rustlib")).ok()?;
         hosts
             .filter_map(|host| host.ok().map(|h| h.path().join("bin/rust-lld")))
             .find(|lld| lld.is_file())
     });
-    own.or_else(|| {
+    rust_lld.or_else(|| {
         let mut names = vec!["wasm-ld".to_owned()];
         names.extend((14..30).rev().map(|v| format!("wasm-ld-{v}")));
         names
@@ -101,7 +102,7 @@ fn find_linker() -> Option<PathBuf> {
 }
 
 /// Trimmed standard output of a tool that ended well.
-fn output(program: &str, args: &[&str]) -> Option<String> {
+fn command_output(program: &str, args: &[&str]) -> Option<String> {
     let out = Command::new(program)
         .args(args)
         .env_remove("LD_LIBRARY_PATH")
@@ -119,16 +120,16 @@ mod tests {
     #[test]
     fn another_compiler_gets_another_directory() {
         let plain = |version: &str| {
-            Toolchain::Plain {
+            WasmToolchain::Active {
                 version: version.to_owned(),
             }
-            .key()
+            .cache_key()
         };
-        let debian = Toolchain::Debian {
+        let debian = WasmToolchain::Debian {
             version: "1.96".to_owned(),
             linker: PathBuf::new(),
         }
-        .key();
+        .cache_key();
         assert_eq!(plain("1.96"), plain("1.96"));
         assert_ne!(plain("1.96"), plain("1.97"));
         assert_ne!(plain("1.96"), debian);

@@ -1,6 +1,6 @@
 //! Requests to the manager that served the page.
 
-use super::model::Act;
+use super::model::AsyncAction;
 use crate::pure::format;
 use gloo_net::http::{Method, RequestBuilder, Response};
 use krakend_api::{PROBLEM_CONTENT_TYPE, Problem, Session};
@@ -11,51 +11,51 @@ use web_sys::{RequestCache, RequestCredentials};
 
 /// Why a request gave no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum RequestError {
     /// 401: the session is over or was never there.
     SignedOut(String),
     /// The manager answered something else.
-    Answered {
+    Status {
         status: u16,
         detail: String,
         /// All of the answer, where it is a problem document.
         problem: Box<Problem>,
     },
     /// No answer.
-    Silent,
+    NoResponse,
     /// An answer that is not what the API promises.
-    Unreadable,
+    InvalidResponse,
 }
 
-impl Failure {
+impl RequestError {
     /// The problem document of the answer, if it was one.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {
-            Self::Answered { problem, .. } => Some(problem),
+            Self::Status { problem, .. } => Some(problem),
             _ => None,
         }
     }
 
     /// True where the reader's role does not allow it: asking again would not help.
     #[must_use]
-    pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Answered { status: 403, .. })
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Status { status: 403, .. })
     }
 
     /// True where the manager knows nothing by that name.
     #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        matches!(self, Self::Answered { status: 404, .. })
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::Status { status: 404, .. })
     }
 
     /// One line for people.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub fn message(&self) -> String {
         match self {
             Self::SignedOut(detail) if detail.is_empty() => "Your session has expired.".to_owned(),
             Self::SignedOut(detail) => detail.clone(),
-            Self::Answered {
+            Self::Status {
                 status,
                 detail,
                 problem,
@@ -66,17 +66,17 @@ impl Failure {
                         newer.author, newer.number
                     );
                 }
-                let mut text = match detail.is_empty() {
+                let mut message = match detail.is_empty() {
                     true => format!("The manager answered with status {status}"),
-                    false => format::sentence(detail),
+                    false => format::capitalize(detail),
                 };
-                if !text.ends_with(['.', '!', '?', ' ']) {
-                    text.push('.');
+                if !message.ends_with(['.', '!', '?', ' ']) {
+                    message.push('.');
                 }
-                text
+                message
             }
-            Self::Silent => "No response from the manager.".to_owned(),
-            Self::Unreadable => "Unexpected response from the manager.".to_owned(),
+            Self::NoResponse => "No response from the manager.".to_owned(),
+            Self::InvalidResponse => "Unexpected response from the manager.".to_owned(),
         }
     }
 }
@@ -85,7 +85,7 @@ impl Failure {
 ///
 /// # Errors
 /// See [`Failure`].
-pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
+pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, RequestError> {
     parse(&send(Method::GET, path, None, &[]).await?)
 }
 
@@ -93,7 +93,7 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, Failure> {
 ///
 /// # Errors
 /// See [`Failure`].
-pub async fn get_text(path: &str) -> Result<String, Failure> {
+pub async fn get_text(path: &str) -> Result<String, RequestError> {
     send(Method::GET, path, None, &[]).await
 }
 
@@ -106,21 +106,31 @@ pub async fn write(
     path: &str,
     body: Option<&str>,
     headers: &[(&str, &str)],
-) -> Result<String, Failure> {
-    let key = super::browser::random_key();
-    let mut all = vec![("Idempotency-Key", key.as_str())];
-    all.extend_from_slice(headers);
-    send(method, path, body, &all).await
+) -> Result<String, RequestError> {
+    let key = super::browser::idempotency_key();
+    let mut all_headers = vec![("Idempotency-Key", key.as_str())];
+    all_headers.extend_from_slice(headers);
+    send(method, path, body, &all_headers).await
 }
 
 /// A change whose answer tells nothing; `done` is what is said afterwards.
-pub fn change(method: Method, path: String, body: Option<String>, done: String) -> Act {
+pub fn write_action(
+    method: Method,
+    path: String,
+    body: Option<String>,
+    success_message: String,
+) -> AsyncAction {
     Arc::new(move || {
-        let (method, path, body, done) = (method.clone(), path.clone(), body.clone(), done.clone());
+        let (method, path, body, success_message) = (
+            method.clone(),
+            path.clone(),
+            body.clone(),
+            success_message.clone(),
+        );
         Box::pin(async move {
             write(method, &path, body.as_deref(), &[])
                 .await
-                .map(|_| done)
+                .map(|_| success_message)
         })
     })
 }
@@ -129,7 +139,7 @@ pub fn change(method: Method, path: String, body: Option<String>, done: String) 
 ///
 /// # Errors
 /// See [`Failure`].
-pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, Failure> {
+pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, RequestError> {
     parse(&send(Method::POST, path, Some(body), &[]).await?)
 }
 
@@ -137,7 +147,7 @@ pub async fn post<T: DeserializeOwned>(path: &str, body: &str) -> Result<T, Fail
 ///
 /// # Errors
 /// See [`Failure`].
-pub async fn sign_in(token: &str) -> Result<Session, Failure> {
+pub async fn sign_in(token: &str) -> Result<Session, RequestError> {
     let body = json!({ "token": token });
     post("/v1/session", &body.to_string()).await
 }
@@ -146,7 +156,7 @@ pub async fn sign_in(token: &str) -> Result<Session, Failure> {
 ///
 /// # Errors
 /// See [`Failure`].
-pub async fn delete(path: &str) -> Result<(), Failure> {
+pub async fn delete(path: &str) -> Result<(), RequestError> {
     send(Method::DELETE, path, None, &[]).await.map(|_| ())
 }
 
@@ -154,7 +164,7 @@ pub async fn delete(path: &str) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Only when it does not answer at all.
-pub async fn ready() -> Result<bool, Failure> {
+pub async fn ready() -> Result<bool, RequestError> {
     Ok(fetch(Method::GET, "/readyz", None, &[]).await?.ok())
 }
 
@@ -164,16 +174,16 @@ async fn send(
     path: &str,
     body: Option<&str>,
     headers: &[(&str, &str)],
-) -> Result<String, Failure> {
+) -> Result<String, RequestError> {
     let response = fetch(method, path, body, headers).await?;
     if response.ok() {
-        return response.text().await.map_err(|_| Failure::Silent);
+        return response.text().await.map_err(|_| RequestError::NoResponse);
     }
     let problem = problem(&response).await.unwrap_or_default();
     let detail = problem.detail.clone();
     Err(match response.status() {
-        401 => Failure::SignedOut(detail),
-        status => Failure::Answered {
+        401 => RequestError::SignedOut(detail),
+        status => RequestError::Status {
             status,
             detail,
             problem: Box::new(problem),
@@ -186,7 +196,7 @@ async fn fetch(
     path: &str,
     body: Option<&str>,
     headers: &[(&str, &str)],
-) -> Result<Response, Failure> {
+) -> Result<Response, RequestError> {
     let mut request = RequestBuilder::new(path)
         .method(method)
         .credentials(RequestCredentials::SameOrigin)
@@ -203,21 +213,21 @@ async fn fetch(
             .body(body),
         None => request.build(),
     };
-    let request = request.map_err(|_| Failure::Silent)?;
-    request.send().await.map_err(|_| Failure::Silent)
+    let request = request.map_err(|_| RequestError::NoResponse)?;
+    request.send().await.map_err(|_| RequestError::NoResponse)
 }
 
 /// Reads a value out of text.
 ///
 /// # Errors
 /// It is not what the API promises.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
-    serde_json::from_str(text).map_err(|_| Failure::Unreadable)
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, RequestError> {
+    serde_json::from_str(text).map_err(|_| RequestError::InvalidResponse)
 }
 
 async fn problem(response: &Response) -> Option<Problem> {
-    let kind = response.headers().get("content-type")?;
-    if !kind.starts_with(PROBLEM_CONTENT_TYPE) {
+    let content_type = response.headers().get("content-type")?;
+    if !content_type.starts_with(PROBLEM_CONTENT_TYPE) {
         return None;
     }
     response.json().await.ok()

@@ -47,23 +47,23 @@ pub fn scheme() -> String {
 
 /// The fragment that `boot.js` took out of the address, once.
 #[must_use]
-pub fn brought() -> Option<String> {
+pub fn take_failover_fragment() -> Option<String> {
     let (window, key) = (web_sys::window()?, JsValue::from_str("followed"));
-    let brought = js_sys::Reflect::get(&window, &key).ok()?.as_string()?;
+    let take_failover_fragment = js_sys::Reflect::get(&window, &key).ok()?.as_string()?;
     js_sys::Reflect::set(&window, &key, &JsValue::UNDEFINED).unwrap_or_default();
-    Some(brought)
+    Some(take_failover_fragment)
 }
 
 /// Opens another address in the place of this page.
-pub fn leave_for(address: &str) {
+pub fn navigate_to(url: &str) {
     if let Some(window) = web_sys::window() {
-        window.location().assign(address).unwrap_or_default();
+        window.location().assign(url).unwrap_or_default();
     }
 }
 
 /// Whether the page has something that a selector finds.
 #[must_use]
-pub fn has(selector: &str) -> bool {
+pub fn has_element(selector: &str) -> bool {
     web_sys::window()
         .and_then(|w| w.document())
         .is_some_and(|d| {
@@ -74,35 +74,39 @@ pub fn has(selector: &str) -> bool {
 
 /// A remembered choice.
 #[must_use]
-pub fn recall(key: &str) -> Option<String> {
+pub fn storage_get(key: &str) -> Option<String> {
     storage()?.get_item(key).ok().flatten()
 }
 
 /// Whether anything but an empty text is remembered under a name that begins so.
 #[must_use]
-pub fn remembers_any(prefix: &str) -> bool {
+pub fn storage_has_prefix(prefix: &str) -> bool {
     let Some(storage) = storage() else {
         return false;
     };
-    let names = (0..storage.length().unwrap_or(0)).filter_map(|at| storage.key(at).ok().flatten());
+    let names =
+        (0..storage.length().unwrap_or(0)).filter_map(|index| storage.key(index).ok().flatten());
     let mut names = names.filter(|name| name.starts_with(prefix) && !name.ends_with(":parent"));
-    names.any(|name| recall(&name).is_some_and(|text| !text.is_empty()))
+    names.any(|name| storage_get(&name).is_some_and(|text| !text.is_empty()))
 }
 
 /// Remembers a choice, or a draft. False where the browser has no room for it, or storage is off: then it holds until the page is left.
-pub fn remember(key: &str, value: &str) -> bool {
+pub fn storage_set(key: &str, value: &str) -> bool {
     storage().is_some_and(|storage| storage.set_item(key, value).is_ok())
 }
 
 /// Forgets all that is remembered but these choices.
-pub fn forget_all_but(kept: &[&str]) {
-    let kept: Vec<_> = kept.iter().map(|key| (*key, recall(key))).collect();
+pub fn storage_clear_except(retained: &[&str]) {
+    let retained: Vec<_> = retained
+        .iter()
+        .map(|key| (*key, storage_get(key)))
+        .collect();
     if let Some(storage) = storage() {
         storage.clear().unwrap_or_default();
     }
-    for (key, value) in kept {
+    for (key, value) in retained {
         if let Some(value) = value {
-            remember(key, &value);
+            storage_set(key, &value);
         }
     }
 }
@@ -112,7 +116,7 @@ fn storage() -> Option<web_sys::Storage> {
 }
 
 /// Puts text on the clipboard.
-pub fn copy(text: &str) {
+pub fn copy_to_clipboard(text: &str) {
     if let Some(window) = web_sys::window() {
         // The promise is not awaited: a refusal changes nothing that could be shown better than the text itself.
         drop(window.navigator().clipboard().write_text(text));
@@ -122,16 +126,16 @@ pub fn copy(text: &str) {
 /// True when the system asks for a dark page.
 #[must_use]
 pub fn system_is_dark() -> bool {
-    matches("(prefers-color-scheme: dark)")
+    matches_media("(prefers-color-scheme: dark)")
 }
 
 /// True while the page is as narrow as a phone.
 #[must_use]
 pub fn is_phone() -> bool {
-    matches("(max-width: 639px)")
+    matches_media("(max-width: 639px)")
 }
 
-fn matches(query: &str) -> bool {
+fn matches_media(query: &str) -> bool {
     web_sys::window()
         .and_then(|w| w.match_media(query).ok().flatten())
         .is_some_and(|query| query.matches())
@@ -149,17 +153,17 @@ pub fn set_theme(theme: &str) {
 
 /// A key for one write, so that its repetition is recognised.
 #[must_use]
-pub fn random_key() -> String {
+pub fn idempotency_key() -> String {
     let part = || (js_sys::Math::random() * 4_294_967_296.0) as u32;
     format!("web-{:x}-{:08x}{:08x}", now_ms(), part(), part())
 }
 
 /// Lets the reader keep text as a file.
-pub fn download(name: &str, kind: &str, text: &str) {
-    let make = || -> Result<(), JsValue> {
+pub fn download(name: &str, content_type: &str, text: &str) {
+    let save = || -> Result<(), JsValue> {
         let parts = js_sys::Array::of1(&JsValue::from_str(text));
         let options = web_sys::BlobPropertyBag::new();
-        options.set_type(kind);
+        options.set_type(content_type);
         let blob = web_sys::Blob::new_with_str_sequence_and_options(&parts, &options)?;
         let url = web_sys::Url::create_object_url_with_blob(&blob)?;
         let document = web_sys::window().and_then(|w| w.document());
@@ -170,14 +174,14 @@ pub fn download(name: &str, kind: &str, text: &str) {
         link.click();
         web_sys::Url::revoke_object_url(&url)
     };
-    if make().is_err() {
-        copy(text);
+    if save().is_err() {
+        copy_to_clipboard(text);
     }
 }
 
 /// Path and query of the page.
 #[must_use]
-pub fn address() -> String {
+pub fn current_url() -> String {
     let Some(location) = web_sys::window().map(|w| w.location()) else {
         return "/".to_owned();
     };

@@ -2,12 +2,12 @@
 
 pub mod api;
 pub mod browser;
-pub mod choices;
-pub mod follow;
+pub mod event_history;
+pub mod failover;
+mod fetch;
 mod model;
 pub mod navigation;
-pub mod past;
-mod reading;
 pub mod resource;
+pub mod selection;
 pub mod store;
 pub mod stream;

@@ -6,43 +6,43 @@ use std::sync::Arc;
 use krakend_api::{RolloutProgress, Session};
 use serde::Deserialize;
 
-use super::api::Failure;
+use super::api::RequestError;
 
 /// Who is signed in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Login {
+pub enum LoginState {
     /// Not asked yet.
     Unknown,
-    Out,
-    In(Session),
+    SignedOut,
+    SignedIn(Session),
 }
 
 /// The state of the event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Connection {
+pub enum EventStreamState {
     Connecting,
     Live,
     /// Since when nothing was heard, on the manager's clock.
     Reconnecting {
-        heard_ms: i64,
+        last_message_ms: i64,
     },
 }
 
 /// A value from the manager, and why its newest reading failed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Remote<T> {
+pub struct RemoteData<T> {
     pub value: Option<T>,
-    pub failure: Option<Failure>,
+    pub failure: Option<RequestError>,
 }
 
-impl<T> Remote<T> {
+impl<T> RemoteData<T> {
     /// Why there is nothing to show. Old data stays, so there is none while there is a value.
-    pub fn lost(&self) -> Option<&Failure> {
+    pub fn load_error(&self) -> Option<&RequestError> {
         self.failure.as_ref().filter(|_| self.value.is_none())
     }
 
     /// A value that has just come.
-    pub const fn of(value: T) -> Self {
+    pub const fn loaded(value: T) -> Self {
         Self {
             value: Some(value),
             failure: None,
@@ -50,7 +50,7 @@ impl<T> Remote<T> {
     }
 }
 
-impl<T> Default for Remote<T> {
+impl<T> Default for RemoteData<T> {
     fn default() -> Self {
         Self {
             value: None,
@@ -61,7 +61,7 @@ impl<T> Default for Remote<T> {
 
 /// The newest version without its document.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
-pub struct Newest {
+pub struct NewestVersion {
     pub number: u64,
     pub digest: String,
     pub author: String,
@@ -72,34 +72,34 @@ pub struct Newest {
 
 /// A question before something that matters.
 #[derive(Clone)]
-pub struct Ask {
+pub struct ConfirmPrompt {
     pub title: String,
     /// What follows: the part in bold, then the rest.
-    pub consequence: Vec<(String, String)>,
+    pub consequences: Vec<(String, String)>,
     /// What must be typed, for what cannot be undone.
-    pub typed: Option<String>,
-    pub safe: String,
-    pub danger: String,
+    pub required_input: Option<String>,
+    pub cancel_label: String,
+    pub confirm_label: String,
     /// False for what is only a decision.
     pub dangerous: bool,
-    pub run: Act,
+    pub run: AsyncAction,
 }
 
 /// Does it; the sentence for the toast.
-pub type Act =
-    Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<String, Failure>>>> + Send + Sync>;
+pub type AsyncAction =
+    Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result<String, RequestError>>>> + Send + Sync>;
 
 /// Another manager that answers while the page's own does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Elsewhere {
+pub struct FailoverTarget {
     pub name: String,
     /// Of the same page.
-    pub address: String,
+    pub url: String,
 }
 
 /// A short message at the bottom.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Toast {
+pub struct ToastMessage {
     pub text: String,
     pub failed: bool,
 }

@@ -5,68 +5,72 @@ use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{Element, MouseEvent};
 
 use super::browser;
-use super::store::Store;
-use crate::pure::route::{self, Place};
+use super::store::AppStore;
+use crate::pure::route::{self, PageLocation};
 use leptos::prelude::*;
 
 /// The address as it is shown: where there are several fleets, it names the one that the page is of.
-fn whole(store: Store, address: &str) -> String {
-    let several = store.fleets.with_untracked(|fleets| fleets.len() > 1);
-    let fleet = several.then(|| store.fleet_name.get_untracked());
-    route::of_fleet(address, &fleet.unwrap_or_default())
+fn with_fleet_param(store: AppStore, url: &str) -> String {
+    let has_several_fleets = store.fleets.with_untracked(|fleets| fleets.len() > 1);
+    let fleet = has_several_fleets.then(|| store.fleet_name.get_untracked());
+    route::with_fleet(url, &fleet.unwrap_or_default())
 }
 
 /// Opens an address of the dashboard.
-pub fn go(store: Store, address: &str) {
-    let address = &whole(store, address);
-    if browser::address() != *address
+pub fn navigate(store: AppStore, url: &str) {
+    let url = &with_fleet_param(store, url);
+    if browser::current_url() != *url
         && let Some(history) = web_sys::window().and_then(|w| w.history().ok())
     {
         history
-            .push_state_with_url(&JsValue::NULL, "", Some(address))
+            .push_state_with_url(&JsValue::NULL, "", Some(url))
             .unwrap_or_default();
     }
-    show(store, address, true);
+    apply_url(store, url, true);
 }
 
 /// Changes the address of the page that is open: a filter, say. The back button does not stop there.
-pub fn replace(store: Store, address: &str) {
-    let address = &whole(store, address);
+pub fn replace(store: AppStore, url: &str) {
+    let url = &with_fleet_param(store, url);
     if let Some(history) = web_sys::window().and_then(|w| w.history().ok()) {
         history
-            .replace_state_with_url(&JsValue::NULL, "", Some(address))
+            .replace_state_with_url(&JsValue::NULL, "", Some(url))
             .unwrap_or_default();
     }
-    show(store, address, false);
+    apply_url(store, url, false);
 }
 
 /// Changes parts of the query of the page that is open; a part that is empty goes.
-pub fn change(store: Store, parts: &[(&str, &str)]) {
-    let query = store.place.with_untracked(|place| place.query.clone());
-    replace(store, &route::changed(&path(), &query, parts));
+pub fn update_query(store: AppStore, params: &[(&str, &str)]) {
+    let query = store
+        .location
+        .with_untracked(|location| location.query.clone());
+    replace(store, &route::with_params(&path(), &query, params));
 }
 
 /// Shows another fleet.
-pub fn choose_fleet(store: Store, name: &str) {
-    let there = |place: &Place| place.in_fleet(&path(), name);
-    go(store, &store.place.with_untracked(there));
+pub fn choose_fleet(store: AppStore, name: &str) {
+    let to_url = |location: &PageLocation| location.url_for_fleet(&path(), name);
+    navigate(store, &store.location.with_untracked(to_url));
 }
 
 fn path() -> String {
-    let address = browser::address();
-    address.split('?').next().unwrap_or_default().to_owned()
+    let url = browser::current_url();
+    url.split('?').next().unwrap_or_default().to_owned()
 }
 
-fn show(store: Store, address: &str, from_top: bool) {
-    let place = Place::parse(address);
-    let same_page = store.place.with_untracked(|old| old.page == place.page);
-    if let Some(fleet) = place.get("fleet") {
-        store.show_fleet(fleet.to_owned());
+fn apply_url(store: AppStore, url: &str, reset_focus: bool) {
+    let location = PageLocation::parse(url);
+    let same_page = store
+        .location
+        .with_untracked(|old| old.page == location.page);
+    if let Some(fleet) = location.get("fleet") {
+        store.select_fleet(fleet.to_owned());
     }
-    if store.place.with_untracked(|old| *old != place) {
-        store.place.set(place);
+    if store.location.with_untracked(|old| *old != location) {
+        store.location.set(location);
     }
-    if from_top && !same_page {
+    if reset_focus && !same_page {
         store.hover.set(None);
         // Where readers go on.
         browser::focus("#sheet");
@@ -74,17 +78,18 @@ fn show(store: Store, address: &str, from_top: bool) {
 }
 
 /// Listens to links and to the back button, as long as the page lives.
-pub fn listen(store: Store) {
+pub fn listen(store: AppStore) {
     let Some(window) = web_sys::window() else {
         return;
     };
-    let back = Closure::<dyn FnMut()>::new(move || show(store, &browser::address(), true));
-    window.set_onpopstate(Some(back.as_ref().unchecked_ref()));
-    back.forget();
+    let on_popstate =
+        Closure::<dyn FnMut()>::new(move || apply_url(store, &browser::current_url(), true));
+    window.set_onpopstate(Some(on_popstate.as_ref().unchecked_ref()));
+    on_popstate.forget();
     let click = Closure::<dyn FnMut(MouseEvent)>::new(move |event: MouseEvent| {
-        if let Some(address) = followed(&event) {
+        if let Some(url) = internal_link_url(&event) {
             event.prevent_default();
-            go(store, &address);
+            navigate(store, &url);
         }
     });
     if let Some(document) = window.document() {
@@ -92,36 +97,36 @@ pub fn listen(store: Store) {
     }
     click.forget();
     // What a link opens in another tab takes the fleet from what all tabs remember: this one's, then.
-    let focus = Closure::<dyn FnMut()>::new(move || store.remember_fleet());
+    let focus = Closure::<dyn FnMut()>::new(move || store.save_selected_fleet());
     window.set_onfocus(Some(focus.as_ref().unchecked_ref()));
     focus.forget();
     // Whether there are several fleets is known after the page has opened.
     Effect::new(move |_| {
         store.fleets.track();
-        store.place.track();
-        let address = browser::address();
-        if whole(store, &address) != address {
-            replace(store, &address);
+        store.location.track();
+        let url = browser::current_url();
+        if with_fleet_param(store, &url) != url {
+            replace(store, &url);
         }
     });
 }
 
 /// The address of a link that this page opens by itself: no new tab, no file, not the API.
-fn followed(event: &MouseEvent) -> Option<String> {
-    let plain = event.button() == 0
+fn internal_link_url(event: &MouseEvent) -> Option<String> {
+    let is_plain_click = event.button() == 0
         && !event.ctrl_key()
         && !event.meta_key()
         && !event.shift_key()
         && !event.alt_key();
-    if !plain || event.default_prevented() {
+    if !is_plain_click || event.default_prevented() {
         return None;
     }
     let target: Element = event.target()?.dyn_into().ok()?;
     let link = target.closest("a[href]").ok().flatten()?;
-    let address = link.get_attribute("href")?;
-    let own = address.starts_with('/')
-        && !address.starts_with("//")
-        && !address.starts_with("/v1")
-        && !address.starts_with("/metrics");
-    (own && !link.has_attribute("download") && !link.has_attribute("target")).then_some(address)
+    let url = link.get_attribute("href")?;
+    let is_internal = url.starts_with('/')
+        && !url.starts_with("//")
+        && !url.starts_with("/v1")
+        && !url.starts_with("/metrics");
+    (is_internal && !link.has_attribute("download") && !link.has_attribute("target")).then_some(url)
 }

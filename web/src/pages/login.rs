@@ -1,12 +1,12 @@
 //! Sign-in: a token for a session cookie.
 
-use crate::data::api::{self, Failure};
+use crate::data::api::{self, RequestError};
 use crate::data::browser;
-use crate::data::store::Store;
+use crate::data::store::AppStore;
 use crate::pure::contours;
-use crate::pure::event::Mark;
-use crate::ui::command::Command;
-use crate::ui::frame::{Brand, ThemeButton};
+use crate::pure::event::StatusMark;
+use crate::ui::command::CopyableCommand;
+use crate::ui::layout::{Brand, ThemeButton};
 use crate::ui::mark::MarkIcon;
 use leptos::html::Input;
 use leptos::prelude::*;
@@ -14,7 +14,7 @@ use leptos::task::spawn_local;
 
 /// The page without a session.
 #[component]
-pub fn LoginPage(store: Store) -> impl IntoView {
+pub fn LoginPage(store: AppStore) -> impl IntoView {
     view! {
         <div class="login">
             <main class="login-pane">
@@ -25,21 +25,21 @@ pub fn LoginPage(store: Store) -> impl IntoView {
                     <LoginForm store />
                     <hr />
                     <p class="hint">"No token? Root can read the first one on any manager:"</p>
-                    <Command text="sudo cat /var/lib/krakend-cluster-manager/admin-token" />
+                    <CopyableCommand text="sudo cat /var/lib/krakend-cluster-manager/admin-token" />
                 </div>
-                <LoginFoot />
+                <LoginFooter />
             </main>
-            <Contours />
+            <ContourBackground />
         </div>
     }
 }
 
 #[component]
-fn LoginForm(store: Store) -> impl IntoView {
+fn LoginForm(store: AppStore) -> impl IntoView {
     let field = NodeRef::<Input>::new();
     let busy = RwSignal::new(false);
-    let shown = RwSignal::new(false);
-    let wrong = RwSignal::new(None::<String>);
+    let is_revealed = RwSignal::new(false);
+    let error = RwSignal::new(None::<String>);
     Effect::new(move |_| {
         if let Some(field) = field.get() {
             field.focus().unwrap_or_default();
@@ -52,15 +52,15 @@ fn LoginForm(store: Store) -> impl IntoView {
             .map(|f| f.value().trim().to_owned())
             .unwrap_or_default();
         if token.is_empty() {
-            wrong.set(Some("Paste a token.".to_owned()));
+            error.set(Some("Paste a token.".to_owned()));
             return;
         }
         busy.set(true);
         spawn_local(async move {
             match api::sign_in(&token).await {
-                Ok(session) => store.signed_in(session),
+                Ok(session) => store.on_signed_in(session),
                 Err(failure) => {
-                    wrong.set(Some(explain(&failure)));
+                    error.set(Some(error_message(&failure)));
                     busy.set(false);
                 }
             }
@@ -69,16 +69,16 @@ fn LoginForm(store: Store) -> impl IntoView {
     view! {
         <form on:submit=submit novalidate>
             <label for="token">"Access token"</label>
-            <div class="field" class:wrong=move || wrong.get().is_some()>
+            <div class="field" class:wrong=move || error.get().is_some()>
                 <input id="token" data-testid="login-token" node_ref=field autocomplete="off" spellcheck="false"
-                    type=move || if shown.get() { "text" } else { "password" }
-                    aria-invalid=move || wrong.get().is_some().to_string() aria-describedby="token-wrong"
-                    on:input=move |_| wrong.set(None) />
-                <button type="button" class="link" on:click=move |_| shown.update(|s| *s = !*s)>
-                    {move || if shown.get() { "Hide" } else { "Show" }}
+                    type=move || if is_revealed.get() { "text" } else { "password" }
+                    aria-invalid=move || error.get().is_some().to_string() aria-describedby="token-wrong"
+                    on:input=move |_| error.set(None) />
+                <button type="button" class="link" on:click=move |_| is_revealed.update(|s| *s = !*s)>
+                    {move || if is_revealed.get() { "Hide" } else { "Show" }}
                 </button>
             </div>
-            <p class="field-note" id="token-wrong" role="alert">{move || wrong.get()}</p>
+            <p class="field-note" id="token-wrong" role="alert">{move || error.get()}</p>
             <button type="submit" class="button primary wide" data-testid="login-submit" prop:disabled=move || busy.get()>
                 {move || if busy.get() { "Signing in\u{2026}" } else { "Sign in" }}
             </button>
@@ -86,27 +86,27 @@ fn LoginForm(store: Store) -> impl IntoView {
     }
 }
 
-fn explain(failure: &Failure) -> String {
+fn error_message(failure: &RequestError) -> String {
     match failure {
-        Failure::SignedOut(_) => {
+        RequestError::SignedOut(_) => {
             "Unknown or revoked token. Copy the complete line from the file.".to_owned()
         }
-        other => other.text(),
+        other => other.message(),
     }
 }
 
 #[component]
-fn LoginFoot() -> impl IntoView {
-    let ready = RwSignal::new(None::<Result<bool, Failure>>);
+fn LoginFooter() -> impl IntoView {
+    let ready = RwSignal::new(None::<Result<bool, RequestError>>);
     spawn_local(async move { ready.set(Some(api::ready().await)) });
     view! {
         <footer class="login-foot" role="status">
             {move || match ready.get() {
                 None => ().into_any(),
-                Some(Err(_)) => view! { <MarkIcon mark=Mark::Reconnecting /> <span>{browser::host()} " is not responding"</span> }.into_any(),
+                Some(Err(_)) => view! { <MarkIcon mark=StatusMark::Reconnecting /> <span>{browser::host()} " is not responding"</span> }.into_any(),
                 Some(Ok(ready)) => {
-                    let (mark, text) = if ready { (Mark::Leader, "ready") } else { (Mark::ManagerUnreachable, "not ready") };
-                    view! { <MarkIcon mark=Mark::Live /> <span>{browser::host()} " is up"</span> <MarkIcon mark /> <span>{text}</span> }.into_any()
+                    let (mark, text) = if ready { (StatusMark::Leader, "ready") } else { (StatusMark::ManagerUnreachable, "not ready") };
+                    view! { <MarkIcon mark=StatusMark::Live /> <span>{browser::host()} " is up"</span> <MarkIcon mark /> <span>{text}</span> }.into_any()
                 }
             }}
             <span class="grow"></span>
@@ -118,7 +118,7 @@ fn LoginFoot() -> impl IntoView {
 
 /// Contour lines; nothing to read.
 #[component]
-fn Contours() -> impl IntoView {
+fn ContourBackground() -> impl IntoView {
     let rings = (0..26)
         .map(|step| {
             let class = if step % 5 == 4 {

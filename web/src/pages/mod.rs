@@ -2,25 +2,25 @@
 
 pub mod configuration;
 pub mod events;
-pub mod licence;
+pub mod license;
 pub mod login;
 pub mod managers;
 pub mod node;
-mod node_parts;
 pub mod nodes;
 pub mod overview;
 pub mod tokens;
 pub mod traffic;
+mod traffic_widgets;
 
-use crate::data::store::Store;
-use crate::ui::frame::Head;
+use crate::data::store::AppStore;
+use crate::ui::layout::PageHeader;
 use leptos::prelude::*;
 
 /// An address that names nothing.
 #[component]
-pub fn NotFound(store: Store) -> impl IntoView {
+pub fn NotFoundPage(store: AppStore) -> impl IntoView {
     view! {
-        <Head store title="Not found" />
+        <PageHeader store title="Not found" />
         <div class="cell">
             <p class="text">"This page does not exist. " <a href="/">"Go to the overview"</a></p>
         </div>

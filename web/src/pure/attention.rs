@@ -4,17 +4,17 @@ use krakend_api::{
     Alarm, GroupStatus, License, LicenseState, Manager, ManagerRole, Node, NodeState,
 };
 
-use super::clock::{self, Zone};
-use super::event::Mark;
+use super::clock::{self, TimeZone};
+use super::config_status::FleetConfigStatus;
+use super::event::StatusMark;
 use super::format;
-use super::rollout::{self, Step};
-use super::standing::Standing;
+use super::rollout::{self, ApplyStatus};
 use super::{route, verdict};
 
 /// One row of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
-    pub mark: Mark,
+pub struct AttentionItem {
+    pub mark: StatusMark,
     pub title: String,
     pub detail: String,
     /// Where it is dealt with.
@@ -23,75 +23,78 @@ pub struct Item {
 
 /// What the list is made of. Parts that have not arrived are empty.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct AttentionInputs<'a> {
     /// The one that is shown.
     pub fleet: &'a str,
     pub status: Option<&'a GroupStatus>,
     pub managers: &'a [Manager],
     pub nodes: &'a [Node],
-    pub standing: Option<&'a Standing>,
+    pub config_status: Option<&'a FleetConfigStatus>,
     pub license: Option<&'a License>,
     pub now_ms: i64,
-    pub zone: Zone,
+    pub zone: TimeZone,
 }
 
 /// The rows, worst first.
 #[must_use]
-pub fn items(facts: &Facts<'_>) -> Vec<Item> {
+pub fn items(inputs: &AttentionInputs<'_>) -> Vec<AttentionItem> {
     let mut out = Vec::new();
-    no_leader(facts, &mut out);
-    alarms(facts, true, &mut out);
-    managers(facts, &mut out);
-    nodes(facts, &mut out);
-    out.extend(publishing(facts));
-    if let Some(license) = facts.license {
-        licence(facts, license, &mut out);
+    add_no_leader(inputs, &mut out);
+    add_alarms(inputs, true, &mut out);
+    add_managers(inputs, &mut out);
+    add_nodes(inputs, &mut out);
+    out.extend(rollout_item(inputs));
+    if let Some(license) = inputs.license {
+        add_license(inputs, license, &mut out);
     }
-    alarms(facts, false, &mut out);
+    add_alarms(inputs, false, &mut out);
     out
 }
 
 /// What is going on with the configuration, unless an alarm tells of it.
-fn publishing(facts: &Facts<'_>) -> Option<Item> {
-    let standing = facts.standing?;
-    let (mark, title) = standing.headline()?;
-    let alarms = facts.status.map_or(&[][..], |s| &s.alarms);
-    let tells = |it: &Alarm| is_rollout(&it.kind) && it.fleet.as_deref() == Some(facts.fleet);
-    let is_told =
-        standing.under_way().is_some_and(|it| it.reason.is_some()) && alarms.iter().any(tells);
-    (!is_told).then(|| Item {
+fn rollout_item(inputs: &AttentionInputs<'_>) -> Option<AttentionItem> {
+    let config_status = inputs.config_status?;
+    let (mark, title) = config_status.headline()?;
+    let alarms = inputs.status.map_or(&[][..], |s| &s.alarms);
+    let is_about_rollout =
+        |it: &Alarm| is_rollout_alarm(&it.kind) && it.fleet.as_deref() == Some(inputs.fleet);
+    let has_alarm = config_status
+        .active_rollout()
+        .is_some_and(|it| it.reason.is_some())
+        && alarms.iter().any(is_about_rollout);
+    (!has_alarm).then(|| AttentionItem {
         mark,
         title,
-        detail: rollout::progress_text(&standing.reached()),
+        detail: rollout::progress_text(&config_status.active_progress()),
         href: "/configuration".to_owned(),
     })
 }
 
-fn is_rollout(kind: &str) -> bool {
+fn is_rollout_alarm(kind: &str) -> bool {
     kind.starts_with("rollout-")
 }
 
 /// What clients see comes first, the rest last.
-fn alarms(facts: &Facts<'_>, failing: bool, out: &mut Vec<Item>) {
-    for alarm in facts.status.map_or(&[][..], |s| &s.alarms) {
-        let seen = alarm.kind.ends_with("-failing") || verdict::is_outage(&alarm.kind);
-        if (seen || is_rollout(&alarm.kind)) == failing {
-            let other = alarm.fleet.as_deref().filter(|f| *f != facts.fleet);
+fn add_alarms(inputs: &AttentionInputs<'_>, urgent: bool, out: &mut Vec<AttentionItem>) {
+    for alarm in inputs.status.map_or(&[][..], |s| &s.alarms) {
+        let affects_clients = alarm.kind.ends_with("-failing") || verdict::is_outage(&alarm.kind);
+        if (affects_clients || is_rollout_alarm(&alarm.kind)) == urgent {
+            let other_fleet = alarm.fleet.as_deref().filter(|f| *f != inputs.fleet);
             // Some messages begin with it.
-            let named = other.filter(|_| !alarm.message.starts_with("fleet "));
-            let named = named.map_or_else(String::new, |fleet| format!("fleet {fleet}: "));
-            out.push(Item {
-                mark: Mark::Unreachable,
-                title: format::sentence(&alarm.kind.replace('-', " ")),
-                detail: named + &alarm.message,
-                href: route::of_fleet(place(&alarm.kind), other.unwrap_or_default()),
+            let prefix = other_fleet.filter(|_| !alarm.message.starts_with("fleet "));
+            let prefix = prefix.map_or_else(String::new, |fleet| format!("fleet {fleet}: "));
+            out.push(AttentionItem {
+                mark: StatusMark::Unreachable,
+                title: format::capitalize(&alarm.kind.replace('-', " ")),
+                detail: prefix + &alarm.message,
+                href: route::with_fleet(alarm_page(&alarm.kind), other_fleet.unwrap_or_default()),
             });
         }
     }
 }
 
 /// Where an alarm is dealt with, by the first word of its kind.
-fn place(kind: &str) -> &'static str {
+fn alarm_page(kind: &str) -> &'static str {
     match kind.split('-').next().unwrap_or_default() {
         "requests" | "endpoint" | "backend" | "traffic" => "/traffic",
         "endpoints" | "rollout" => "/configuration",
@@ -105,12 +108,12 @@ fn place(kind: &str) -> &'static str {
 }
 
 /// Without one nothing else can be mended.
-fn no_leader(facts: &Facts<'_>, out: &mut Vec<Item>) {
-    if let Some(status) = facts.status
+fn add_no_leader(inputs: &AttentionInputs<'_>, out: &mut Vec<AttentionItem>) {
+    if let Some(status) = inputs.status
         && status.leader_id.is_none()
     {
-        out.push(Item {
-            mark: Mark::ManagerUnreachable,
+        out.push(AttentionItem {
+            mark: StatusMark::ManagerUnreachable,
             title: "No leader".to_owned(),
             detail: format!(
                 "{} of {} managers needed",
@@ -122,14 +125,14 @@ fn no_leader(facts: &Facts<'_>, out: &mut Vec<Item>) {
     }
 }
 
-fn managers(facts: &Facts<'_>, out: &mut Vec<Item>) {
-    for manager in facts
+fn add_managers(inputs: &AttentionInputs<'_>, out: &mut Vec<AttentionItem>) {
+    for manager in inputs
         .managers
         .iter()
         .filter(|m| m.role == ManagerRole::Unreachable)
     {
-        out.push(Item {
-            mark: Mark::ManagerUnreachable,
+        out.push(AttentionItem {
+            mark: StatusMark::ManagerUnreachable,
             title: "Manager unreachable".to_owned(),
             detail: manager.name.clone(),
             href: "/managers".to_owned(),
@@ -137,38 +140,38 @@ fn managers(facts: &Facts<'_>, out: &mut Vec<Item>) {
     }
 }
 
-fn nodes(facts: &Facts<'_>, out: &mut Vec<Item>) {
-    for node in facts.nodes {
-        let (mark, title) = match (node.state, rollout::step(node)) {
+fn add_nodes(inputs: &AttentionInputs<'_>, out: &mut Vec<AttentionItem>) {
+    for node in inputs.nodes {
+        let (mark, title) = match (node.state, rollout::apply_status(node)) {
             (NodeState::Unreachable | NodeState::Down | NodeState::Removed, _)
                 if node.free_version_since.is_some() =>
             {
-                (Mark::Down, "Node on the free version".to_owned())
+                (StatusMark::Down, "Node on the free version".to_owned())
             }
-            (NodeState::Down, _) => (Mark::Down, "Node down".to_owned()),
-            (NodeState::Unreachable, _) => (Mark::Unreachable, "Node unreachable".to_owned()),
-            (NodeState::Active, Step::Refused) => (
-                Mark::Refused,
+            (NodeState::Down, _) => (StatusMark::Down, "Node down".to_owned()),
+            (NodeState::Unreachable, _) => (StatusMark::Unreachable, "Node unreachable".to_owned()),
+            (NodeState::Active, ApplyStatus::Refused) => (
+                StatusMark::Refused,
                 format!("Refused v{}", node.desired_version.unwrap_or_default()),
             ),
-            (NodeState::Active, Step::Applied) if node.ready == Some(false) => {
-                (Mark::Unreachable, "Node not ready".to_owned())
+            (NodeState::Active, ApplyStatus::Applied) if node.ready == Some(false) => {
+                (StatusMark::Unreachable, "Node not ready".to_owned())
             }
             (NodeState::Active, _) if !node.holds_seat => {
-                (Mark::Pending, "Node without a seat".to_owned())
+                (StatusMark::Pending, "Node without a seat".to_owned())
             }
             (NodeState::Active, _) if node.draining_since.is_some() => {
-                (Mark::Held, "Node drained".to_owned())
+                (StatusMark::Held, "Node drained".to_owned())
             }
             _ => continue,
         };
-        let silent = matches!(node.state, NodeState::Down | NodeState::Unreachable);
+        let unresponsive = matches!(node.state, NodeState::Down | NodeState::Unreachable);
         let since = node.free_version_since.as_ref();
         let since = match since.or(node.draining_since.as_ref()) {
             Some(since) => clock::parse(since),
-            None => clock::parse(&node.state_since).filter(|_| silent),
+            None => clock::parse(&node.state_since).filter(|_| unresponsive),
         };
-        out.push(Item {
+        out.push(AttentionItem {
             mark,
             title,
             href: format!("/nodes/{}", node.id),
@@ -176,7 +179,7 @@ fn nodes(facts: &Facts<'_>, out: &mut Vec<Item>) {
                 Some(at) => format!(
                     "{}, {}",
                     node.name,
-                    format::duration_short(facts.now_ms - at)
+                    format::duration_short(inputs.now_ms - at)
                 ),
                 None => node.name.clone(),
             },
@@ -184,11 +187,11 @@ fn nodes(facts: &Facts<'_>, out: &mut Vec<Item>) {
     }
 }
 
-fn licence(facts: &Facts<'_>, license: &License, out: &mut Vec<Item>) {
+fn add_license(inputs: &AttentionInputs<'_>, license: &License, out: &mut Vec<AttentionItem>) {
     let day = |text: &Option<String>| {
         text.as_deref().and_then(clock::parse).map_or_else(
             || format::NO_DATA.to_owned(),
-            |at| facts.zone.day(at, facts.now_ms),
+            |at| inputs.zone.format_day(at, inputs.now_ms),
         )
     };
     let (title, detail) = match license.state {
@@ -209,16 +212,16 @@ fn licence(facts: &Facts<'_>, license: &License, out: &mut Vec<Item>) {
         LicenseState::Free => ("Licence expired", "the free limit applies".to_owned()),
     };
     if !title.is_empty() {
-        out.push(Item {
-            mark: Mark::Expiring,
+        out.push(AttentionItem {
+            mark: StatusMark::Expiring,
             title: title.to_owned(),
             detail,
             href: "/licence".to_owned(),
         });
     }
     if license.over_by > 0 {
-        out.push(Item {
-            mark: Mark::Expiring,
+        out.push(AttentionItem {
+            mark: StatusMark::Expiring,
             title: "More nodes than seats".to_owned(),
             detail: format!("{} over", format::integer(license.over_by.into())),
             href: "/licence".to_owned(),
@@ -229,8 +232,8 @@ fn licence(facts: &Facts<'_>, license: &License, out: &mut Vec<Item>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pure::config_status::tests::{fleet_status, nodes, summary};
     use crate::pure::rollout::tests::node;
-    use crate::pure::standing::tests::{nodes, standing, summary};
     use crate::pure::verdict::tests::status;
     use krakend_api::{RolloutPhase, RolloutReason};
 
@@ -257,29 +260,29 @@ mod tests {
         }
     }
 
-    fn of(status: &GroupStatus, nodes: &[Node], license: &License) -> Vec<Item> {
-        items(&Facts {
+    fn items_for(status: &GroupStatus, nodes: &[Node], license: &License) -> Vec<AttentionItem> {
+        items(&AttentionInputs {
             fleet: "default",
             status: Some(status),
             managers: &[],
             nodes,
-            standing: None,
+            config_status: None,
             license: Some(license),
             now_ms: clock::parse("2026-11-17T13:03:12Z").expect("valid"),
-            zone: Zone::default(),
+            zone: TimeZone::default(),
         })
     }
 
     #[test]
     fn nothing_is_listed_while_all_is_well() {
-        assert!(of(&status(), &[node("a")], &license(LicenseState::Valid)).is_empty());
+        assert!(items_for(&status(), &[node("a")], &license(LicenseState::Valid)).is_empty());
     }
 
     #[test]
-    fn trouble_is_listed_with_its_subject_and_age() {
-        let mut silent = node("gw-par-3");
-        silent.state = NodeState::Unreachable;
-        let list = of(&status(), &[silent], &license(LicenseState::Expiring));
+    fn a_problem_is_listed_with_its_subject_and_age() {
+        let mut unresponsive = node("gw-par-3");
+        unresponsive.state = NodeState::Unreachable;
+        let list = items_for(&status(), &[unresponsive], &license(LicenseState::Expiring));
         assert_eq!(list[0].detail, "gw-par-3, 3 min");
         assert_eq!(list[1].title, "Licence expires");
         assert_eq!(list[1].detail, "14 Dec, in 27 d");
@@ -294,24 +297,24 @@ mod tests {
             since: String::new(),
             fleet: None,
         });
-        let list = of(&alarmed, &[node("a")], &license(LicenseState::Valid));
+        let list = items_for(&alarmed, &[node("a")], &license(LicenseState::Valid));
         assert_eq!(list[0].title, "Clock skew");
         assert_eq!(list[0].href, "/managers");
     }
 
     #[test]
     fn a_lost_leader_comes_before_every_alarm() {
-        let mut lost = status();
-        lost.leader_id = None;
-        lost.alarms.push(Alarm {
+        let mut leaderless = status();
+        leaderless.leader_id = None;
+        leaderless.alarms.push(Alarm {
             kind: "requests-failing".to_owned(),
             message: String::new(),
             since: String::new(),
             fleet: None,
         });
-        let list = of(&lost, &[], &license(LicenseState::Valid));
-        let told: Vec<_> = list.iter().map(|it| it.title.as_str()).collect();
-        assert_eq!(told, ["No leader", "Requests failing"]);
+        let list = items_for(&leaderless, &[], &license(LicenseState::Valid));
+        let texts: Vec<_> = list.iter().map(|it| it.title.as_str()).collect();
+        assert_eq!(texts, ["No leader", "Requests failing"]);
     }
 
     #[test]
@@ -327,9 +330,9 @@ mod tests {
         }
         let mut drained = node("gw-1");
         drained.draining_since = Some("2026-11-17T13:00:12Z".to_owned());
-        let list = of(&failing, &[drained], &license(LicenseState::Valid));
-        let told: Vec<_> = list.iter().map(|it| it.title.as_str()).collect();
-        assert_eq!(told, ["Requests failing", "Node drained", "Disk low"]);
+        let list = items_for(&failing, &[drained], &license(LicenseState::Valid));
+        let texts: Vec<_> = list.iter().map(|it| it.title.as_str()).collect();
+        assert_eq!(texts, ["Requests failing", "Node drained", "Disk low"]);
         assert_eq!(list[0].href, "/traffic");
         assert_eq!(list[1].detail, "gw-1, 3 min");
     }
@@ -345,10 +348,10 @@ mod tests {
                 fleet: Some("edge".to_owned()),
             });
         }
-        let list = of(&alarmed, &[node("a")], &license(LicenseState::Valid));
-        let told: Vec<_> = list.iter().map(|it| it.detail.as_str()).collect();
+        let list = items_for(&alarmed, &[node("a")], &license(LicenseState::Valid));
+        let texts: Vec<_> = list.iter().map(|it| it.detail.as_str()).collect();
         assert_eq!(
-            told,
+            texts,
             [
                 "fleet edge: 12 % of requests fail",
                 "fleet edge: GET /a: 12 % fail"
@@ -368,15 +371,15 @@ mod tests {
                 node: None,
             });
             let nodes = nodes(0);
-            let list = items(&Facts {
+            let list = items(&AttentionInputs {
                 fleet: "default",
                 status: Some(status),
                 managers: &[],
                 nodes: &nodes,
-                standing: Some(&standing(rollout, &nodes)),
+                config_status: Some(&fleet_status(rollout, &nodes)),
                 license: None,
                 now_ms: 0,
-                zone: Zone::default(),
+                zone: TimeZone::default(),
             });
             list.into_iter()
                 .map(|it| it.title + " " + &it.href)
@@ -401,24 +404,24 @@ mod tests {
     }
 
     #[test]
-    fn running_on_the_free_limits_by_choice_is_no_trouble() {
+    fn running_on_the_free_limits_by_choice_needs_no_attention() {
         let mut free = license(LicenseState::Free);
         free.subscriber = None;
-        assert!(of(&status(), &[node("a")], &free).is_empty());
+        assert!(items_for(&status(), &[node("a")], &free).is_empty());
     }
 
     #[test]
     fn a_node_that_is_gone_and_serves_on_by_itself_is_listed_as_on_the_free_version() {
         let mut alone = node("gw-1");
         alone.free_version_since = Some("2026-11-17T11:03:12Z".to_owned());
-        let told = |node: &Node| {
+        let items_for_node = |node: &Node| {
             let nodes = std::slice::from_ref(node);
-            of(&status(), nodes, &license(LicenseState::Valid))
+            items_for(&status(), nodes, &license(LicenseState::Valid))
         };
-        assert!(told(&alone).is_empty(), "it is back");
+        assert!(items_for_node(&alone).is_empty(), "it is back");
         for state in [NodeState::Unreachable, NodeState::Down, NodeState::Removed] {
             alone.state = state;
-            let list = told(&alone);
+            let list = items_for_node(&alone);
             assert_eq!(list.len(), 1);
             assert_eq!(list[0].title, "Node on the free version");
             assert_eq!(list[0].detail, "gw-1, 2 h");

@@ -3,19 +3,19 @@
 mod lines;
 mod spark;
 
-use lines::{draw_series, spread_labels};
-pub use spark::{falls_silent, sparkline};
+use lines::{layout_series, spread_labels};
+pub use spark::{sparkline, trailing_gap_start};
 
-use super::clock::Zone;
+use super::clock::TimeZone;
 use super::label_layout;
-use super::order::Ordered;
 use super::scale::{
-    Axis, byte_label, byte_ticks, linear_ticks, log_ticks, tick_label, time_label, time_ticks,
+    ChartAxis, byte_label, byte_ticks, linear_ticks, log_ticks, tick_label, time_label, time_ticks,
 };
+use super::sort::SortExt;
 
 /// One value over a stretch of time. A missing value breaks the line and is hatched.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sample {
+pub struct ChartSample {
     /// Unix milliseconds.
     pub from: i64,
     pub to: i64,
@@ -24,7 +24,7 @@ pub struct Sample {
 
 /// One line of a chart.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Series {
+pub struct ChartSeries {
     /// Class of the line; colour, width and dash come from the style sheet.
     pub class: &'static str,
     /// Written at the line's end; empty for none.
@@ -32,71 +32,71 @@ pub struct Series {
     pub area: bool,
     /// Drawn as steps: a count that holds for as long as its sample.
     pub steps: bool,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<ChartSample>,
 }
 
 /// A moment worth a dotted line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct ChartAnnotation {
     pub at: i64,
-    pub kind: MomentKind,
+    pub kind: AnnotationKind,
     pub title: String,
 }
 
 /// What a dotted line stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MomentKind {
-    Trouble,
+pub enum AnnotationKind {
+    Warning,
     Published,
     Elected,
 }
 
 /// What to draw, before it has pixels.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Chart {
+pub struct ChartSpec {
     pub from: i64,
     pub to: i64,
     pub logarithmic: bool,
     /// Values are bytes: the axis has their units.
     pub bytes: bool,
-    pub series: Vec<Series>,
-    pub moments: Vec<Moment>,
+    pub series: Vec<ChartSeries>,
+    pub annotations: Vec<ChartAnnotation>,
     /// In which times are written.
-    pub zone: Zone,
+    pub zone: TimeZone,
     /// A value that should not be exceeded, and its name.
     pub limit: Option<(f64, String)>,
 }
 
 /// A path of one series.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DrawnSeries {
+pub struct SeriesLayout {
     pub class: &'static str,
     pub line: String,
     /// Empty without an area.
     pub area: String,
     /// Label and its pixel height.
-    pub end: Option<(String, f64)>,
+    pub end_label: Option<(String, f64)>,
     /// Of its values.
-    pub axis: Axis,
+    pub axis: ChartAxis,
 }
 
 /// Whether a mark is drawn above a moment, and whose, or was drawn for it with a later one's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marked {
-    Own(MomentKind),
-    With,
+pub enum AnnotationIcon {
+    Visible(AnnotationKind),
+    Merged,
 }
 
 /// A mark's width and a pixel.
-const MARK: f64 = 13.0;
+const ICON_SPACING_PX: f64 = 13.0;
 /// Between two axes that lie one above the other.
-const BETWEEN: f64 = 16.0;
+const AXIS_GAP_PX: f64 = 16.0;
 /// Most times below a chart.
-const TIMES: usize = 7;
+const MAX_TIME_TICKS: usize = 7;
 
 /// A chart in pixels.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Drawing {
+pub struct ChartLayout {
     pub width: f64,
     pub height: f64,
     pub left: f64,
@@ -105,26 +105,26 @@ pub struct Drawing {
     pub bottom: f64,
     pub y_ticks: Vec<(f64, String)>,
     pub x_ticks: Vec<(f64, String)>,
-    pub series: Vec<DrawnSeries>,
+    pub series: Vec<SeriesLayout>,
     /// Left edge and width of what is missing.
-    pub hatches: Vec<(f64, f64)>,
+    pub gaps: Vec<(f64, f64)>,
     /// A dotted line for each, and the mark above where it has room.
-    pub moments: Vec<(f64, Moment, Marked)>,
+    pub annotations: Vec<(f64, ChartAnnotation, AnnotationIcon)>,
     /// Height of the limit and its name, where the axis reaches it.
     pub limit: Option<(f64, String)>,
     pub from: i64,
     pub to: i64,
 }
 
-impl Drawing {
+impl ChartLayout {
     /// The time under a pixel, inside the plot.
     #[must_use]
     pub fn time_at(&self, x: f64) -> Option<i64> {
         if self.right <= self.left || x < self.left - 2.0 || x > self.right + 2.0 {
             return None;
         }
-        let share = ((x - self.left) / (self.right - self.left)).clamp(0.0, 1.0);
-        Some(self.from + (share * (self.to - self.from) as f64) as i64)
+        let fraction = ((x - self.left) / (self.right - self.left)).clamp(0.0, 1.0);
+        Some(self.from + (fraction * (self.to - self.from) as f64) as i64)
     }
 
     /// The pixel of a time, when it is inside the plot.
@@ -132,39 +132,44 @@ impl Drawing {
     pub fn x_of(&self, at: i64) -> Option<f64> {
         (self.from..=self.to)
             .contains(&at)
-            .then(|| time_axis(self.from, self.to, self.left, self.right).at(at as f64))
+            .then(|| time_axis(self.from, self.to, self.left, self.right).position(at as f64))
     }
 }
 
-impl Chart {
+impl ChartSpec {
     /// Lays the chart out in `width` by `height` pixels.
     #[must_use]
-    pub fn draw(&self, width: f64, height: f64) -> Drawing {
+    pub fn layout(&self, width: f64, height: f64) -> ChartLayout {
         let labels = self.series.iter().filter(|s| !s.label.is_empty());
         let labels = labels.map(|s| label_layout::width(&s.label) + 9.0);
         let (top, bottom) = (8.0, (height - 18.0).max(20.0));
-        let ends = labels.fold(2.0, f64::max);
-        let (above, below) = self.series.split_at(self.above());
+        let right_margin = labels.fold(2.0, f64::max);
+        let (above, below) = self.series.split_at(self.upper_series_count());
         let middle = match below {
             [] => bottom,
             _ => (top + bottom) / 2.0 + 4.0,
         };
         let (y, mut y_ticks) = self.y_axis(above, middle, top);
-        let own = (!below.is_empty()).then(|| self.y_axis(below, bottom, middle + BETWEEN));
-        y_ticks.extend(own.iter().flat_map(|(_, ticks)| ticks.iter().cloned()));
+        let lower_axis =
+            (!below.is_empty()).then(|| self.y_axis(below, bottom, middle + AXIS_GAP_PX));
+        y_ticks.extend(
+            lower_axis
+                .iter()
+                .flat_map(|(_, ticks)| ticks.iter().cloned()),
+        );
         let longest = y_ticks.iter().map(|t| t.1.len()).max().unwrap_or(1);
         // Charts beside each other begin alike.
         let left = (12.0 + 6.4 * longest as f64).max(32.0);
-        let right = (width - ends).max(left + 1.0);
+        let right = (width - right_margin).max(left + 1.0);
         let x = time_axis(self.from, self.to, left, right);
-        let wanted = (((right - left) / 44.0) as usize).clamp(2, TIMES);
-        let drawn = above.iter().map(|s| draw_series(s, &x, &y));
-        let mut series: Vec<DrawnSeries> = drawn.collect();
-        if let Some((y, _)) = &own {
-            series.extend(below.iter().map(|s| draw_series(s, &x, y)));
+        let tick_count = (((right - left) / 44.0) as usize).clamp(2, MAX_TIME_TICKS);
+        let drawn = above.iter().map(|s| layout_series(s, &x, &y));
+        let mut series: Vec<SeriesLayout> = drawn.collect();
+        if let Some((y, _)) = &lower_axis {
+            series.extend(below.iter().map(|s| layout_series(s, &x, y)));
         }
         spread_labels(&mut series, top, bottom);
-        Drawing {
+        ChartLayout {
             width,
             height,
             left,
@@ -172,11 +177,11 @@ impl Chart {
             top,
             bottom,
             y_ticks,
-            x_ticks: time_ticks(self.from, self.to, wanted, self.zone)
+            x_ticks: time_ticks(self.from, self.to, tick_count, self.zone)
                 .into_iter()
                 .map(|t| {
                     let label = time_label(t, self.from, self.to, self.zone);
-                    (x.at(t as f64), label)
+                    (x.position(t as f64), label)
                 })
                 .filter(|(px, label)| {
                     let half = label_layout::width(label) / 2.0;
@@ -184,11 +189,11 @@ impl Chart {
                 })
                 .collect(),
             series,
-            hatches: self.hatches(&x),
-            moments: self.marks(&x),
+            gaps: self.gaps(&x),
+            annotations: self.layout_annotations(&x),
             limit: self.limit.clone().and_then(|(value, name)| {
                 let inside = value > y.min && value <= y.max;
-                inside.then(|| (y.at(value), name))
+                inside.then(|| (y.position(value), name))
             }),
             from: self.from,
             to: self.to,
@@ -197,20 +202,20 @@ impl Chart {
 
     /// Where each line has its value of a time: its class and the pixel.
     #[must_use]
-    pub fn dots(&self, drawing: &Drawing, at: i64) -> Vec<(&'static str, f64, f64)> {
-        let lines = self.series.iter().zip(&drawing.series);
-        let dot = |(series, drawn): (&Series, &DrawnSeries)| {
+    pub fn dots(&self, layout: &ChartLayout, at: i64) -> Vec<(&'static str, f64, f64)> {
+        let lines = self.series.iter().zip(&layout.series);
+        let dot = |(series, drawn): (&ChartSeries, &SeriesLayout)| {
             let mut samples = series.samples.iter();
             let sample = samples.find(|s| (s.from..s.to).contains(&at))?;
-            let x = drawing.x_of((sample.from + sample.to) / 2)?;
-            Some((series.class, x, drawn.axis.at(sample.value?)))
+            let x = layout.x_of((sample.from + sample.to) / 2)?;
+            Some((series.class, x, drawn.axis.position(sample.value?)))
         };
         lines.filter_map(dot).collect()
     }
 
     /// How many series share the first axis. Requests that failed are too few beside all to be seen there: where they are told apart
     /// by their kind, they have an axis of their own below.
-    fn above(&self) -> usize {
+    fn upper_series_count(&self) -> usize {
         match self.series.as_slice() {
             [_, .., last] if last.class == "s-5xx" => 1,
             all => all.len(),
@@ -218,11 +223,16 @@ impl Chart {
     }
 
     /// The axis of some series, and its ticks with their pixels.
-    fn y_axis(&self, series: &[Series], from_px: f64, to_px: f64) -> (Axis, Vec<(f64, String)>) {
-        let largest = self.largest(series);
+    fn y_axis(
+        &self,
+        series: &[ChartSeries],
+        from_px: f64,
+        to_px: f64,
+    ) -> (ChartAxis, Vec<(f64, String)>) {
+        let largest = self.max_value(series);
         let values = self.y_ticks(series, largest);
         let last = values.last().copied().unwrap_or(1.0);
-        let axis = Axis {
+        let axis = ChartAxis {
             min: values.first().copied().unwrap_or(0.0),
             // A logarithmic axis ends a little above the data, not at the next power of ten.
             max: match self.logarithmic {
@@ -237,13 +247,13 @@ impl Chart {
             true => byte_label(v),
             false => tick_label(v, !self.logarithmic),
         };
-        let ticks = values.into_iter().map(|v| (axis.at(v), label(v)));
+        let ticks = values.into_iter().map(|v| (axis.position(v), label(v)));
         let ticks = ticks.collect();
         (axis, ticks)
     }
 
     /// Every step's begin, oldest first.
-    fn steps(&self) -> Vec<i64> {
+    fn step_starts(&self) -> Vec<i64> {
         let mut times: Vec<i64> = self
             .series
             .iter()
@@ -260,15 +270,15 @@ impl Chart {
     #[must_use]
     pub fn rows(&self) -> Vec<(i64, Vec<Option<f64>>)> {
         let values = |at: i64| self.series.iter().map(|s| s.value_at(at)).collect();
-        let steps = self.steps().into_iter();
+        let steps = self.step_starts().into_iter();
         steps.map(|at| (at, values(at))).collect()
     }
 
     /// The begin of the step before or after the one that holds a time; the newest step where there is no time yet.
     #[must_use]
-    pub fn beside(&self, at: Option<i64>, later: bool) -> Option<i64> {
-        let steps = self.steps();
-        let after = steps.partition_point(|begin| *begin <= at.unwrap_or(i64::MAX));
+    pub fn adjacent_step(&self, at: Option<i64>, later: bool) -> Option<i64> {
+        let steps = self.step_starts();
+        let after = steps.partition_point(|start| *start <= at.unwrap_or(i64::MAX));
         let next = match later || at.is_none() {
             true => after.min(steps.len().saturating_sub(1)),
             false => after.saturating_sub(2),
@@ -277,45 +287,49 @@ impl Chart {
     }
 
     /// With the limit, unless what is drawn is far below it and would be flat.
-    fn largest(&self, series: &[Series]) -> f64 {
-        let most = values(series).fold(0.0, f64::max);
+    fn max_value(&self, series: &[ChartSeries]) -> f64 {
+        let max = values(series).fold(0.0, f64::max);
         match &self.limit {
-            Some((limit, _)) if *limit <= most * 4.0 => most.max(*limit),
-            _ => most,
+            Some((limit, _)) if *limit <= max * 4.0 => max.max(*limit),
+            _ => max,
         }
     }
 
     /// Moments with their pixels, oldest first. Marks that would lie over each other become one: trouble before anything else, with
     /// the titles of all.
-    fn marks(&self, x: &Axis) -> Vec<(f64, Moment, Marked)> {
-        let inside = |m: &&Moment| (self.from..=self.to).contains(&m.at);
-        let mut moments: Vec<&Moment> = self.moments.iter().filter(inside).collect();
-        moments.order_by_key(|moment| moment.at);
-        let pixels: Vec<f64> = moments.iter().map(|m| x.at(m.at as f64)).collect();
-        let kept = label_layout::newest_apart(&pixels, MARK);
-        let mut out = Vec::with_capacity(moments.len());
-        let mut group: Vec<&Moment> = Vec::new();
-        for (n, moment) in moments.iter().enumerate() {
-            group.push(moment);
-            let mut shown = (*moment).clone();
-            let mut marked = Marked::With;
-            if kept.contains(&n) {
+    fn layout_annotations(&self, x: &ChartAxis) -> Vec<(f64, ChartAnnotation, AnnotationIcon)> {
+        let inside = |m: &&ChartAnnotation| (self.from..=self.to).contains(&m.at);
+        let mut annotations: Vec<&ChartAnnotation> =
+            self.annotations.iter().filter(inside).collect();
+        annotations.order_by_key(|annotation| annotation.at);
+        let pixels: Vec<f64> = annotations
+            .iter()
+            .map(|m| x.position(m.at as f64))
+            .collect();
+        let icon_indexes = label_layout::thin_out(&pixels, ICON_SPACING_PX);
+        let mut out = Vec::with_capacity(annotations.len());
+        let mut group: Vec<&ChartAnnotation> = Vec::new();
+        for (n, annotation) in annotations.iter().enumerate() {
+            group.push(annotation);
+            let mut merged = (*annotation).clone();
+            let mut icon = AnnotationIcon::Merged;
+            if icon_indexes.contains(&n) {
                 let titles: Vec<&str> = group.iter().map(|m| m.title.as_str()).collect();
-                shown.title = titles.join("; ");
-                let trouble = group.iter().any(|m| m.kind == MomentKind::Trouble);
-                marked = Marked::Own(if trouble {
-                    MomentKind::Trouble
+                merged.title = titles.join("; ");
+                let has_warning = group.iter().any(|m| m.kind == AnnotationKind::Warning);
+                icon = AnnotationIcon::Visible(if has_warning {
+                    AnnotationKind::Warning
                 } else {
-                    moment.kind
+                    annotation.kind
                 });
                 group.clear();
             }
-            out.push((pixels[n], shown, marked));
+            out.push((pixels[n], merged, icon));
         }
         out
     }
 
-    fn y_ticks(&self, series: &[Series], max: f64) -> Vec<f64> {
+    fn y_ticks(&self, series: &[ChartSeries], max: f64) -> Vec<f64> {
         if self.logarithmic {
             let positive = values(series).filter(|v| *v > 0.0);
             let min = positive.fold(f64::MAX, f64::min);
@@ -332,7 +346,7 @@ impl Chart {
     }
 
     /// Stretches without a value after the first one, in pixels. What lies before the first is not missing: nothing ran yet.
-    fn hatches(&self, x: &Axis) -> Vec<(f64, f64)> {
+    fn gaps(&self, x: &ChartAxis) -> Vec<(f64, f64)> {
         let Some(first) = self.series.first() else {
             return Vec::new();
         };
@@ -342,14 +356,14 @@ impl Chart {
             if let Some(end) = covered
                 && sample.from > end + 1000
             {
-                out.push((x.at(end as f64), x.at(sample.from as f64)));
+                out.push((x.position(end as f64), x.position(sample.from as f64)));
             }
             covered = Some(covered.unwrap_or(sample.to).max(sample.to));
         }
         if let Some(end) = covered
             && end + 1000 < self.to
         {
-            out.push((x.at(end as f64), x.at(self.to as f64)));
+            out.push((x.position(end as f64), x.position(self.to as f64)));
         }
         out.into_iter()
             .map(|(from, to)| (from, to - from))
@@ -358,7 +372,7 @@ impl Chart {
     }
 }
 
-impl Series {
+impl ChartSeries {
     /// The word for readers: the label, or what its class stands for.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -386,13 +400,13 @@ impl Series {
 }
 
 /// All that is known.
-fn values(series: &[Series]) -> impl Iterator<Item = f64> {
+fn values(series: &[ChartSeries]) -> impl Iterator<Item = f64> {
     let samples = series.iter().flat_map(|s| &s.samples);
     samples.filter_map(|s| s.value).filter(|v| v.is_finite())
 }
 
-fn time_axis(from: i64, to: i64, left: f64, right: f64) -> Axis {
-    Axis {
+fn time_axis(from: i64, to: i64, left: f64, right: f64) -> ChartAxis {
+    ChartAxis {
         min: from as f64,
         max: to.max(from + 1) as f64,
         from_px: left,

@@ -89,175 +89,179 @@ fn minutes_east(ms: i64) -> i64 {
 
 /// A zone in which times are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Zone {
+pub enum TimeZone {
     #[default]
     Utc,
     /// The reader's, where an instant of summer may have another offset than one of winter.
-    Reader,
+    Local,
     /// So many minutes east of UTC all year.
     #[cfg(test)]
-    East(i64),
+    FixedOffset(i64),
 }
 
-impl Zone {
+impl TimeZone {
     fn offset_ms(self, ms: i64) -> i64 {
         MINUTE_MS
             * match self {
                 Self::Utc => 0,
-                Self::Reader => minutes_east(ms),
+                Self::Local => minutes_east(ms),
                 #[cfg(test)]
-                Self::East(minutes) => minutes,
+                Self::FixedOffset(minutes) => minutes,
             }
     }
 
     /// What clocks show there at an instant, as if it were UTC.
     #[must_use]
-    pub fn local(self, ms: i64) -> i64 {
+    pub fn to_local(self, ms: i64) -> i64 {
         ms + self.offset_ms(ms)
     }
 
     /// The instant at which clocks there show this. Of two, when they were put back, it is the second.
     #[must_use]
-    pub fn instant(self, local: i64) -> i64 {
+    pub fn to_utc(self, local: i64) -> i64 {
         local - self.offset_ms(local - self.offset_ms(local))
     }
 
     /// Begin of the day that an instant has there.
     #[must_use]
     pub fn midnight(self, ms: i64) -> i64 {
-        self.instant(self.local(ms).div_euclid(DAY_MS) * DAY_MS)
+        self.to_utc(self.to_local(ms).div_euclid(DAY_MS) * DAY_MS)
     }
 
     /// `14:32:08`.
     #[must_use]
-    pub fn seconds(self, ms: i64) -> String {
-        let s = self.local(ms).rem_euclid(DAY_MS) / 1000;
+    pub fn format_hms(self, ms: i64) -> String {
+        let s = self.to_local(ms).rem_euclid(DAY_MS) / 1000;
         format!("{:02}:{:02}:{:02}", s / 3600, s / 60 % 60, s % 60)
     }
 
     /// `14:32`.
     #[must_use]
-    pub fn minutes(self, ms: i64) -> String {
-        let s = self.local(ms).rem_euclid(DAY_MS) / 1000;
+    pub fn format_hm(self, ms: i64) -> String {
+        let s = self.to_local(ms).rem_euclid(DAY_MS) / 1000;
         format!("{:02}:{:02}", s / 3600, s / 60 % 60)
     }
 
     /// `14 Dec`, with the year if it is not this one.
     #[must_use]
-    pub fn day(self, ms: i64, now_ms: i64) -> String {
-        let (year, month, day) = civil_from_days(self.local(ms).div_euclid(DAY_MS));
-        let (this_year, _, _) = civil_from_days(self.local(now_ms).div_euclid(DAY_MS));
+    pub fn format_day(self, ms: i64, now_ms: i64) -> String {
+        let (year, month, format_day) = civil_from_days(self.to_local(ms).div_euclid(DAY_MS));
+        let (this_year, _, _) = civil_from_days(self.to_local(now_ms).div_euclid(DAY_MS));
         let month = MONTHS[usize::try_from(month - 1).unwrap_or(0).min(11)];
         if year == this_year {
-            format!("{day} {month}")
+            format!("{format_day} {month}")
         } else {
-            format!("{day} {month} {year}")
+            format!("{format_day} {month} {year}")
         }
     }
 
     /// `14:30` today, `12 Nov, 09:14` otherwise.
     #[must_use]
-    pub fn moment(self, ms: i64, now_ms: i64) -> String {
+    pub fn format_datetime(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
-            self.minutes(ms)
+            self.format_hm(ms)
         } else {
-            format!("{}, {}", self.day(ms, now_ms), self.minutes(ms))
+            format!("{}, {}", self.format_day(ms, now_ms), self.format_hm(ms))
         }
     }
 
     /// Day and time without seconds in lists that are narrow: `14:30` today, `12 Nov` otherwise.
     #[must_use]
-    pub fn event_short(self, ms: i64, now_ms: i64) -> String {
+    pub fn format_compact(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
-            self.minutes(ms)
+            self.format_hm(ms)
         } else {
-            self.day(ms, now_ms)
+            self.format_day(ms, now_ms)
         }
     }
 
     /// `14 Dec 2026, 23:59`: a date that people sign.
     #[must_use]
-    pub fn date(self, ms: i64) -> String {
+    pub fn format_full(self, ms: i64) -> String {
         // Another year's day has its year.
         let other_year = ms + 400 * DAY_MS;
-        format!("{}, {}", self.day(ms, other_year), self.minutes(ms))
+        format!(
+            "{}, {}",
+            self.format_day(ms, other_year),
+            self.format_hm(ms)
+        )
     }
 
     /// For lists of what just happened: `14:30:12` today, `12 Nov` otherwise.
     #[must_use]
-    pub fn event(self, ms: i64, now_ms: i64) -> String {
+    pub fn format_event_time(self, ms: i64, now_ms: i64) -> String {
         if self.same_day(ms, now_ms) {
-            self.seconds(ms)
+            self.format_hms(ms)
         } else {
-            self.day(ms, now_ms)
+            self.format_day(ms, now_ms)
         }
     }
 
     /// `2026-11-17T14:32`, as a field for date and time wants it.
     #[must_use]
-    pub fn field(self, ms: i64) -> String {
-        let (year, month, day) = civil_from_days(self.local(ms).div_euclid(DAY_MS));
-        format!("{year:04}-{month:02}-{day:02}T{}", self.minutes(ms))
+    pub fn format_input(self, ms: i64) -> String {
+        let (year, month, day) = civil_from_days(self.to_local(ms).div_euclid(DAY_MS));
+        format!("{year:04}-{month:02}-{day:02}T{}", self.format_hm(ms))
     }
 
     /// Reads what such a field holds, with or without seconds.
     #[must_use]
-    pub fn read_field(self, text: &str) -> Option<i64> {
+    pub fn parse_input(self, text: &str) -> Option<i64> {
         let seconds = if text.len() == 16 { ":00Z" } else { "Z" };
-        parse(&format!("{text}{seconds}")).map(|local| self.instant(local))
+        parse(&format!("{text}{seconds}")).map(|local| self.to_utc(local))
     }
 
     fn same_day(self, a: i64, b: i64) -> bool {
-        self.local(a).div_euclid(DAY_MS) == self.local(b).div_euclid(DAY_MS)
+        self.to_local(a).div_euclid(DAY_MS) == self.to_local(b).div_euclid(DAY_MS)
     }
 }
 
 /// `13:30:12 UTC`, for hover and focus.
 #[must_use]
-pub fn utc(ms: i64) -> String {
-    format!("{} UTC", Zone::default().seconds(ms))
+pub fn format_utc(ms: i64) -> String {
+    format!("{} UTC", TimeZone::default().format_hms(ms))
 }
 
 /// `2026-11-17T13:32:00Z`.
 #[must_use]
 pub fn rfc3339(ms: i64) -> String {
     let s = ms.rem_euclid(60_000) / 1000;
-    format!("{}:{s:02}Z", Zone::default().field(ms))
+    format!("{}:{s:02}Z", TimeZone::default().format_input(ms))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const CET: Zone = Zone::East(60);
+    const CET: TimeZone = TimeZone::FixedOffset(60);
 
     #[test]
-    fn what_a_field_holds_is_the_readers_time() {
+    fn input_fields_use_the_users_time_zone() {
         let at = parse("2026-11-17T23:32:41Z").unwrap_or_default();
-        assert_eq!(CET.field(at), "2026-11-18T00:32");
-        let read = CET.read_field("2026-11-18T00:32").unwrap_or_default();
+        assert_eq!(CET.format_input(at), "2026-11-18T00:32");
+        let read = CET.parse_input("2026-11-18T00:32").unwrap_or_default();
         assert_eq!(rfc3339(read), "2026-11-17T23:32:00Z");
-        let exact = CET.read_field("2026-11-18T00:32:41").unwrap_or_default();
+        let exact = CET.parse_input("2026-11-18T00:32:41").unwrap_or_default();
         assert_eq!(exact, at);
-        assert_eq!(CET.read_field(""), None);
-        assert_eq!(CET.read_field("2026-11-18"), None);
+        assert_eq!(CET.parse_input(""), None);
+        assert_eq!(CET.parse_input("2026-11-18"), None);
     }
 
     #[test]
     fn an_instant_has_the_offset_of_its_own_day() {
         let at = |text: &str| parse(text).unwrap_or_default();
         let now = at("2026-11-17T13:32:00Z");
-        let (summer, reader) = (at("2026-07-01T10:00:00Z"), Zone::Reader);
-        assert_eq!(reader.moment(summer, now), "1 Jul, 12:00");
-        assert_eq!(reader.moment(now, now), "14:32");
-        assert_eq!(reader.midnight(summer), at("2026-06-30T22:00:00Z"));
+        let (summer, zone) = (at("2026-07-01T10:00:00Z"), TimeZone::Local);
+        assert_eq!(zone.format_datetime(summer, now), "1 Jul, 12:00");
+        assert_eq!(zone.format_datetime(now, now), "14:32");
+        assert_eq!(zone.midnight(summer), at("2026-06-30T22:00:00Z"));
         // Around both changes of the clocks, but for the hour that they show twice.
         for hour in -30..30 {
             for change in ["2026-03-29T01:00:00Z", "2026-10-25T02:00:00Z"] {
                 let ms = at(change) + hour * 60 * MINUTE_MS;
-                let twice = ms == at("2026-10-25T00:00:00Z");
-                assert!(twice || reader.instant(reader.local(ms)) == ms, "{ms}");
-                assert!(twice || reader.read_field(&reader.field(ms)) == Some(ms));
+                let is_ambiguous = ms == at("2026-10-25T00:00:00Z");
+                assert!(is_ambiguous || zone.to_utc(zone.to_local(ms)) == ms, "{ms}");
+                assert!(is_ambiguous || zone.parse_input(&zone.format_input(ms)) == Some(ms));
             }
         }
     }
@@ -274,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_time_is_nothing() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "",
             "yesterday",
@@ -289,9 +293,9 @@ mod tests {
     #[test]
     fn times_are_written_in_the_readers_zone() {
         let ms = parse("2026-11-17T13:32:08Z").expect("valid");
-        assert_eq!(CET.seconds(ms), "14:32:08");
-        assert_eq!(CET.minutes(ms), "14:32");
-        assert_eq!(utc(ms), "13:32:08 UTC");
+        assert_eq!(CET.format_hms(ms), "14:32:08");
+        assert_eq!(CET.format_hm(ms), "14:32");
+        assert_eq!(format_utc(ms), "13:32:08 UTC");
     }
 
     #[test]
@@ -299,10 +303,10 @@ mod tests {
         let now = parse("2026-11-17T13:32:08Z").expect("valid");
         let earlier = parse("2026-11-12T08:14:00Z").expect("valid");
         let last_year = parse("2025-12-31T10:00:00Z").expect("valid");
-        assert_eq!(CET.moment(now, now), "14:32");
-        assert_eq!(CET.moment(earlier, now), "12 Nov, 09:14");
-        assert_eq!(CET.day(last_year, now), "31 Dec 2025");
-        assert_eq!(CET.event(earlier, now), "12 Nov");
+        assert_eq!(CET.format_datetime(now, now), "14:32");
+        assert_eq!(CET.format_datetime(earlier, now), "12 Nov, 09:14");
+        assert_eq!(CET.format_day(last_year, now), "31 Dec 2025");
+        assert_eq!(CET.format_event_time(earlier, now), "12 Nov");
     }
 
     #[test]

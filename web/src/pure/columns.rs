@@ -2,7 +2,7 @@
 
 /// A column that sorts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Column {
+pub enum NodeColumn {
     State,
     Node,
     Host,
@@ -17,13 +17,13 @@ pub enum Column {
     Lease,
     Connections,
     Address,
-    Program,
+    NodeVersion,
     Manager,
     Joined,
     Labels,
 }
 
-impl Column {
+impl NodeColumn {
     /// All, in the order of the table.
     pub const ALL: [Self; 18] = [
         Self::State,
@@ -40,14 +40,14 @@ impl Column {
         Self::Cpu,
         Self::Memory,
         Self::Runtime,
-        Self::Program,
+        Self::NodeVersion,
         Self::Manager,
         Self::Joined,
         Self::Lease,
     ];
 
     /// Those that say which row it is: always there.
-    pub const FIXED: usize = 3;
+    pub const FIXED_COUNT: usize = 3;
 
     /// Head of the column.
     #[must_use]
@@ -67,7 +67,7 @@ impl Column {
             Self::Lease => "Lease left",
             Self::Connections => "Connections",
             Self::Address => "Address",
-            Self::Program => "Program",
+            Self::NodeVersion => "Program",
             Self::Manager => "Session with",
             Self::Joined => "Joined",
             Self::Labels => "Labels",
@@ -92,7 +92,7 @@ impl Column {
             Self::Lease => "lease",
             Self::Connections => "connections",
             Self::Address => "address",
-            Self::Program => "program",
+            Self::NodeVersion => "program",
             Self::Manager => "manager",
             Self::Joined => "joined",
             Self::Labels => "labels",
@@ -101,7 +101,7 @@ impl Column {
 
     /// Numbers begin with the largest, words with the first.
     #[must_use]
-    pub fn descends_first(self) -> bool {
+    pub fn descending_by_default(self) -> bool {
         matches!(
             self,
             Self::State
@@ -131,12 +131,12 @@ impl Column {
         )
     }
 
-    fn by_default(self) -> bool {
+    fn is_visible_by_default(self) -> bool {
         !matches!(
             self,
             Self::Connections
                 | Self::Address
-                | Self::Program
+                | Self::NodeVersion
                 | Self::Manager
                 | Self::Joined
                 | Self::Labels
@@ -146,29 +146,29 @@ impl Column {
 
 /// What the browser remembers; without it the usual ones.
 #[must_use]
-pub fn chosen(kept: Option<&str>) -> Vec<Column> {
-    let wanted = |at: usize, column: Column| {
-        at < Column::FIXED
-            || kept.map_or(column.by_default(), |kept| {
-                kept.split(',').any(|key| key == column.key())
+pub fn from_saved(saved: Option<&str>) -> Vec<NodeColumn> {
+    let is_visible = |index: usize, column: NodeColumn| {
+        index < NodeColumn::FIXED_COUNT
+            || saved.map_or(column.is_visible_by_default(), |saved| {
+                saved.split(',').any(|key| key == column.key())
             })
     };
-    let all = Column::ALL.into_iter().enumerate();
-    all.filter(|(at, column)| wanted(*at, *column))
+    let all = NodeColumn::ALL.into_iter().enumerate();
+    all.filter(|(index, column)| is_visible(*index, *column))
         .map(|(_, column)| column)
         .collect()
 }
 
 /// The list with one column more or less, in the order of the table.
 #[must_use]
-pub fn toggled(columns: &[Column], column: Column) -> Vec<Column> {
-    let with = |c: &Column| columns.contains(c) != (*c == column);
-    Column::ALL.into_iter().filter(with).collect()
+pub fn toggled(columns: &[NodeColumn], column: NodeColumn) -> Vec<NodeColumn> {
+    let is_visible = |c: &NodeColumn| columns.contains(c) != (*c == column);
+    NodeColumn::ALL.into_iter().filter(is_visible).collect()
 }
 
 /// For the browser to remember.
 #[must_use]
-pub fn kept(columns: &[Column]) -> String {
+pub fn to_saved(columns: &[NodeColumn]) -> String {
     let keys: Vec<&str> = columns.iter().map(|c| c.key()).collect();
     keys.join(",")
 }
@@ -179,22 +179,25 @@ mod tests {
 
     #[test]
     fn a_choice_is_remembered_and_the_first_columns_always_stay() {
-        let usual = chosen(None);
-        assert_eq!(usual.len(), 12);
-        let fewer = toggled(&usual, Column::Cpu);
-        assert!(!fewer.contains(&Column::Cpu));
-        let more = toggled(&fewer, Column::Address);
-        assert_eq!(more[3], Column::Address);
-        assert_eq!(chosen(Some(&kept(&more))), more);
-        assert_eq!(chosen(Some("")), Column::ALL[..Column::FIXED]);
-        assert_eq!(chosen(Some("nonsense")).len(), Column::FIXED);
+        let defaults = from_saved(None);
+        assert_eq!(defaults.len(), 12);
+        let fewer = toggled(&defaults, NodeColumn::Cpu);
+        assert!(!fewer.contains(&NodeColumn::Cpu));
+        let more = toggled(&fewer, NodeColumn::Address);
+        assert_eq!(more[3], NodeColumn::Address);
+        assert_eq!(from_saved(Some(&to_saved(&more))), more);
+        assert_eq!(
+            from_saved(Some("")),
+            NodeColumn::ALL[..NodeColumn::FIXED_COUNT]
+        );
+        assert_eq!(from_saved(Some("nonsense")).len(), NodeColumn::FIXED_COUNT);
     }
 
     #[test]
     fn no_two_columns_share_a_key() {
-        let mut keys = Column::ALL.map(Column::key).to_vec();
+        let mut keys = NodeColumn::ALL.map(NodeColumn::key).to_vec();
         keys.sort_unstable();
         keys.dedup();
-        assert_eq!(keys.len(), Column::ALL.len());
+        assert_eq!(keys.len(), NodeColumn::ALL.len());
     }
 }

@@ -1,7 +1,7 @@
 //! The contour lines behind login and empty pages: rings of a hill that is not quite round.
 
 /// Harmonics of the outline: frequency, phase, strength near the middle, strength outside.
-const WAVES: [(f64, f64, f64, f64); 5] = [
+const HARMONICS: [(f64, f64, f64, f64); 5] = [
     (2.0, 0.9, 0.04, 0.10),
     (3.0, 1.1, 0.07, 0.13),
     (4.0, 2.6, 0.05, 0.04),
@@ -18,7 +18,7 @@ pub fn ring(step: usize, spacing: f64) -> String {
     let points: Vec<(f64, f64)> = (0..POINTS)
         .map(|i| {
             let angle = i as f64 / POINTS as f64 * std::f64::consts::TAU;
-            let shape = WAVES
+            let shape = HARMONICS
                 .iter()
                 .fold(1.0, |sum, (frequency, phase, near, far)| {
                     let strength = near + (far - near) * outside;

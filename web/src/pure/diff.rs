@@ -2,7 +2,7 @@
 
 /// One side of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Half {
+pub struct DiffSide {
     /// From 1.
     pub line: usize,
     pub changed: bool,
@@ -12,17 +12,17 @@ pub struct Half {
 
 /// One row of the two columns.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Row {
+pub enum DiffRow {
     /// Lines that are equal and not shown.
     Unchanged(usize),
     /// A missing side is hatched.
-    Pair(Option<Half>, Option<Half>),
+    Pair(Option<DiffSide>, Option<DiffSide>),
 }
 
 /// Equal lines around a change.
-const CONTEXT: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
-enum Line<'a> {
+enum UnifiedDiffLine<'a> {
     Same(&'a str),
     Old(&'a str),
     New(&'a str),
@@ -30,28 +30,31 @@ enum Line<'a> {
 
 /// Rows of a unified diff that has every line of both documents.
 #[must_use]
-pub fn rows(unified: &str) -> Vec<Row> {
-    let lines: Vec<Line<'_>> = without_header(unified).filter_map(line).collect();
+pub fn rows(unified: &str) -> Vec<DiffRow> {
+    let lines: Vec<UnifiedDiffLine<'_>> = without_header(unified).filter_map(parse_line).collect();
     let (mut out, mut left, mut right) = (Vec::new(), 0usize, 0usize);
-    let mut at = 0;
-    while at < lines.len() {
-        match lines[at] {
-            Line::Same(text) => {
+    let mut index = 0;
+    while index < lines.len() {
+        match lines[index] {
+            UnifiedDiffLine::Same(text) => {
                 (left, right) = (left + 1, right + 1);
-                out.push(Row::Pair(Some(plain(left, text)), Some(plain(right, text))));
-                at += 1;
+                out.push(DiffRow::Pair(
+                    Some(unchanged_side(left, text)),
+                    Some(unchanged_side(right, text)),
+                ));
+                index += 1;
             }
-            Line::Old(_) | Line::New(_) => {
-                let end = lines[at..]
+            UnifiedDiffLine::Old(_) | UnifiedDiffLine::New(_) => {
+                let end = lines[index..]
                     .iter()
-                    .position(|l| matches!(l, Line::Same(_)))
-                    .map_or(lines.len(), |n| at + n);
-                pair(&lines[at..end], &mut left, &mut right, &mut out);
-                at = end;
+                    .position(|l| matches!(l, UnifiedDiffLine::Same(_)))
+                    .map_or(lines.len(), |n| index + n);
+                pair_lines(&lines[index..end], &mut left, &mut right, &mut out);
+                index = end;
             }
         }
     }
-    fold(out)
+    collapse_unchanged(out)
 }
 
 /// Only the first lines are a header: a removed Lua comment begins with `---` too.
@@ -60,20 +63,20 @@ fn without_header(unified: &str) -> impl Iterator<Item = &str> {
     lines.skip_while(|it| it.starts_with("---") || it.starts_with("+++"))
 }
 
-fn line(text: &str) -> Option<Line<'_>> {
+fn parse_line(text: &str) -> Option<UnifiedDiffLine<'_>> {
     if text.starts_with("@@") || text.starts_with('\\') {
         return None;
     }
     Some(match text.split_at_checked(1) {
-        Some(("-", rest)) => Line::Old(rest),
-        Some(("+", rest)) => Line::New(rest),
-        Some((" ", rest)) => Line::Same(rest),
-        _ => Line::Same(text),
+        Some(("-", rest)) => UnifiedDiffLine::Old(rest),
+        Some(("+", rest)) => UnifiedDiffLine::New(rest),
+        Some((" ", rest)) => UnifiedDiffLine::Same(rest),
+        _ => UnifiedDiffLine::Same(text),
     })
 }
 
-fn plain(line: usize, text: &str) -> Half {
-    Half {
+fn unchanged_side(line: usize, text: &str) -> DiffSide {
+    DiffSide {
         line,
         changed: false,
         parts: [text.to_owned(), String::new(), String::new()],
@@ -81,19 +84,36 @@ fn plain(line: usize, text: &str) -> Half {
 }
 
 /// Puts removed and added lines of one stretch beside each other, in order.
-fn pair(lines: &[Line<'_>], left: &mut usize, right: &mut usize, out: &mut Vec<Row>) {
+fn pair_lines(
+    lines: &[UnifiedDiffLine<'_>],
+    left: &mut usize,
+    right: &mut usize,
+    out: &mut Vec<DiffRow>,
+) {
     let old: Vec<&str> = lines
         .iter()
-        .filter_map(|l| if let Line::Old(t) = l { Some(*t) } else { None })
+        .filter_map(|l| {
+            if let UnifiedDiffLine::Old(t) = l {
+                Some(*t)
+            } else {
+                None
+            }
+        })
         .collect();
     let new: Vec<&str> = lines
         .iter()
-        .filter_map(|l| if let Line::New(t) = l { Some(*t) } else { None })
+        .filter_map(|l| {
+            if let UnifiedDiffLine::New(t) = l {
+                Some(*t)
+            } else {
+                None
+            }
+        })
         .collect();
-    for at in 0..old.len().max(new.len()) {
-        let (before, after) = (old.get(at), new.get(at));
+    for index in 0..old.len().max(new.len()) {
+        let (before, after) = (old.get(index), new.get(index));
         let (old_parts, new_parts) = match (before, after) {
-            (Some(a), Some(b)) => inside(a, b),
+            (Some(a), Some(b)) => inline_diff(a, b),
             (a, b) => {
                 let whole = |t: Option<&&str>| {
                     [
@@ -105,39 +125,39 @@ fn pair(lines: &[Line<'_>], left: &mut usize, right: &mut usize, out: &mut Vec<R
                 (whole(a), whole(b))
             }
         };
-        let half = |there: bool, count: &mut usize, parts: [String; 3]| {
-            there.then(|| {
+        let side = |is_present: bool, count: &mut usize, parts: [String; 3]| {
+            is_present.then(|| {
                 *count += 1;
-                Half {
+                DiffSide {
                     line: *count,
                     changed: true,
                     parts,
                 }
             })
         };
-        let before = half(before.is_some(), left, old_parts);
-        let after = half(after.is_some(), right, new_parts);
-        out.push(Row::Pair(before, after));
+        let before = side(before.is_some(), left, old_parts);
+        let after = side(after.is_some(), right, new_parts);
+        out.push(DiffRow::Pair(before, after));
     }
 }
 
 /// Cuts two lines into what they share at both ends and what differs. Lines with little in common are not marked inside.
-fn inside(old: &str, new: &str) -> ([String; 3], [String; 3]) {
+fn inline_diff(old: &str, new: &str) -> ([String; 3], [String; 3]) {
     let (a, b): (Vec<char>, Vec<char>) = (old.chars().collect(), new.chars().collect());
     let start = a.iter().zip(&b).take_while(|(x, y)| x == y).count();
-    let room = a.len().min(b.len()) - start;
+    let max_suffix = a.len().min(b.len()) - start;
     let end = a
         .iter()
         .rev()
         .zip(b.iter().rev())
-        .take(room)
+        .take(max_suffix)
         .take_while(|(x, y)| x == y)
         .count();
     let shared = a[..start].iter().chain(&a[a.len() - end..]);
-    let words = shared.filter(|c| c.is_alphanumeric()).count();
+    let shared_chars = shared.filter(|c| c.is_alphanumeric()).count();
     let cut = |chars: &[char]| {
         let text = |part: &[char]| part.iter().collect::<String>();
-        if words < 3 {
+        if shared_chars < 3 {
             return [text(chars), String::new(), String::new()];
         }
         [
@@ -150,21 +170,23 @@ fn inside(old: &str, new: &str) -> ([String; 3], [String; 3]) {
 }
 
 /// Leaves out equal lines that are far from a change.
-fn fold(rows: Vec<Row>) -> Vec<Row> {
+fn collapse_unchanged(rows: Vec<DiffRow>) -> Vec<DiffRow> {
     let is_change =
-        |row: &Row| !matches!(row, Row::Pair(Some(a), Some(b)) if !a.changed && !b.changed);
-    let changes: Vec<usize> = (0..rows.len()).filter(|at| is_change(&rows[*at])).collect();
+        |row: &DiffRow| !matches!(row, DiffRow::Pair(Some(a), Some(b)) if !a.changed && !b.changed);
+    let changes: Vec<usize> = (0..rows.len())
+        .filter(|index| is_change(&rows[*index]))
+        .collect();
     let mut keep = vec![false; rows.len()];
-    for at in changes {
-        let to = (at + CONTEXT + 1).min(rows.len());
-        keep[at.saturating_sub(CONTEXT)..to].fill(true);
+    for index in changes {
+        let to = (index + CONTEXT_LINES + 1).min(rows.len());
+        keep[index.saturating_sub(CONTEXT_LINES)..to].fill(true);
     }
     let mut out = Vec::new();
     for (row, keep) in rows.into_iter().zip(keep) {
         match (keep, out.last_mut()) {
             (true, _) => out.push(row),
-            (false, Some(Row::Unchanged(count))) => *count += 1,
-            (false, _) => out.push(Row::Unchanged(1)),
+            (false, Some(DiffRow::Unchanged(count))) => *count += 1,
+            (false, _) => out.push(DiffRow::Unchanged(1)),
         }
     }
     out
@@ -174,16 +196,16 @@ fn fold(rows: Vec<Row>) -> Vec<Row> {
 mod tests {
     use super::*;
 
-    fn half(row: &Row) -> (String, String) {
-        let text = |half: &Option<Half>| {
-            half.as_ref().map_or_else(
+    fn sides(row: &DiffRow) -> (String, String) {
+        let text = |sides: &Option<DiffSide>| {
+            sides.as_ref().map_or_else(
                 || "(none)".to_owned(),
                 |h| format!("{} {}", h.line, h.parts.join("|")),
             )
         };
         match row {
-            Row::Unchanged(n) => (format!("{n} unchanged"), String::new()),
-            Row::Pair(a, b) => (text(a), text(b)),
+            DiffRow::Unchanged(n) => (format!("{n} unchanged"), String::new()),
+            DiffRow::Pair(a, b) => (text(a), text(b)),
         }
     }
 
@@ -194,7 +216,7 @@ mod tests {
         );
         assert_eq!(rows.len(), 3);
         assert_eq!(
-            half(&rows[1]),
+            sides(&rows[1]),
             (
                 "2   \"timeout\": \"|2|s\"".to_owned(),
                 "2   \"timeout\": \"|3|s\"".to_owned()
@@ -205,7 +227,7 @@ mod tests {
     #[test]
     fn what_has_no_counterpart_is_alone_in_its_row_and_numbers_go_on() {
         let rows = rows(" a\n-b\n+c\n+d\n e\n");
-        let halves: Vec<_> = rows.iter().map(half).collect();
+        let halves: Vec<_> = rows.iter().map(sides).collect();
         assert_eq!(halves[2], ("(none)".to_owned(), "3 d||".to_owned()));
         assert_eq!(halves[3], ("3 e||".to_owned(), "4 e||".to_owned()));
     }
@@ -221,14 +243,14 @@ mod tests {
             text.push_str(&format!(" more {n}\n"));
         }
         let rows = rows(&text);
-        assert_eq!(rows.first(), Some(&Row::Unchanged(37)));
-        assert_eq!(rows.last(), Some(&Row::Unchanged(7)));
+        assert_eq!(rows.first(), Some(&DiffRow::Unchanged(37)));
+        assert_eq!(rows.last(), Some(&DiffRow::Unchanged(7)));
         assert_eq!(rows.len(), 2 + 3 + 1 + 3);
     }
 
     #[test]
     fn lines_with_nothing_in_common_are_not_marked_inside() {
-        let (old, new) = inside("{", "  \"endpoint\"");
+        let (old, new) = inline_diff("{", "  \"endpoint\"");
         assert_eq!((old[1].as_str(), new[1].as_str()), ("", ""));
     }
 }

@@ -3,43 +3,48 @@
 use krakend_api::{BackendTotals, Node};
 use serde_json::Value;
 
-use super::nodes::Filter;
+use super::nodes::NodeFilter;
 use super::route;
 
 /// An endpoint of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct ConfiguredEndpoint {
     pub method: String,
     pub path: String,
-    backends: Vec<Backend>,
+    backends: Vec<ConfiguredBackend>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Backend {
+struct ConfiguredBackend {
     hosts: Vec<String>,
     url_pattern: String,
 }
 
 /// All endpoints of a document, in its order.
 #[must_use]
-pub fn of(document: &Value) -> Vec<Endpoint> {
+pub fn from_document(document: &Value) -> Vec<ConfiguredEndpoint> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let hosts = |value: &Value| list(value).iter().map(|it| bare(&text(it))).collect();
-    let everywhere: Vec<String> = hosts(&document["host"]);
+    let hosts = |value: &Value| {
+        list(value)
+            .iter()
+            .map(|it| normalize_host(&text(it)))
+            .collect()
+    };
+    let default_hosts: Vec<String> = hosts(&document["host"]);
     let backend = |it: &Value| {
         let own: Vec<String> = hosts(&it["host"]);
-        Backend {
+        ConfiguredBackend {
             hosts: if own.is_empty() {
-                everywhere.clone()
+                default_hosts.clone()
             } else {
                 own
             },
-            url_pattern: pattern(&text(&it["url_pattern"])),
+            url_pattern: normalize_pattern(&text(&it["url_pattern"])),
         }
     };
     let endpoints = list(&document["endpoints"]);
-    let endpoint = |it: &Value| Endpoint {
+    let endpoint = |it: &Value| ConfiguredEndpoint {
         method: it["method"].as_str().unwrap_or("GET").to_owned(),
         path: text(&it["endpoint"]),
         backends: list(&it["backend"]).iter().map(backend).collect(),
@@ -48,13 +53,13 @@ pub fn of(document: &Value) -> Vec<Endpoint> {
 }
 
 /// Without scheme and last slash: gateways add the one and leave out the other.
-fn bare(host: &str) -> String {
+fn normalize_host(host: &str) -> String {
     let host = host.split("://").last().unwrap_or_default();
     host.trim_end_matches('/').to_owned()
 }
 
 /// Gateways write parameters in their own ways: `/{id}`, `/{{.Id}}`.
-fn pattern(text: &str) -> String {
+fn normalize_pattern(text: &str) -> String {
     let parts = text.split('/').map(|part| match part.find('{') {
         Some(at) => &part[..=at],
         None => part,
@@ -62,46 +67,50 @@ fn pattern(text: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-impl Endpoint {
+impl ConfiguredEndpoint {
     /// Whether it calls a backend.
     #[must_use]
     pub fn calls(&self, backend: &BackendTotals) -> bool {
-        let (host, called) = (bare(&backend.host), pattern(&backend.url_pattern));
-        let is = |own: &Backend| {
-            own.url_pattern == called && (host.is_empty() || own.hosts.contains(&host))
+        let (host, called) = (
+            normalize_host(&backend.host),
+            normalize_pattern(&backend.url_pattern),
+        );
+        let is_match = |configured: &ConfiguredBackend| {
+            configured.url_pattern == called
+                && (host.is_empty() || configured.hosts.contains(&host))
         };
-        self.backends.iter().any(is)
+        self.backends.iter().any(is_match)
     }
 }
 
 /// Where a search leads that names no node: to the traffic of the endpoint whose path has the text, the shortest of several.
 #[must_use]
-pub fn found(endpoints: &[Endpoint], text: &str) -> Option<String> {
+pub fn search_url(endpoints: &[ConfiguredEndpoint], text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();
-    let fits = |it: &&Endpoint| {
+    let is_match = |it: &&ConfiguredEndpoint| {
         format!("{} {}", it.method, it.path)
             .to_lowercase()
             .contains(&text)
     };
     let endpoint = endpoints
         .iter()
-        .filter(fits)
+        .filter(is_match)
         .min_by_key(|it| it.path.len())?;
     let pairs = [
         ("endpoint", endpoint.path.as_str()),
         ("method", endpoint.method.as_str()),
     ];
-    Some(route::address("/traffic", &pairs))
+    Some(route::build_url("/traffic", &pairs))
 }
 
 /// Whether a search means nodes.
 #[must_use]
-pub fn means_nodes(nodes: &[Node], text: &str) -> bool {
-    let filter = Filter {
+pub fn matches_any_node(nodes: &[Node], text: &str) -> bool {
+    let filter = NodeFilter {
         text: text.trim().to_lowercase(),
-        ..Filter::default()
+        ..NodeFilter::default()
     };
-    nodes.iter().any(|node| filter.takes(node))
+    nodes.iter().any(|node| filter.matches(node))
 }
 
 #[cfg(test)]
@@ -131,7 +140,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_has_its_own_backends_and_no_others() {
-        let all = of(&document());
+        let all = from_document(&document());
         assert!(all[0].calls(&backend("http://all:8080", "/lines")));
         assert!(!all[0].calls(&backend("http://orders:80", "/lines")));
         for (host, pattern) in [("http://orders:80", "/o/{id}"), ("", "/o/{{.Id}}")] {
@@ -142,13 +151,13 @@ mod tests {
 
     #[test]
     fn a_search_finds_the_endpoint_whose_path_has_the_word() {
-        let all = of(&document());
-        let there = found(&all, " Orders ").expect("there is one");
-        assert_eq!(there, "/traffic?endpoint=/orders/%7Bid%7D&method=POST");
+        let all = from_document(&document());
+        let url = search_url(&all, " Orders ").expect("there is one");
+        assert_eq!(url, "/traffic?endpoint=/orders/%7Bid%7D&method=POST");
         assert_eq!(
-            found(&all, "get /orders/{id}/l").map(|it| it.contains("lines")),
+            search_url(&all, "get /orders/{id}/l").map(|it| it.contains("lines")),
             Some(true)
         );
-        assert_eq!(found(&all, "users"), None);
+        assert_eq!(search_url(&all, "users"), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use krakend_api::{Event, EventKind};
 
-use super::chart::{Moment, MomentKind};
+use super::chart::{AnnotationKind, ChartAnnotation};
 use super::clock;
 
 /// Names of the messages on the event stream that carry an [`Event`].
@@ -77,7 +77,7 @@ pub const STREAM_KINDS: [&str; 66] = [
 
 /// Mark beside an event, or beside anything else that has a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum StatusMark {
     Active,
     Unreachable,
     Down,
@@ -102,29 +102,29 @@ pub enum Mark {
 
 /// The mark of an event.
 #[must_use]
-pub fn mark(kind: EventKind) -> Mark {
+pub fn mark(kind: EventKind) -> StatusMark {
     match kind {
-        EventKind::LeaderElected | EventKind::LeadershipTransferred => Mark::Leader,
+        EventKind::LeaderElected | EventKind::LeadershipTransferred => StatusMark::Leader,
         EventKind::ManagerJoined
         | EventKind::ManagerPromoted
         | EventKind::ManagerReachable
-        | EventKind::ManagerMoved => Mark::Follower,
-        EventKind::NodeJoined | EventKind::NodeActive => Mark::Active,
-        EventKind::NodeUnreachable => Mark::Unreachable,
-        EventKind::NodeDown => Mark::Down,
-        EventKind::ManagerUnreachable => Mark::ManagerUnreachable,
-        EventKind::NodeRemoved | EventKind::ManagerRemoved => Mark::Removed,
+        | EventKind::ManagerMoved => StatusMark::Follower,
+        EventKind::NodeJoined | EventKind::NodeActive => StatusMark::Active,
+        EventKind::NodeUnreachable => StatusMark::Unreachable,
+        EventKind::NodeDown => StatusMark::Down,
+        EventKind::ManagerUnreachable => StatusMark::ManagerUnreachable,
+        EventKind::NodeRemoved | EventKind::ManagerRemoved => StatusMark::Removed,
         EventKind::NodeRefused | EventKind::VersionRefused | EventKind::RolloutHalted => {
-            Mark::Refused
+            StatusMark::Refused
         }
         EventKind::VersionPublished
         | EventKind::RolloutStarted
         | EventKind::RolloutAdvanced
-        | EventKind::RolloutResumed => Mark::Published,
-        EventKind::RolloutPaused | EventKind::FleetFrozen => Mark::Held,
-        EventKind::RolloutRolledBack => Mark::RolledBack,
-        EventKind::VersionApplied | EventKind::RolloutCompleted => Mark::Applied,
-        EventKind::LicenseStateChanged | EventKind::LicenseNotice => Mark::Expiring,
+        | EventKind::RolloutResumed => StatusMark::Published,
+        EventKind::RolloutPaused | EventKind::FleetFrozen => StatusMark::Held,
+        EventKind::RolloutRolledBack => StatusMark::RolledBack,
+        EventKind::VersionApplied | EventKind::RolloutCompleted => StatusMark::Applied,
+        EventKind::LicenseStateChanged | EventKind::LicenseNotice => StatusMark::Expiring,
         EventKind::LicenseUnverified
         | EventKind::EnrollmentRefused
         | EventKind::GossipBlocked
@@ -132,7 +132,7 @@ pub fn mark(kind: EventKind) -> Mark {
         | EventKind::NodeLeaseEnded
         | EventKind::NodeMoved
         | EventKind::AlarmRaised
-        | EventKind::DriftFound => Mark::Unreachable,
+        | EventKind::DriftFound => StatusMark::Unreachable,
         EventKind::GroupFormed
         | EventKind::GroupRestored
         | EventKind::GroupRecovered
@@ -163,47 +163,47 @@ pub fn mark(kind: EventKind) -> Mark {
         | EventKind::StatisticsWindow
         | EventKind::PolicyChanged
         | EventKind::FleetUnfrozen
-        | EventKind::Other => Mark::Dot,
+        | EventKind::Other => StatusMark::Dot,
     }
 }
 
 /// True for events that people read; windows of statistics close every minute and would push the rest out.
 #[must_use]
-pub fn is_shown(event: &Event) -> bool {
+pub fn is_visible(event: &Event) -> bool {
     event.kind != EventKind::StatisticsWindow
 }
 
 /// Puts `event` in front, once, and keeps at most `limit`.
-pub fn push(events: &mut Vec<Event>, event: Event, limit: usize) {
+pub fn insert_sorted(events: &mut Vec<Event>, event: Event, limit: usize) {
     let key = |e: &Event| (e.index, e.position);
     if events.iter().any(|known| key(known) == key(&event)) {
         return;
     }
-    let at = events
+    let index = events
         .iter()
         .position(|known| key(known) < key(&event))
         .unwrap_or(events.len());
-    events.insert(at, event);
+    events.insert(index, event);
     events.truncate(limit);
 }
 
 /// The newest moments for the charts of a fleet: trouble and publications, at most six.
 #[must_use]
-pub fn moments(events: &[Event], fleet: &str) -> Vec<Moment> {
-    let here = |event: &&Event| event.fleet.as_deref().is_none_or(|f| f == fleet);
+pub fn chart_annotations(events: &[Event], fleet: &str) -> Vec<ChartAnnotation> {
+    let in_fleet = |event: &&Event| event.fleet.as_deref().is_none_or(|f| f == fleet);
     events
         .iter()
-        .filter(here)
+        .filter(in_fleet)
         .filter_map(|event| {
             let kind = match event.kind {
                 EventKind::NodeUnreachable
                 | EventKind::NodeDown
                 | EventKind::RolloutHalted
-                | EventKind::RolloutRolledBack => MomentKind::Trouble,
-                EventKind::VersionPublished => MomentKind::Published,
+                | EventKind::RolloutRolledBack => AnnotationKind::Warning,
+                EventKind::VersionPublished => AnnotationKind::Published,
                 _ => return None,
             };
-            Some(Moment {
+            Some(ChartAnnotation {
                 at: clock::parse(&event.time)?,
                 kind,
                 title: event.message.clone(),
@@ -237,9 +237,9 @@ mod tests {
             event(5, EventKind::NodeJoined),
             event(3, EventKind::NodeJoined),
         ];
-        push(&mut list, event(5, EventKind::NodeJoined), 10);
-        push(&mut list, event(4, EventKind::NodeActive), 10);
-        push(&mut list, event(9, EventKind::NodeDown), 3);
+        insert_sorted(&mut list, event(5, EventKind::NodeJoined), 10);
+        insert_sorted(&mut list, event(4, EventKind::NodeActive), 10);
+        insert_sorted(&mut list, event(9, EventKind::NodeDown), 3);
         let order: Vec<_> = list.iter().map(|e| e.index).collect();
         assert_eq!(order, [9, 5, 4]);
     }
@@ -269,10 +269,10 @@ mod tests {
             event(2, EventKind::TokenCreated),
             event(1, EventKind::NodeDown),
         ];
-        assert_eq!(moments(&list, "default").len(), 2);
+        assert_eq!(chart_annotations(&list, "default").len(), 2);
         list[0].fleet = Some("edge".to_owned());
-        assert_eq!(moments(&list, "default").len(), 1);
-        assert_eq!(moments(&list, "edge").len(), 2);
-        assert!(!is_shown(&event(1, EventKind::StatisticsWindow)));
+        assert_eq!(chart_annotations(&list, "default").len(), 1);
+        assert_eq!(chart_annotations(&list, "edge").len(), 2);
+        assert!(!is_visible(&event(1, EventKind::StatisticsWindow)));
     }
 }

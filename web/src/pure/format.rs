@@ -8,8 +8,8 @@ pub const NO_DATA: &str = "no data";
 pub fn integer(value: u64) -> String {
     let digits = value.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);
@@ -19,8 +19,8 @@ pub fn integer(value: u64) -> String {
 
 /// `1,016 of 2,200`.
 #[must_use]
-pub fn of(part: u64, all: u64) -> String {
-    format!("{} of {}", integer(part), integer(all))
+pub fn n_of_m(part: u64, total: u64) -> String {
+    format!("{} of {}", integer(part), integer(total))
 }
 
 /// Requests per second without the unit: whole from 10, one decimal below.
@@ -50,7 +50,7 @@ pub fn tenths(per_s: f64) -> String {
 
 /// The same text with a capital at its begin.
 #[must_use]
-pub fn sentence(text: &str) -> String {
+pub fn capitalize(text: &str) -> String {
     let mut text = text.to_owned();
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -161,7 +161,7 @@ pub fn duration_short(ms: i64) -> String {
 
 /// Time that something took: `840 ms`, `1.2 s`, from a minute as [`duration`].
 #[must_use]
-pub fn took(ms: u64) -> String {
+pub fn elapsed(ms: u64) -> String {
     if ms < 1000 {
         format!("{ms} ms")
     } else if ms < 60_000 {
@@ -259,7 +259,7 @@ fn trim_zero(text: &str) -> String {
 
 /// A number in a table whose head has the unit: three digits that count, `1,234`, `12.3`, `0.045`.
 #[must_use]
-pub fn plain(value: f64) -> String {
+pub fn significant_digits(value: f64) -> String {
     match value.abs() {
         v if v >= 100.0 => integer(value.round().max(0.0) as u64),
         v if v >= 10.0 => format!("{value:.1}"),
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn plain_numbers_have_three_digits_that_count() {
-        let all = [1234.4, 12.34, 1.234, 0.0, 0.0451].map(plain);
+        let all = [1234.4, 12.34, 1.234, 0.0, 0.0451].map(significant_digits);
         assert_eq!(all, ["1,234", "12.3", "1.23", "0.00", "0.045"]);
     }
 
@@ -300,7 +300,7 @@ mod tests {
         assert_eq!(integer(999), "999");
         assert_eq!(integer(4_812), "4,812");
         assert_eq!(integer(1_842_031), "1,842,031");
-        assert_eq!(of(84, 1_100), "84 of 1,100");
+        assert_eq!(n_of_m(84, 1_100), "84 of 1,100");
     }
 
     #[test]
@@ -358,9 +358,9 @@ mod tests {
         assert_eq!(byte_rate(1.44 * 1024.0 * 1024.0), "1.4 MiB/s");
         assert_eq!(byte_rate(212.0 * 1024.0 * 1024.0), "212 MiB/s");
         assert_eq!(byte_rate(3.0 * 1024.0 * 1024.0 * 1024.0), "3.0 GiB/s");
-        assert_eq!(took(1_200), "1.2 s");
-        assert_eq!(took(840), "840 ms");
-        assert_eq!(took(116_000), "1 min 56 s");
+        assert_eq!(elapsed(1_200), "1.2 s");
+        assert_eq!(elapsed(840), "840 ms");
+        assert_eq!(elapsed(116_000), "1 min 56 s");
     }
 
     #[test]

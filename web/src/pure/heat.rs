@@ -11,7 +11,7 @@ pub const LIMITS_PERCENT: [f64; 5] = [0.1, 0.5, 1.0, 5.0, 20.0];
 
 /// What the colour stands for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Measure {
+pub enum HeatmapMetric {
     #[default]
     P99,
     Errors,
@@ -20,7 +20,7 @@ pub enum Measure {
 
 /// One cell of a strip.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Cell {
+pub struct HeatmapCell {
     pub x: f64,
     pub width: f64,
     /// 0 to 5.
@@ -37,15 +37,15 @@ pub fn level(value: f64, limits: &[f64; 5]) -> u8 {
 #[must_use]
 pub fn cells(
     points: &[SeriesPoint],
-    measure: Measure,
+    metric: HeatmapMetric,
     step_ms: u64,
     range: (i64, i64),
     width: f64,
-) -> Vec<Cell> {
+) -> Vec<HeatmapCell> {
     let (from, to) = range;
     let span = (to - from).max(1) as f64;
     let step = step_ms.max(1) as f64;
-    let most = points.iter().map(|p| p.requests).max().unwrap_or(0);
+    let max_requests = points.iter().map(|p| p.requests).max().unwrap_or(0);
     points
         .iter()
         .filter_map(|point| {
@@ -53,8 +53,8 @@ pub fn cells(
             let x = (start - from) as f64 / span * width;
             let end = (x + step / span * width).min(width);
             let x = x.max(0.0);
-            let level = measured(point, measure, most)?;
-            (end > x && start < to).then_some(Cell {
+            let level = point_level(point, metric, max_requests)?;
+            (end > x && start < to).then_some(HeatmapCell {
                 x,
                 // A gap of a pixel tells steps apart, while they are wide enough.
                 width: (end - x - if end - x > 3.0 { 1.0 } else { 0.0 }).max(0.5),
@@ -64,19 +64,19 @@ pub fn cells(
         .collect()
 }
 
-fn measured(point: &SeriesPoint, measure: Measure, most: u64) -> Option<u8> {
+fn point_level(point: &SeriesPoint, metric: HeatmapMetric, max_requests: u64) -> Option<u8> {
     if point.requests == 0 {
         return None;
     }
-    match measure {
-        Measure::P99 => point.latency.p99_ms.map(|ms| level(ms, &LIMITS_MS)),
-        Measure::Errors => {
+    match metric {
+        HeatmapMetric::P99 => point.latency.p99_ms.map(|ms| level(ms, &LIMITS_MS)),
+        HeatmapMetric::Errors => {
             let percent = point.errors as f64 / point.requests as f64 * 100.0;
             Some(level(percent, &LIMITS_PERCENT))
         }
-        Measure::Rate => {
-            let share = point.requests as f64 / most.max(1) as f64;
-            Some((share * 5.0).round() as u8)
+        HeatmapMetric::Rate => {
+            let fraction = point.requests as f64 / max_requests.max(1) as f64;
+            Some((fraction * 5.0).round() as u8)
         }
     }
 }
@@ -115,11 +115,11 @@ mod tests {
             point("2026-11-17T13:09:00Z", 5, 900.0),
         ];
         let range = (from, from + 600_000);
-        let cells_p99 = cells(&points, Measure::P99, 60_000, range, 240.0);
+        let cells_p99 = cells(&points, HeatmapMetric::P99, 60_000, range, 240.0);
         assert_eq!(cells_p99.len(), 2);
         assert_eq!((cells_p99[0].x, cells_p99[0].width), (0.0, 23.0));
         assert_eq!((cells_p99[1].x, cells_p99[1].level), (216.0, 5));
-        let rate = cells(&points, Measure::Rate, 60_000, range, 240.0);
+        let rate = cells(&points, HeatmapMetric::Rate, 60_000, range, 240.0);
         assert_eq!((rate[0].level, rate[1].level), (5, 3));
     }
 }

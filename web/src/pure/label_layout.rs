@@ -1,21 +1,21 @@
 //! Room for texts along a line: what would lie over something else is written shorter, or left out.
 
 /// The least space between two texts, in pixels.
-const APART: f64 = 5.0;
+const MIN_GAP_PX: f64 = 5.0;
 /// Between a text and the pixel that it belongs to.
-const OFF: f64 = 3.0;
+const ANCHOR_OFFSET_PX: f64 = 3.0;
 /// Of an average letter of the axes' type (11 px), in pixels.
-const LETTER: f64 = 6.1;
+const CHAR_WIDTH_PX: f64 = 6.1;
 
 /// Pixels that a text of the axes' type takes.
 #[must_use]
 pub fn width(text: &str) -> f64 {
-    text.chars().count() as f64 * LETTER
+    text.chars().count() as f64 * CHAR_WIDTH_PX
 }
 
 /// A text with its left edge.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Placed {
+pub struct PlacedLabel {
     pub x: f64,
     pub text: String,
 }
@@ -26,25 +26,35 @@ pub struct Placed {
 /// A text stands right of its pixel and ends before the next one; the last one stands left of it where the line is over. `stroke`
 /// is the pixel of a stroke across the line: a text begins behind it.
 #[must_use]
-pub fn beside(wanted: &[(f64, Vec<String>)], end: f64, stroke: Option<f64>) -> Vec<Option<Placed>> {
-    let mut taken = f64::MIN;
-    let mut out = Vec::with_capacity(wanted.len());
-    for (n, (at, texts)) in wanted.iter().enumerate() {
-        let next = wanted.get(n + 1).map(|w| w.0);
-        let limit = next.map_or(end, |next| next.min(end) - OFF);
+pub fn arrange(
+    anchors: &[(f64, Vec<String>)],
+    end: f64,
+    stroke: Option<f64>,
+) -> Vec<Option<PlacedLabel>> {
+    let mut occupied_until = f64::MIN;
+    let mut out = Vec::with_capacity(anchors.len());
+    for (n, (anchor, texts)) in anchors.iter().enumerate() {
+        let next = anchors.get(n + 1).map(|w| w.0);
+        let limit = next.map_or(end, |next| next.min(end) - ANCHOR_OFFSET_PX);
         let found = texts.iter().find_map(|text| {
-            let long = width(text);
-            let crossed = |x: f64| stroke.filter(|s| *s > x - OFF && *s < x + long + OFF);
-            let begin = at + OFF;
-            let right = crossed(begin).map_or(begin, |stroke| stroke + APART);
-            let right = Some(right).filter(|x| x + long <= limit);
-            let left = Some(at - OFF - long).filter(|x| next.is_none() && crossed(*x).is_none());
-            let x = right.or(left).filter(|x| *x >= taken + APART)?;
-            Some((x, long, text.clone()))
+            let text_width = width(text);
+            let crossed = |x: f64| {
+                stroke
+                    .filter(|s| *s > x - ANCHOR_OFFSET_PX && *s < x + text_width + ANCHOR_OFFSET_PX)
+            };
+            let start = anchor + ANCHOR_OFFSET_PX;
+            let right = crossed(start).map_or(start, |stroke| stroke + MIN_GAP_PX);
+            let right = Some(right).filter(|x| x + text_width <= limit);
+            let left = Some(anchor - ANCHOR_OFFSET_PX - text_width)
+                .filter(|x| next.is_none() && crossed(*x).is_none());
+            let x = right
+                .or(left)
+                .filter(|x| *x >= occupied_until + MIN_GAP_PX)?;
+            Some((x, text_width, text.clone()))
         });
-        out.push(found.map(|(x, long, text)| {
-            taken = x + long;
-            Placed { x, text }
+        out.push(found.map(|(x, text_width, text)| {
+            occupied_until = x + text_width;
+            PlacedLabel { x, text }
         }));
     }
     out
@@ -52,16 +62,18 @@ pub fn beside(wanted: &[(f64, Vec<String>)], end: f64, stroke: Option<f64>) -> V
 
 /// The indexes of those of `pixels` (in order) that keep `apart` from the one kept before, the last ones first: the newest stay.
 #[must_use]
-pub fn newest_apart(pixels: &[f64], apart: f64) -> Vec<usize> {
-    let mut kept: Vec<usize> = Vec::new();
-    for at in (0..pixels.len()).rev() {
-        let clear = kept.last().is_none_or(|k| pixels[*k] - pixels[at] >= apart);
+pub fn thin_out(pixels: &[f64], min_distance: f64) -> Vec<usize> {
+    let mut retained: Vec<usize> = Vec::new();
+    for index in (0..pixels.len()).rev() {
+        let clear = retained
+            .last()
+            .is_none_or(|k| pixels[*k] - pixels[index] >= min_distance);
         if clear {
-            kept.push(at);
+            retained.push(index);
         }
     }
-    kept.reverse();
-    kept
+    retained.reverse();
+    retained
 }
 
 #[cfg(test)]
@@ -72,31 +84,31 @@ mod tests {
         all.iter().map(|t| (*t).to_owned()).collect()
     }
 
-    fn no_two_overlap(placed: &[Option<Placed>]) {
-        let there: Vec<&Placed> = placed.iter().flatten().collect();
-        for pair in there.windows(2) {
+    fn no_two_overlap(placed: &[Option<PlacedLabel>]) {
+        let visible: Vec<&PlacedLabel> = placed.iter().flatten().collect();
+        for pair in visible.windows(2) {
             let end = pair[0].x + width(&pair[0].text);
-            assert!(end + APART <= pair[1].x + 1e-9, "{pair:?}");
+            assert!(end + MIN_GAP_PX <= pair[1].x + 1e-9, "{pair:?}");
         }
     }
 
     #[test]
     fn texts_that_would_lie_over_each_other_are_written_shorter_or_left_out() {
-        let wanted = [
+        let anchors = [
             (0.0, texts(&["valid, reminder at 90 d", "valid"])),
             (100.0, texts(&["expiring, 30 d", "30 d"])),
             (140.0, texts(&["15 d"])),
             (150.0, texts(&["7 d"])),
             (180.0, texts(&["grace, 14 d", "grace"])),
         ];
-        let placed = beside(&wanted, 400.0, None);
+        let placed = arrange(&anchors, 400.0, None);
         no_two_overlap(&placed);
-        let words: Vec<Option<&str>> = placed
+        let labels: Vec<Option<&str>> = placed
             .iter()
             .map(|p| p.as_ref().map(|p| p.text.as_str()))
             .collect();
         assert_eq!(
-            words,
+            labels,
             [
                 Some("valid"),
                 Some("30 d"),
@@ -109,7 +121,7 @@ mod tests {
 
     #[test]
     fn the_last_text_stands_left_of_its_pixel_where_the_line_is_over() {
-        let placed = beside(
+        let placed = arrange(
             &[(20.0, texts(&["v36"])), (630.0, texts(&["v42"]))],
             640.0,
             None,
@@ -117,7 +129,7 @@ mod tests {
         let last = placed[1].as_ref().expect("there is room on the left");
         assert!(last.x + width("v42") < 630.0, "{last:?}");
         // With another text there, nothing: the stroke alone stays.
-        let crowded = beside(
+        let crowded = arrange(
             &[(590.0, texts(&["v41"])), (630.0, texts(&["v42"]))],
             640.0,
             None,
@@ -128,20 +140,23 @@ mod tests {
 
     #[test]
     fn a_text_begins_behind_a_stroke_that_would_cross_it() {
-        let wanted = [
+        let anchors = [
             (100.0, texts(&["expiring, 30 d"])),
             (300.0, texts(&["15 d"])),
         ];
-        let placed = beside(&wanted, 400.0, Some(120.0));
+        let placed = arrange(&anchors, 400.0, Some(120.0));
         let first = placed[0].as_ref().expect("there is room behind the stroke");
         assert!(first.x > 120.0, "{first:?}");
-        let none = beside(&wanted, 400.0, Some(250.0));
-        assert_eq!(none[0].as_ref().map(|p| p.x), Some(100.0 + OFF));
+        let none = arrange(&anchors, 400.0, Some(250.0));
+        assert_eq!(
+            none[0].as_ref().map(|p| p.x),
+            Some(100.0 + ANCHOR_OFFSET_PX)
+        );
     }
 
     #[test]
-    fn of_what_is_too_close_together_the_newest_stays() {
-        assert_eq!(newest_apart(&[10.0, 15.0, 40.0, 45.0, 50.0], 13.0), [1, 4]);
-        assert!(newest_apart(&[], 13.0).is_empty());
+    fn thinning_out_retains_the_newest_of_close_positions() {
+        assert_eq!(thin_out(&[10.0, 15.0, 40.0, 45.0, 50.0], 13.0), [1, 4]);
+        assert!(thin_out(&[], 13.0).is_empty());
     }
 }

@@ -5,31 +5,31 @@ use std::cmp::Ordering;
 use krakend_api::{Manager, Node, NodeState};
 
 use super::clock;
-pub use super::columns::Column;
-use super::held::Held;
-use super::order::Ordered;
-use super::rollout::{self, Step};
+pub use super::columns::NodeColumn;
+use super::rollout::{self, ApplyStatus};
+use super::sort::SortExt;
+use super::stable_order::StableRowOrder;
 
 /// Columns to sort by, the first one first; true descends.
-pub type Order = Vec<(Column, bool)>;
+pub type NodeSortOrder = Vec<(NodeColumn, bool)>;
 
 /// Trouble first, then the slowest.
 #[must_use]
-pub fn default_order() -> Order {
-    vec![(Column::State, true), (Column::P99, true)]
+pub fn default_order() -> NodeSortOrder {
+    vec![(NodeColumn::State, true), (NodeColumn::P99, true)]
 }
 
 /// The order after a click on a head: it leads, and what led comes second. A click on the leader turns it.
 #[must_use]
-pub fn clicked(order: &Order, column: Column) -> Order {
+pub fn order_after_click(order: &NodeSortOrder, column: NodeColumn) -> NodeSortOrder {
     match order.first() {
-        Some((first, descends)) if *first == column => {
-            let mut turned = order.clone();
-            turned[0] = (column, !descends);
-            turned
+        Some((first, descending)) if *first == column => {
+            let mut reversed = order.clone();
+            reversed[0] = (column, !descending);
+            reversed
         }
         first => {
-            let mut out = vec![(column, column.descends_first())];
+            let mut out = vec![(column, column.descending_by_default())];
             out.extend(first.copied());
             out
         }
@@ -38,18 +38,18 @@ pub fn clicked(order: &Order, column: Column) -> Order {
 
 /// What the reader wants to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub struct NodeFilter {
     /// In id, host, address or a label (`zone=ams`); lower case.
     pub text: String,
     pub state: Option<NodeState>,
-    pub configuration: Configuration,
+    pub configuration: VersionStatusFilter,
     /// Key of the label whose values keep rows together; empty for none.
     pub group: String,
 }
 
 /// Where a node stands with the version that it is to serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Configuration {
+pub enum VersionStatusFilter {
     #[default]
     Any,
     Newest,
@@ -58,7 +58,7 @@ pub enum Configuration {
     Drifted,
 }
 
-impl Configuration {
+impl VersionStatusFilter {
     /// All choices with their words.
     pub const ALL: [(Self, &'static str); 5] = [
         (Self::Any, "any"),
@@ -69,16 +69,16 @@ impl Configuration {
     ];
 }
 
-impl Filter {
+impl NodeFilter {
     /// True when the node is to be shown.
     #[must_use]
-    pub fn takes(&self, node: &Node) -> bool {
+    pub fn matches(&self, node: &Node) -> bool {
         self.state.is_none_or(|state| state == node.state)
-            && self.takes_configuration(node)
-            && (self.text.is_empty() || self.takes_text(node))
+            && self.matches_configuration(node)
+            && (self.text.is_empty() || self.matches_text(node))
     }
 
-    fn takes_text(&self, node: &Node) -> bool {
+    fn matches_text(&self, node: &Node) -> bool {
         let id = format!("krakend_{}", node.id);
         [&id, &node.name, &node.gateway_address, &node.gossip_address]
             .into_iter()
@@ -86,45 +86,52 @@ impl Filter {
             .any(|field| field.to_lowercase().contains(&self.text))
     }
 
-    fn takes_configuration(&self, node: &Node) -> bool {
-        let step = rollout::step(node);
+    fn matches_configuration(&self, node: &Node) -> bool {
+        let step = rollout::apply_status(node);
         match self.configuration {
-            Configuration::Any => true,
-            Configuration::Newest => step == Step::Applied,
-            Configuration::Behind => matches!(step, Step::Applying | Step::Pending),
-            Configuration::Refused => step == Step::Refused,
-            Configuration::Drifted => node.drift.is_some(),
+            VersionStatusFilter::Any => true,
+            VersionStatusFilter::Newest => step == ApplyStatus::Applied,
+            VersionStatusFilter::Behind => {
+                matches!(step, ApplyStatus::Applying | ApplyStatus::Pending)
+            }
+            VersionStatusFilter::Refused => step == ApplyStatus::Refused,
+            VersionStatusFilter::Drifted => node.drift.is_some(),
         }
     }
 }
 
 /// Ids of the rows, with what their order follows from: filter and order, and how much each node wants an operator.
-pub type Rows = Held<String, (Filter, Order), Vec<(String, u8)>>;
+pub type NodeRowOrder = StableRowOrder<String, (NodeFilter, NodeSortOrder), Vec<(String, u8)>>;
 
 /// The rows to show after `before`. They stay where they are while only figures change, or somebody is `busy` with them.
 #[must_use]
-pub fn held(before: Option<&Rows>, nodes: &[Node], asked: (Filter, Order), busy: bool) -> Rows {
-    let sorted = rows(nodes, &asked.0, &asked.1);
+pub fn stable_rows(
+    previous: Option<&NodeRowOrder>,
+    nodes: &[Node],
+    criteria: (NodeFilter, NodeSortOrder),
+    busy: bool,
+) -> NodeRowOrder {
+    let sorted = rows(nodes, &criteria.0, &criteria.1);
     let sorted = sorted.into_iter().map(|at| nodes[at].id.clone()).collect();
-    let mut states: Vec<_> = nodes.iter().map(|n| (n.id.clone(), trouble(n))).collect();
+    let mut states: Vec<_> = nodes.iter().map(|n| (n.id.clone(), severity(n))).collect();
     states.order_by(Ord::cmp);
-    Held::next(before, sorted, asked, states, busy)
+    StableRowOrder::next(previous, sorted, criteria, states, busy)
 }
 
 /// Positions of the rows to show, in order.
 #[must_use]
-pub fn rows(nodes: &[Node], filter: &Filter, order: &Order) -> Vec<usize> {
+pub fn rows(nodes: &[Node], filter: &NodeFilter, order: &NodeSortOrder) -> Vec<usize> {
     let mut out: Vec<usize> = (0..nodes.len())
-        .filter(|at| filter.takes(&nodes[*at]))
+        .filter(|at| filter.matches(&nodes[*at]))
         .collect();
     out.order_by(|a, b| {
         let (a, b) = (&nodes[*a], &nodes[*b]);
-        let (of_a, of_b) = (a.labels.get(&filter.group), b.labels.get(&filter.group));
+        let (group_a, group_b) = (a.labels.get(&filter.group), b.labels.get(&filter.group));
         // Those without the label come last.
-        let grouped = (of_a.is_none(), of_a).cmp(&(of_b.is_none(), of_b));
+        let grouped = (group_a.is_none(), group_a).cmp(&(group_b.is_none(), group_b));
         let sorted = order
             .iter()
-            .map(|(column, descends)| compare(a, b, *column, *descends));
+            .map(|(column, descending)| compare(a, b, *column, *descending));
         std::iter::once(grouped)
             .chain(sorted)
             .find(|o| *o != Ordering::Equal)
@@ -133,34 +140,34 @@ pub fn rows(nodes: &[Node], filter: &Filter, order: &Order) -> Vec<usize> {
     out
 }
 
-fn compare(a: &Node, b: &Node, column: Column, descends: bool) -> Ordering {
-    let turn = |o: Ordering| if descends { o.reverse() } else { o };
+fn compare(a: &Node, b: &Node, column: NodeColumn, descending: bool) -> Ordering {
+    let directed = |o: Ordering| if descending { o.reverse() } else { o };
     match column {
-        Column::State => turn(trouble(a).cmp(&trouble(b))),
-        Column::Node => turn(a.id.cmp(&b.id)),
-        Column::Host => turn(a.name.cmp(&b.name)),
-        Column::Configuration => turn(a.applied_version.cmp(&b.applied_version)),
-        Column::Generation => turn(a.applied_generation.cmp(&b.applied_generation)),
-        Column::Requests => numbers(a.requests_per_s, b.requests_per_s, descends),
-        Column::Errors => numbers(error_ratio(a), error_ratio(b), descends),
-        Column::P99 => numbers(a.latency_p99_ms, b.latency_p99_ms, descends),
-        Column::Cpu => numbers(a.cpu_percent, b.cpu_percent, descends),
-        Column::Memory => turn(a.memory_bytes.cmp(&b.memory_bytes)),
-        Column::Runtime => turn(a.gateway_version.cmp(&b.gateway_version)),
-        Column::Lease => turn(a.lease_expires_at.cmp(&b.lease_expires_at)),
-        Column::Connections => turn(a.connections.cmp(&b.connections)),
-        Column::Address => turn(a.gateway_address.cmp(&b.gateway_address)),
-        Column::Program => turn(a.version.cmp(&b.version)),
-        Column::Manager => turn(a.session_manager.cmp(&b.session_manager)),
-        Column::Labels => turn(a.labels.cmp(&b.labels)),
-        Column::Joined => turn(a.joined_at.cmp(&b.joined_at)),
+        NodeColumn::State => directed(severity(a).cmp(&severity(b))),
+        NodeColumn::Node => directed(a.id.cmp(&b.id)),
+        NodeColumn::Host => directed(a.name.cmp(&b.name)),
+        NodeColumn::Configuration => directed(a.applied_version.cmp(&b.applied_version)),
+        NodeColumn::Generation => directed(a.applied_generation.cmp(&b.applied_generation)),
+        NodeColumn::Requests => compare_optional(a.requests_per_s, b.requests_per_s, descending),
+        NodeColumn::Errors => compare_optional(error_ratio(a), error_ratio(b), descending),
+        NodeColumn::P99 => compare_optional(a.latency_p99_ms, b.latency_p99_ms, descending),
+        NodeColumn::Cpu => compare_optional(a.cpu_percent, b.cpu_percent, descending),
+        NodeColumn::Memory => directed(a.memory_bytes.cmp(&b.memory_bytes)),
+        NodeColumn::Runtime => directed(a.gateway_version.cmp(&b.gateway_version)),
+        NodeColumn::Lease => directed(a.lease_expires_at.cmp(&b.lease_expires_at)),
+        NodeColumn::Connections => directed(a.connections.cmp(&b.connections)),
+        NodeColumn::Address => directed(a.gateway_address.cmp(&b.gateway_address)),
+        NodeColumn::NodeVersion => directed(a.version.cmp(&b.version)),
+        NodeColumn::Manager => directed(a.session_manager.cmp(&b.session_manager)),
+        NodeColumn::Labels => directed(a.labels.cmp(&b.labels)),
+        NodeColumn::Joined => directed(a.joined_at.cmp(&b.joined_at)),
     }
 }
 
 /// What is missing comes last, whichever way the rest goes.
-fn numbers(a: Option<f64>, b: Option<f64>, descends: bool) -> Ordering {
+fn compare_optional(a: Option<f64>, b: Option<f64>, descending: bool) -> Ordering {
     match (a, b) {
-        (Some(a), Some(b)) if descends => b.total_cmp(&a),
+        (Some(a), Some(b)) if descending => b.total_cmp(&a),
         (Some(a), Some(b)) => a.total_cmp(&b),
         (Some(_), None) => Ordering::Less,
         (None, Some(_)) => Ordering::Greater,
@@ -170,11 +177,11 @@ fn numbers(a: Option<f64>, b: Option<f64>, descends: bool) -> Ordering {
 
 /// How much a node wants an operator; a removed one least of all.
 #[must_use]
-pub fn trouble(node: &Node) -> u8 {
-    match (node.state, rollout::step(node)) {
+pub fn severity(node: &Node) -> u8 {
+    match (node.state, rollout::apply_status(node)) {
         (NodeState::Down, _) => 6,
         (NodeState::Unreachable, _) => 5,
-        (NodeState::Active, Step::Refused) => 4,
+        (NodeState::Active, ApplyStatus::Refused) => 4,
         (NodeState::Active, _) if node.ready == Some(false) || node.duplicate_since.is_some() => 3,
         (NodeState::Active, _) if node.drift.is_some() || node.draining_since.is_some() => 2,
         (NodeState::Active, _) => 1,
@@ -191,7 +198,7 @@ pub fn error_ratio(node: &Node) -> Option<f64> {
 
 /// When a node took its state, and why, where it was removed: `12 Nov, 09:14, stopped by its operator`.
 #[must_use]
-pub fn reasoned(node: &Node, when: String) -> String {
+pub fn with_removal_reason(node: &Node, when: String) -> String {
     match &node.removal_reason {
         Some(reason) => when + ", " + reason,
         None => when,
@@ -210,10 +217,10 @@ pub fn labels(node: &Node) -> Vec<String> {
 /// Keys of labels that rows can be grouped by.
 #[must_use]
 pub fn label_keys(nodes: &[Node]) -> Vec<String> {
-    const MOST: usize = 32;
+    const MAX_KEYS: usize = 32;
     let mut keys: Vec<String> = Vec::new();
     for key in nodes.iter().flat_map(|n| n.labels.keys()) {
-        if let (Err(at), true) = (keys.binary_search(key), keys.len() < MOST) {
+        if let (Err(at), true) = (keys.binary_search(key), keys.len() < MAX_KEYS) {
             keys.insert(at, key.clone());
         }
     }
@@ -222,9 +229,9 @@ pub fn label_keys(nodes: &[Node]) -> Vec<String> {
 
 /// How many have not left the fleet.
 #[must_use]
-pub fn living(nodes: &[Node]) -> usize {
-    let living = |n: &&Node| n.state != NodeState::Removed;
-    nodes.iter().filter(living).count()
+pub fn count_members(nodes: &[Node]) -> usize {
+    let count_members = |n: &&Node| n.state != NodeState::Removed;
+    nodes.iter().filter(count_members).count()
 }
 
 /// Milliseconds that are left of the shortest lease of those that hold a seat.
@@ -237,7 +244,7 @@ pub fn shortest_lease(nodes: &[Node], now_ms: i64) -> Option<i64> {
 
 /// The row above the rows.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Sums {
+pub struct FleetTotals {
     /// Not removed.
     pub total: usize,
     /// With a figure of this moment.
@@ -252,21 +259,21 @@ pub struct Sums {
 
 /// Adds up what can be added; the percentiles of the fleet come from merged sketches, not from here.
 #[must_use]
-pub fn sums(nodes: &[Node], now_ms: i64) -> Sums {
-    let living: Vec<&Node> = nodes
+pub fn totals(nodes: &[Node], now_ms: i64) -> FleetTotals {
+    let members: Vec<&Node> = nodes
         .iter()
         .filter(|n| n.state != NodeState::Removed)
         .collect();
-    let known = |of: fn(&Node) -> Option<f64>| -> Vec<f64> {
-        living.iter().filter_map(|n| of(n)).collect()
+    let reported = |of: fn(&Node) -> Option<f64>| -> Vec<f64> {
+        members.iter().filter_map(|n| of(n)).collect()
     };
-    let requests = known(|n| n.requests_per_s);
-    let errors: f64 = known(|n| n.errors_per_s).iter().sum();
-    let cpu = known(|n| n.cpu_percent);
-    let memory: Vec<u64> = living.iter().filter_map(|n| n.memory_bytes).collect();
+    let requests = reported(|n| n.requests_per_s);
+    let errors: f64 = reported(|n| n.errors_per_s).iter().sum();
+    let cpu = reported(|n| n.cpu_percent);
+    let memory: Vec<u64> = members.iter().filter_map(|n| n.memory_bytes).collect();
     let total_rate: f64 = requests.iter().sum();
-    Sums {
-        total: living.len(),
+    FleetTotals {
+        total: members.len(),
         reporting: requests.len(),
         requests_per_s: (!requests.is_empty()).then_some(total_rate),
         error_ratio: (total_rate > 0.0).then(|| (errors / total_rate).clamp(0.0, 1.0)),
@@ -288,12 +295,12 @@ pub fn join_command(managers: Option<&[Manager]>) -> String {
 
 /// First and one past the last row to draw, with some more on both sides.
 #[must_use]
-pub fn window(scroll_px: f64, height_px: f64, row_px: f64, rows: usize) -> (usize, usize) {
-    const MORE: usize = 12;
+pub fn visible_range(scroll_px: f64, height_px: f64, row_px: f64, rows: usize) -> (usize, usize) {
+    const OVERSCAN_ROWS: usize = 12;
     let first = (scroll_px / row_px).max(0.0) as usize;
-    let shown = (height_px / row_px).ceil().max(1.0) as usize;
-    let from = first.saturating_sub(MORE).min(rows);
-    (from, (first + shown + MORE).min(rows))
+    let visible = (height_px / row_px).ceil().max(1.0) as usize;
+    let from = first.saturating_sub(OVERSCAN_ROWS).min(rows);
+    (from, (first + visible + OVERSCAN_ROWS).min(rows))
 }
 
 #[cfg(test)]
@@ -301,7 +308,7 @@ mod tests {
     use super::*;
     use crate::pure::rollout::tests::node;
 
-    fn names(nodes: &[Node], filter: &Filter, order: &Order) -> Vec<String> {
+    fn names(nodes: &[Node], filter: &NodeFilter, order: &NodeSortOrder) -> Vec<String> {
         let rows = rows(nodes, filter, order);
         rows.into_iter().map(|at| nodes[at].name.clone()).collect()
     }
@@ -312,23 +319,23 @@ mod tests {
         nodes[1].latency_p99_ms = Some(900.0);
         nodes[2].state = NodeState::Unreachable;
         nodes[3].state = NodeState::Removed;
-        let shown = names(&nodes, &Filter::default(), &default_order());
-        assert_eq!(shown, ["silent", "slow", "quick", "gone"]);
+        let visible = names(&nodes, &NodeFilter::default(), &default_order());
+        assert_eq!(visible, ["silent", "slow", "quick", "gone"]);
     }
 
     #[test]
     fn healthy_nodes_do_not_change_places_and_one_in_trouble_does() {
         let mut nodes = vec![node("a"), node("b")];
-        let asked = || (Filter::default(), default_order());
-        let first = held(None, &nodes, asked(), false);
+        let criteria = || (NodeFilter::default(), default_order());
+        let first = stable_rows(None, &nodes, criteria(), false);
         assert_eq!(first.rows, ["a-id", "b-id"]);
         nodes[1].latency_p99_ms = Some(900.0);
-        let slower = held(Some(&first), &nodes, asked(), false);
+        let slower = stable_rows(Some(&first), &nodes, criteria(), false);
         assert_eq!(slower.rows, first.rows);
         nodes[1].state = NodeState::Unreachable;
-        let busy = held(Some(&slower), &nodes, asked(), true);
+        let busy = stable_rows(Some(&slower), &nodes, criteria(), true);
         assert_eq!(busy.rows, first.rows);
-        let later = held(Some(&busy), &nodes, asked(), false);
+        let later = stable_rows(Some(&busy), &nodes, criteria(), false);
         assert_eq!(later.rows, ["b-id", "a-id"]);
     }
 
@@ -337,20 +344,26 @@ mod tests {
         let mut nodes = vec![node("none"), node("low"), node("high")];
         nodes[0].requests_per_s = None;
         nodes[2].requests_per_s = Some(70.0);
-        for (descends, expected) in [
+        for (descending, expected) in [
             (true, ["high", "low", "none"]),
             (false, ["low", "high", "none"]),
         ] {
-            let order = vec![(Column::Requests, descends)];
-            assert_eq!(names(&nodes, &Filter::default(), &order), expected);
+            let order = vec![(NodeColumn::Requests, descending)];
+            assert_eq!(names(&nodes, &NodeFilter::default(), &order), expected);
         }
     }
 
     #[test]
     fn a_second_click_turns_and_another_column_pushes_the_first_to_second() {
-        let order = clicked(&default_order(), Column::Host);
-        assert_eq!(order, vec![(Column::Host, false), (Column::State, true)]);
-        assert_eq!(clicked(&order, Column::Host)[0], (Column::Host, true));
+        let order = order_after_click(&default_order(), NodeColumn::Host);
+        assert_eq!(
+            order,
+            vec![(NodeColumn::Host, false), (NodeColumn::State, true)]
+        );
+        assert_eq!(
+            order_after_click(&order, NodeColumn::Host)[0],
+            (NodeColumn::Host, true)
+        );
     }
 
     #[test]
@@ -362,17 +375,17 @@ mod tests {
             ("10.0.0.7", "gw-fra-1"),
             ("krakend_gw-fra", "gw-fra-1"),
         ] {
-            let filter = Filter {
+            let filter = NodeFilter {
                 text: text.to_owned(),
-                ..Filter::default()
+                ..NodeFilter::default()
             };
             assert_eq!(names(&nodes, &filter, &default_order()), [expected]);
         }
         nodes[0].refusal = Some("no".to_owned());
         nodes[0].desired_version = Some(2);
-        let filter = Filter {
-            configuration: Configuration::Refused,
-            ..Filter::default()
+        let filter = NodeFilter {
+            configuration: VersionStatusFilter::Refused,
+            ..NodeFilter::default()
         };
         assert_eq!(names(&nodes, &filter, &default_order()), ["gw-par-1"]);
     }
@@ -384,9 +397,9 @@ mod tests {
             node.labels.insert("zone".to_owned(), zone.to_owned());
         }
         assert_eq!(label_keys(&nodes), ["zone"]);
-        let mut filter = Filter {
+        let mut filter = NodeFilter {
             group: "zone".to_owned(),
-            ..Filter::default()
+            ..NodeFilter::default()
         };
         assert_eq!(
             names(&nodes, &filter, &default_order()),
@@ -402,10 +415,10 @@ mod tests {
         nodes[0].errors_per_s = Some(2.0);
         nodes[1].requests_per_s = None;
         nodes[2].state = NodeState::Removed;
-        let sums = sums(&nodes, 0);
-        assert_eq!((sums.total, sums.reporting), (2, 1));
-        assert_eq!(sums.requests_per_s, Some(10.0));
-        assert_eq!(sums.error_ratio, Some(0.2));
+        let totals = totals(&nodes, 0);
+        assert_eq!((totals.total, totals.reporting), (2, 1));
+        assert_eq!(totals.requests_per_s, Some(10.0));
+        assert_eq!(totals.error_ratio, Some(0.2));
     }
 
     #[test]
@@ -428,17 +441,17 @@ mod tests {
     #[test]
     fn a_removed_node_tells_why() {
         let mut node = node("gone");
-        let told = |node: &Node| reasoned(node, "12 Nov, 09:14".to_owned());
-        assert_eq!(told(&node), "12 Nov, 09:14");
+        let describe = |node: &Node| with_removal_reason(node, "12 Nov, 09:14".to_owned());
+        assert_eq!(describe(&node), "12 Nov, 09:14");
         node.removal_reason = Some("stopped by its operator".to_owned());
-        assert_eq!(told(&node), "12 Nov, 09:14, stopped by its operator");
+        assert_eq!(describe(&node), "12 Nov, 09:14, stopped by its operator");
     }
 
     #[test]
-    fn a_thousand_rows_draw_some_forty() {
-        let (from, to) = window(360.0 * 36.0, 700.0, 36.0, 1000);
+    fn only_about_forty_of_a_thousand_rows_are_rendered() {
+        let (from, to) = visible_range(360.0 * 36.0, 700.0, 36.0, 1000);
         assert_eq!(from, 348);
         assert!((40..60).contains(&(to - from)), "{from} to {to}");
-        assert_eq!(window(0.0, 700.0, 36.0, 5), (0, 5));
+        assert_eq!(visible_range(0.0, 700.0, 36.0, 5), (0, 5));
     }
 }

@@ -8,11 +8,11 @@ use serde_json::Value;
 use super::format;
 
 /// Batches whose sizes a sentence names.
-const NAMED: usize = 5;
+const MAX_LISTED_BATCHES: usize = 5;
 
 /// One value of a policy.
 #[derive(Clone, Copy, Debug)]
-pub struct Field {
+pub struct PolicyField {
     /// Its name in the API.
     pub key: &'static str,
     pub label: &'static str,
@@ -22,8 +22,8 @@ pub struct Field {
     pub choices: &'static [(&'static str, &'static str)],
 }
 
-const fn typed(key: &'static str, label: &'static str, hint: &'static str) -> Field {
-    Field {
+const fn text_field(key: &'static str, label: &'static str, hint: &'static str) -> PolicyField {
+    PolicyField {
         key,
         label,
         hint,
@@ -32,36 +32,36 @@ const fn typed(key: &'static str, label: &'static str, hint: &'static str) -> Fi
 }
 
 /// All of them, in the order of the form.
-pub const FIELDS: [Field; 8] = [
-    typed("canary", "Canary", "e.g. 2, 5% or each:zone"),
-    typed("batches", "Batches", "e.g. 10%,50% or each:1"),
-    typed("max_unavailable", "Away at most", "e.g. 1 or 10%"),
-    typed("verify_s", "Verification, seconds", "e.g. 300"),
-    typed("node_deadline_s", "Deadline of a node, seconds", "e.g. 120"),
-    Field {
+pub const FIELDS: [PolicyField; 8] = [
+    text_field("canary", "Canary", "e.g. 2, 5% or each:zone"),
+    text_field("batches", "Batches", "e.g. 10%,50% or each:1"),
+    text_field("max_unavailable", "Away at most", "e.g. 1 or 10%"),
+    text_field("verify_s", "Verification, seconds", "e.g. 300"),
+    text_field("node_deadline_s", "Deadline of a node, seconds", "e.g. 120"),
+    PolicyField {
         choices: &[("true", "wait for approval"), ("false", "go on")],
-        ..typed("approval", "After the canary", "")
+        ..text_field("approval", "After the canary", "")
     },
-    Field {
+    PolicyField {
         choices: &[("roll_back", "roll back"), ("halt", "halt")],
-        ..typed("on_failure", "On failure", "")
+        ..text_field("on_failure", "On failure", "")
     },
-    Field {
+    PolicyField {
         choices: &[("wait", "wait for traffic"), ("proceed", "go on")],
-        ..typed("when_quiet", "With too few requests", "")
+        ..text_field("when_quiet", "With too few requests", "")
     },
 ];
 
 /// What the form holds: `none`, `recommended` or `own`, and a text for each of [`FIELDS`], empty for the default.
 #[must_use]
-pub fn form(answer: &Value) -> (&'static str, Vec<String>) {
-    let policy = &answer["policy"];
+pub fn form_values(response: &Value) -> (&'static str, Vec<String>) {
+    let policy = &response["policy"];
     let kind = match policy {
         Value::Null => "none",
         _ if policy["recommended"] == true => "recommended",
         _ => "own",
     };
-    let text = |field: &Field| match &policy[field.key] {
+    let text = |field: &PolicyField| match &policy[field.key] {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -73,7 +73,7 @@ pub fn form(answer: &Value) -> (&'static str, Vec<String>) {
 ///
 /// # Errors
 /// Seconds that are no number. The managers judge the rest.
-pub fn body(kind: &str, texts: &[String]) -> Result<String, String> {
+pub fn request_body(kind: &str, texts: &[String]) -> Result<String, String> {
     let mut policy = serde_json::Map::new();
     policy.insert("recommended".to_owned(), (kind == "recommended").into());
     for (field, text) in FIELDS.iter().zip(texts) {
@@ -96,27 +96,27 @@ pub fn body(kind: &str, texts: &[String]) -> Result<String, String> {
 
 /// What a rollout would do if it began now, as the part in bold and the rest. Nothing where it goes to all nodes at once.
 #[must_use]
-pub fn preview(answer: &Value) -> Option<(String, String)> {
-    let (preview, rules) = (&answer["preview"], &answer["preview"]["rules"]);
+pub fn preview(response: &Value) -> Option<(String, String)> {
+    let (preview, rules) = (&response["preview"], &response["preview"]["rules"]);
     let sizes = preview["batches"].as_array()?.iter();
     let sizes: Vec<u64> = sizes.filter_map(Value::as_u64).collect();
     let seconds = |value: &Value| value.as_i64().filter(|s| *s > 0).map(|s| s * 1_000);
-    let takes = seconds(&preview["duration_s"]).map_or_else(String::new, |ms| {
+    let duration_text = seconds(&preview["duration_s"]).map_or_else(String::new, |ms| {
         format!(", and takes at least {}", format::duration(ms))
     });
     let (nodes, steps) = (sizes.iter().sum(), sizes.len() as u64);
     let (nodes, steps) = (format::count(nodes, "node"), format::count(steps, "step"));
     let mut rest = "All nodes check it first".to_owned();
     let has_canary = rules["has_canary"] == true;
-    for (at, size) in sizes.iter().take(NAMED).enumerate() {
-        rest += match at {
+    for (index, size) in sizes.iter().take(MAX_LISTED_BATCHES).enumerate() {
+        rest += match index {
             0 if has_canary => ". It goes to a canary of ",
             0 => ". It goes to ",
             _ => ", then ",
         };
         rest += &format::integer(*size);
     }
-    rest += if sizes.len() > NAMED {
+    rest += if sizes.len() > MAX_LISTED_BATCHES {
         ", and so on."
     } else {
         "."
@@ -134,18 +134,18 @@ pub fn preview(answer: &Value) -> Option<(String, String)> {
         true => " A failure halts it.",
         false => " A failure rolls it back.",
     };
-    Some((format!("Goes to {nodes} in {steps}{takes}."), rest))
+    Some((format!("Goes to {nodes} in {steps}{duration_text}."), rest))
 }
 
 /// Who froze the fleet and why, as the part in bold and the rest.
 #[must_use]
-pub fn frozen(freeze: &Freeze) -> (String, String) {
-    let why = match freeze.reason.as_str() {
+pub fn freeze_notice(freeze: &Freeze) -> (String, String) {
+    let suffix = match freeze.reason.as_str() {
         "" => ".".to_owned(),
         reason => format!(": \u{201c}{reason}\u{201d}."),
     };
     (
-        format!("{} froze this fleet{why}", freeze.by),
+        format!("{} froze this fleet{suffix}", freeze.by),
         "Only people can publish.".to_owned(),
     )
 }
@@ -157,8 +157,8 @@ mod tests {
         FleetPolicy, OnFailure, RolloutPolicy, RolloutPreview, RolloutRules, WhenQuiet,
     };
 
-    fn answer(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
-        let answer = FleetPolicy {
+    fn response(policy: Option<RolloutPolicy>, preview: Option<RolloutPreview>) -> Value {
+        let response = FleetPolicy {
             judge: None,
             checks: Vec::new(),
             fleet: "default".to_owned(),
@@ -166,7 +166,7 @@ mod tests {
             freeze: None,
             preview,
         };
-        serde_json::to_value(answer).expect("JSON")
+        serde_json::to_value(response).expect("JSON")
     }
 
     #[test]
@@ -188,29 +188,29 @@ mod tests {
             ..RolloutPolicy::default()
         };
         for policy in [own, recommended] {
-            let (kind, texts) = form(&answer(Some(policy.clone()), None));
-            let sent = body(kind, &texts).expect("it is right");
+            let (kind, texts) = form_values(&response(Some(policy.clone()), None));
+            let sent = request_body(kind, &texts).expect("it is right");
             assert_eq!(
                 serde_json::from_str::<RolloutPolicy>(&sent).ok(),
                 Some(policy)
             );
         }
-        assert_eq!(form(&answer(None, None)).0, "none");
+        assert_eq!(form_values(&response(None, None)).0, "none");
     }
 
     #[test]
     fn seconds_that_are_no_number_are_told_by_their_field() {
         let texts = ["", "", "", "5m"].map(str::to_owned);
-        let told = body("own", &texts).expect_err("it is wrong");
+        let error = request_body("own", &texts).expect_err("it is wrong");
         assert_eq!(
-            told,
+            error,
             "Verification, seconds: write a whole number, e.g. 300."
         );
     }
 
     #[test]
     fn a_publication_says_what_it_touches_and_how_long_it_takes() {
-        let of = |batches: Vec<u32>| {
+        let preview_for = |batches: Vec<u32>| {
             let rules = RolloutRules {
                 has_canary: true,
                 max_unavailable: 1,
@@ -220,14 +220,14 @@ mod tests {
                 node_deadline_s: 120,
                 when_quiet: WhenQuiet::Wait,
             };
-            let told = RolloutPreview {
+            let planned = RolloutPreview {
                 rules,
                 batches,
                 duration_s: 600,
             };
-            preview(&answer(None, Some(told))).expect("it is staged")
+            preview(&response(None, Some(planned))).expect("it is staged")
         };
-        let (bold, rest) = of(vec![1, 4, 7]);
+        let (bold, rest) = preview_for(vec![1, 4, 7]);
         assert_eq!(
             bold,
             "Goes to 12 nodes in 3 steps, and takes at least 10 min."
@@ -236,7 +236,7 @@ mod tests {
             rest.contains("a canary of 1, then 4, then 7. Between steps it is verified for 5 min.")
         );
         assert!(rest.ends_with("waits for approval. A failure rolls it back."));
-        assert!(of(vec![1; 100]).1.len() < 250);
-        assert_eq!(preview(&answer(None, None)), None);
+        assert!(preview_for(vec![1; 100]).1.len() < 250);
+        assert_eq!(preview(&response(None, None)), None);
     }
 }

@@ -3,11 +3,11 @@
 use krakend_api::{Node, NodeState, RolloutProgress};
 
 use super::format;
-use super::order::Ordered;
+use super::sort::SortExt;
 
 /// What a node does about the version that it should run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ApplyStatus {
     /// There is nothing to run yet.
     None,
     Applied,
@@ -17,10 +17,10 @@ pub enum Step {
     Refused,
 }
 
-impl Step {
+impl ApplyStatus {
     /// The word beside the mark.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::None => "no version",
             Self::Applied => "applied",
@@ -33,46 +33,50 @@ impl Step {
 
 /// Where `node` stands with its desired version.
 #[must_use]
-pub fn step(node: &Node) -> Step {
+pub fn apply_status(node: &Node) -> ApplyStatus {
     match node.desired_version {
-        None => Step::None,
-        desired if node.applied_version == desired => Step::Applied,
-        _ if node.refusal.is_some() => Step::Refused,
-        _ if node.state == NodeState::Active => Step::Applying,
-        _ => Step::Pending,
+        None => ApplyStatus::None,
+        desired if node.applied_version == desired => ApplyStatus::Applied,
+        _ if node.refusal.is_some() => ApplyStatus::Refused,
+        _ if node.state == NodeState::Active => ApplyStatus::Applying,
+        _ => ApplyStatus::Pending,
     }
 }
 
 /// `v42`, `to v42`, or nothing.
 #[must_use]
 pub fn version_text(node: &Node) -> String {
-    match (step(node), node.applied_version, node.desired_version) {
-        (Step::Applying, _, Some(v)) => format!("to v{v}"),
+    match (
+        apply_status(node),
+        node.applied_version,
+        node.desired_version,
+    ) {
+        (ApplyStatus::Applying, _, Some(v)) => format!("to v{v}"),
         (_, Some(v), _) => format!("v{v}"),
         _ => "no version".to_owned(),
     }
 }
 
 /// The nodes that a publication goes to, as the managers count them.
-pub fn concerned(nodes: &[Node]) -> impl Iterator<Item = &Node> {
-    let there = |n: &&Node| matches!(n.state, NodeState::Active | NodeState::Unreachable);
-    nodes.iter().filter(there)
+pub fn target_nodes(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+    let is_target = |n: &&Node| matches!(n.state, NodeState::Active | NodeState::Unreachable);
+    nodes.iter().filter(is_target)
 }
 
 /// How many run a version, and of how many.
 #[must_use]
-pub fn on(nodes: &[Node], version: u64) -> (u32, u32) {
+pub fn count_on_version(nodes: &[Node], version: u64) -> (u32, u32) {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    let running = concerned(nodes).filter(|n| n.applied_version == Some(version));
-    (count(running.count()), count(concerned(nodes).count()))
+    let running = target_nodes(nodes).filter(|n| n.applied_version == Some(version));
+    (count(running.count()), count(target_nodes(nodes).count()))
 }
 
 /// How far the nodes are with the newest version by now. `told` is what a manager said of it, which may be seconds old.
 #[must_use]
-pub fn progress(nodes: &[Node], version: u64, told: &RolloutProgress) -> RolloutProgress {
-    let (applied, total) = on(nodes, version);
-    let refused = concerned(nodes)
-        .filter(|n| n.desired_version == Some(version) && step(n) == Step::Refused)
+pub fn progress(nodes: &[Node], version: u64, reported: &RolloutProgress) -> RolloutProgress {
+    let (applied, total) = count_on_version(nodes, version);
+    let refused = target_nodes(nodes)
+        .filter(|n| n.desired_version == Some(version) && apply_status(n) == ApplyStatus::Refused)
         .count();
     let refused = u32::try_from(refused).unwrap_or(u32::MAX);
     RolloutProgress {
@@ -80,7 +84,7 @@ pub fn progress(nodes: &[Node], version: u64, told: &RolloutProgress) -> Rollout
         refused,
         pending: total.saturating_sub(applied + refused),
         total,
-        took_ms: told.took_ms.filter(|_| applied == total),
+        took_ms: reported.took_ms.filter(|_| applied == total),
     }
 }
 
@@ -93,17 +97,17 @@ pub fn is_running(progress: &RolloutProgress) -> bool {
 /// `7 of 12 applied`.
 #[must_use]
 pub fn progress_text(progress: &RolloutProgress) -> String {
-    let applied = format::of(progress.applied.into(), progress.total.into());
+    let applied = format::n_of_m(progress.applied.into(), progress.total.into());
     applied + " applied"
 }
 
 /// `7 of 12 applied, 4 pending, 1 refused`.
 #[must_use]
-pub fn parts_text(progress: &RolloutProgress) -> String {
+pub fn detailed_progress_text(progress: &RolloutProgress) -> String {
     let mut text = progress_text(progress);
-    for (count, word) in [(progress.pending, "pending"), (progress.refused, "refused")] {
+    for (count, label) in [(progress.pending, "pending"), (progress.refused, "refused")] {
         if count > 0 {
-            text += &format!(", {} {word}", format::integer(count.into()));
+            text += &format!(", {} {label}", format::integer(count.into()));
         }
     }
     text
@@ -112,11 +116,11 @@ pub fn parts_text(progress: &RolloutProgress) -> String {
 /// What the nodes do that run a version, and what the others do: the share of their requests that failed, from 0 to 1, and the highest
 /// p99 of one in milliseconds. Nothing while only one side has traffic.
 #[must_use]
-pub fn sides(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
-    let side = |runs: bool| {
+pub fn compare_metrics(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
+    let side = |on_version: bool| {
         let (mut requests, mut errors, mut p99) = (0.0, 0.0, 0.0);
         for node in nodes.iter().filter(|n| n.state == NodeState::Active) {
-            if (node.applied_version == Some(version)) == runs {
+            if (node.applied_version == Some(version)) == on_version {
                 requests += node.requests_per_s.unwrap_or_default();
                 errors += node.errors_per_s.unwrap_or_default();
                 p99 = node.latency_p99_ms.unwrap_or_default().max(p99);
@@ -128,15 +132,15 @@ pub fn sides(nodes: &[Node], version: u64) -> Option<[(f64, f64); 2]> {
 }
 
 /// Nodes with trouble first, then by name.
-pub fn sort_trouble_first(nodes: &mut [Node]) {
+pub fn sort_unhealthy_first(nodes: &mut [Node]) {
     nodes.order_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.name.cmp(&b.name)));
 }
 
 fn rank(node: &Node) -> u8 {
-    match (node.state, step(node)) {
+    match (node.state, apply_status(node)) {
         (NodeState::Down, _) => 0,
         (NodeState::Unreachable, _) => 1,
-        (NodeState::Active, Step::Refused) => 2,
+        (NodeState::Active, ApplyStatus::Refused) => 2,
         (NodeState::Active, _) if node.ready == Some(false) => 3,
         (NodeState::Active, _) => 4,
         (NodeState::Removed, _) => 5,
@@ -202,36 +206,36 @@ pub(crate) mod tests {
     fn a_node_behind_is_applying_only_while_it_answers() {
         let mut behind = node("a");
         behind.desired_version = Some(2);
-        assert_eq!(step(&behind), Step::Applying);
+        assert_eq!(apply_status(&behind), ApplyStatus::Applying);
         assert_eq!(version_text(&behind), "to v2");
         behind.state = NodeState::Unreachable;
-        assert_eq!(step(&behind), Step::Pending);
+        assert_eq!(apply_status(&behind), ApplyStatus::Pending);
         assert_eq!(version_text(&behind), "v1");
         behind.refusal = Some("port in use".to_owned());
-        assert_eq!(step(&behind), Step::Refused);
+        assert_eq!(apply_status(&behind), ApplyStatus::Refused);
         // What it refused before says nothing of what it runs.
         behind.applied_version = Some(2);
-        assert_eq!(step(&behind), Step::Applied);
+        assert_eq!(apply_status(&behind), ApplyStatus::Applied);
     }
 
     #[test]
-    fn a_version_is_held_against_the_one_before_while_both_serve() {
+    fn a_version_is_compared_with_the_previous_one_while_both_serve() {
         let mut nodes = vec![node("a"), node("b"), node("c")];
-        assert_eq!(sides(&nodes, 2), None);
+        assert_eq!(compare_metrics(&nodes, 2), None);
         nodes[0].applied_version = Some(2);
         nodes[0].errors_per_s = Some(1.0);
         nodes[2].latency_p99_ms = Some(80.0);
-        assert_eq!(sides(&nodes, 2), Some([(0.1, 5.0), (0.0, 80.0)]));
+        assert_eq!(compare_metrics(&nodes, 2), Some([(0.1, 5.0), (0.0, 80.0)]));
         nodes[0].state = NodeState::Unreachable;
-        assert_eq!(sides(&nodes, 2), None);
+        assert_eq!(compare_metrics(&nodes, 2), None);
     }
 
     #[test]
-    fn trouble_sorts_first_and_then_the_name() {
+    fn nodes_sort_by_health_and_then_by_name() {
         let mut nodes = vec![node("b"), node("a"), node("z"), node("y")];
         nodes[2].state = NodeState::Unreachable;
         nodes[3].state = NodeState::Down;
-        sort_trouble_first(&mut nodes);
+        sort_unhealthy_first(&mut nodes);
         let names: Vec<_> = nodes.iter().map(|n| n.name.as_str()).collect();
         assert_eq!(names, ["y", "z", "a", "b"]);
     }
@@ -242,12 +246,17 @@ pub(crate) mod tests {
         nodes[0].state = NodeState::Down;
         nodes[1].state = NodeState::Removed;
         nodes[2].state = NodeState::Unreachable;
-        assert_eq!(on(&nodes, 1), (2, 2));
+        assert_eq!(count_on_version(&nodes, 1), (2, 2));
         nodes[3].desired_version = Some(2);
         nodes[3].refusal = Some("port in use".to_owned());
-        let now = progress(&nodes, 2, &RolloutProgress::default());
+        let current = progress(&nodes, 2, &RolloutProgress::default());
         assert_eq!(
-            (now.applied, now.refused, now.pending, now.total),
+            (
+                current.applied,
+                current.refused,
+                current.pending,
+                current.total
+            ),
             (0, 1, 1, 2)
         );
     }

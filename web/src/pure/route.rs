@@ -2,7 +2,7 @@
 
 /// A page of the dashboard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Page {
+pub enum PageRoute {
     Overview,
     Nodes,
     /// By id.
@@ -22,7 +22,7 @@ pub enum Page {
 
 /// Entry of the side that a page belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Section {
+pub enum NavSection {
     Overview,
     Nodes,
     Traffic,
@@ -33,7 +33,7 @@ pub enum Section {
     Tokens,
 }
 
-impl Section {
+impl NavSection {
     /// All, in the order of the side.
     pub const ALL: [Self; 8] = [
         Self::Overview,
@@ -78,7 +78,7 @@ impl Section {
 
     /// The letter that opens it after `g`.
     #[must_use]
-    pub fn letter(self) -> char {
+    pub fn shortcut_key(self) -> char {
         match self {
             Self::Overview => 'o',
             Self::Nodes => 'n',
@@ -94,17 +94,17 @@ impl Section {
 
 /// Path and query of the page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    pub page: Page,
+pub struct PageLocation {
+    pub page: PageRoute,
     pub query: Vec<(String, String)>,
 }
 
-impl Place {
+impl PageLocation {
     /// Reads `/nodes?state=down`.
     #[must_use]
-    pub fn parse(address: &str) -> Self {
-        let address = address.split('#').next().unwrap_or_default();
-        let (path, query) = address.split_once('?').unwrap_or((address, ""));
+    pub fn parse(url: &str) -> Self {
+        let url = url.split('#').next().unwrap_or_default();
+        let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let query = query
             .split('&')
             .filter(|pair| !pair.is_empty())
@@ -112,7 +112,7 @@ impl Place {
             .map(|(key, value)| (decode(key), decode(value)))
             .collect();
         Self {
-            page: page(path),
+            page: parse_path(path),
             query,
         }
     }
@@ -126,52 +126,56 @@ impl Place {
 
     /// Where the page belongs.
     #[must_use]
-    pub fn section(&self) -> Option<Section> {
+    pub fn section(&self) -> Option<NavSection> {
         Some(match self.page {
-            Page::Overview => Section::Overview,
-            Page::Nodes | Page::Node(_) => Section::Nodes,
-            Page::Traffic => Section::Traffic,
-            Page::Versions(_) | Page::Editor | Page::Drift => Section::Configuration,
-            Page::Managers => Section::Managers,
-            Page::Licence => Section::Licence,
-            Page::Events => Section::Events,
-            Page::Tokens => Section::Tokens,
-            Page::Unknown => return None,
+            PageRoute::Overview => NavSection::Overview,
+            PageRoute::Nodes | PageRoute::Node(_) => NavSection::Nodes,
+            PageRoute::Traffic => NavSection::Traffic,
+            PageRoute::Versions(_) | PageRoute::Editor | PageRoute::Drift => {
+                NavSection::Configuration
+            }
+            PageRoute::Managers => NavSection::Managers,
+            PageRoute::Licence => NavSection::Licence,
+            PageRoute::Events => NavSection::Events,
+            PageRoute::Tokens => NavSection::Tokens,
+            PageRoute::Unknown => return None,
         })
     }
 
     /// The same page of another fleet. Nodes and versions are one fleet's, so where the page is of one, the list takes its place.
     #[must_use]
-    pub fn in_fleet(&self, path: &str, fleet: &str) -> String {
+    pub fn url_for_fleet(&self, path: &str, fleet: &str) -> String {
         let (path, query) = match (&self.page, self.section()) {
-            (Page::Node(_) | Page::Versions(_), Some(section)) => (section.path(), &[][..]),
+            (PageRoute::Node(_) | PageRoute::Versions(_), Some(section)) => {
+                (section.path(), &[][..])
+            }
             _ => (path, &self.query[..]),
         };
-        changed(path, query, &[("fleet", fleet), ("node", "")])
+        with_params(path, query, &[("fleet", fleet), ("node", "")])
     }
 }
 
-fn page(path: &str) -> Page {
+fn parse_path(path: &str) -> PageRoute {
     let parts: Vec<&str> = path.split('/').filter(|p| !p.is_empty()).collect();
     match parts.as_slice() {
-        [] => Page::Overview,
-        ["nodes"] => Page::Nodes,
-        ["nodes", id] => Page::Node(decode(id.strip_prefix("krakend_").unwrap_or(id))),
-        ["traffic"] => Page::Traffic,
-        ["configuration"] => Page::Versions(None),
-        ["configuration", "editor"] => Page::Editor,
-        ["configuration", "drift"] => Page::Drift,
+        [] => PageRoute::Overview,
+        ["nodes"] => PageRoute::Nodes,
+        ["nodes", id] => PageRoute::Node(decode(id.strip_prefix("krakend_").unwrap_or(id))),
+        ["traffic"] => PageRoute::Traffic,
+        ["configuration"] => PageRoute::Versions(None),
+        ["configuration", "editor"] => PageRoute::Editor,
+        ["configuration", "drift"] => PageRoute::Drift,
         ["configuration", number] => {
             let number = number.strip_prefix('v').unwrap_or(number);
             number
                 .parse()
-                .map_or(Page::Unknown, |n| Page::Versions(Some(n)))
+                .map_or(PageRoute::Unknown, |n| PageRoute::Versions(Some(n)))
         }
-        ["managers"] => Page::Managers,
-        ["licence"] => Page::Licence,
-        ["events"] => Page::Events,
-        ["tokens"] => Page::Tokens,
-        _ => Page::Unknown,
+        ["managers"] => PageRoute::Managers,
+        ["licence"] => PageRoute::Licence,
+        ["events"] => PageRoute::Events,
+        ["tokens"] => PageRoute::Tokens,
+        _ => PageRoute::Unknown,
     }
 }
 
@@ -192,28 +196,28 @@ pub fn encode(text: &str) -> String {
 fn decode(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(byte) = bytes.get(at) {
+    let mut index = 0;
+    while let Some(byte) = bytes.get(index) {
         let hex = || {
-            text.get(at + 1..at + 3)
+            text.get(index + 1..index + 3)
                 .and_then(|h| u8::from_str_radix(h, 16).ok())
         };
         match (byte, hex()) {
             (b'%', Some(value)) => {
                 out.push(value);
-                at += 2;
+                index += 2;
             }
             (b'+', _) => out.push(b' '),
             _ => out.push(*byte),
         }
-        at += 1;
+        index += 1;
     }
     String::from_utf8_lossy(&out).into_owned()
 }
 
 /// `path?a=b`, without the pairs that are empty.
 #[must_use]
-pub fn address(path: &str, query: &[(&str, &str)]) -> String {
+pub fn build_url(path: &str, query: &[(&str, &str)]) -> String {
     let pairs: Vec<String> = query
         .iter()
         .filter(|(_, value)| !value.is_empty())
@@ -228,23 +232,23 @@ pub fn address(path: &str, query: &[(&str, &str)]) -> String {
 
 /// An address that says which fleet it shows, so that whoever gets it sees the same; one that names a fleet stays.
 #[must_use]
-pub fn of_fleet(address: &str, fleet: &str) -> String {
-    if fleet.is_empty() || Place::parse(address).get("fleet").is_some() {
-        return address.to_owned();
+pub fn with_fleet(url: &str, fleet: &str) -> String {
+    if fleet.is_empty() || PageLocation::parse(url).get("fleet").is_some() {
+        return url.to_owned();
     }
-    let sign = if address.contains('?') { '&' } else { '?' };
-    format!("{address}{sign}fleet={}", encode(fleet))
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}fleet={}", encode(fleet))
 }
 
 /// [`address`] with a query of which some parts are changed.
 #[must_use]
-pub fn changed(path: &str, query: &[(String, String)], parts: &[(&str, &str)]) -> String {
+pub fn with_params(path: &str, query: &[(String, String)], params: &[(&str, &str)]) -> String {
     let old = query
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()));
-    let kept = old.filter(|(key, _)| parts.iter().all(|(changed, _)| changed != key));
-    let pairs: Vec<(&str, &str)> = kept.chain(parts.iter().copied()).collect();
-    address(path, &pairs)
+    let retained = old.filter(|(key, _)| params.iter().all(|(with_params, _)| with_params != key));
+    let pairs: Vec<(&str, &str)> = retained.chain(params.iter().copied()).collect();
+    build_url(path, &pairs)
 }
 
 #[cfg(test)]
@@ -252,74 +256,78 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_section_of_the_side_opens_its_own_page() {
-        for section in Section::ALL {
-            let place = Place::parse(section.path());
-            assert_eq!(place.section(), Some(section), "{}", section.path());
+    fn every_sidebar_section_opens_its_own_page() {
+        for section in NavSection::ALL {
+            let location = PageLocation::parse(section.path());
+            assert_eq!(location.section(), Some(section), "{}", section.path());
             assert!(!section.name().is_empty());
         }
-        let mut letters: Vec<char> = Section::ALL.iter().map(|s| s.letter()).collect();
+        let mut letters: Vec<char> = NavSection::ALL.iter().map(|s| s.shortcut_key()).collect();
         letters.sort_unstable();
         letters.dedup();
-        assert_eq!(letters.len(), Section::ALL.len());
+        assert_eq!(letters.len(), NavSection::ALL.len());
     }
 
     #[test]
     fn deep_links_name_node_version_and_filter() {
         assert_eq!(
-            Place::parse("/nodes/krakend_3f20").page,
-            Page::Node("3f20".to_owned())
+            PageLocation::parse("/nodes/krakend_3f20").page,
+            PageRoute::Node("3f20".to_owned())
         );
         assert_eq!(
-            Place::parse("/configuration/42").page,
-            Page::Versions(Some(42))
+            PageLocation::parse("/configuration/42").page,
+            PageRoute::Versions(Some(42))
         );
         assert_eq!(
-            Place::parse("/configuration/v7").page,
-            Page::Versions(Some(7))
+            PageLocation::parse("/configuration/v7").page,
+            PageRoute::Versions(Some(7))
         );
-        assert_eq!(Place::parse("/configuration/x").page, Page::Unknown);
-        assert_eq!(Place::parse("/nowhere").page, Page::Unknown);
-        let place = Place::parse("/nodes?state=down&q=gw%20par+3#x");
         assert_eq!(
-            (place.get("state"), place.get("q")),
+            PageLocation::parse("/configuration/x").page,
+            PageRoute::Unknown
+        );
+        assert_eq!(PageLocation::parse("/nowhere").page, PageRoute::Unknown);
+        let location = PageLocation::parse("/nodes?state=down&q=gw%20par+3#x");
+        assert_eq!(
+            (location.get("state"), location.get("q")),
             (Some("down"), Some("gw par 3"))
         );
-        assert_eq!(place.get("sort"), None);
+        assert_eq!(location.get("sort"), None);
     }
 
     #[test]
     fn what_is_encoded_is_read_back() {
         let text = "GET /a/{id}?x=1&y=%20ü";
-        let place = Place::parse(&address("/traffic", &[("endpoint", text), ("node", "")]));
-        assert_eq!(place.get("endpoint"), Some(text));
-        assert_eq!(place.query.len(), 1);
+        let location =
+            PageLocation::parse(&build_url("/traffic", &[("endpoint", text), ("node", "")]));
+        assert_eq!(location.get("endpoint"), Some(text));
+        assert_eq!(location.query.len(), 1);
     }
 
     #[test]
     fn a_changed_part_leaves_the_others_and_an_empty_one_goes() {
-        let query = Place::parse("/traffic?node=a&from=1&to=2&order=p99").query;
+        let query = PageLocation::parse("/traffic?node=a&from=1&to=2&order=p99").query;
         assert_eq!(
-            changed("/traffic", &query, &[("order", "errors")]),
+            with_params("/traffic", &query, &[("order", "errors")]),
             "/traffic?node=a&from=1&to=2&order=errors"
         );
         assert_eq!(
-            changed("/traffic", &query, &[("from", ""), ("to", "")]),
+            with_params("/traffic", &query, &[("from", ""), ("to", "")]),
             "/traffic?node=a&order=p99"
         );
     }
     #[test]
     fn an_address_names_its_fleet_once() {
-        assert_eq!(of_fleet("/nodes", ""), "/nodes");
-        assert_eq!(of_fleet("/nodes", "edge"), "/nodes?fleet=edge");
-        let named = of_fleet("/configuration/7?from=5", "edge");
+        assert_eq!(with_fleet("/nodes", ""), "/nodes");
+        assert_eq!(with_fleet("/nodes", "edge"), "/nodes?fleet=edge");
+        let named = with_fleet("/configuration/7?from=5", "edge");
         assert_eq!(named, "/configuration/7?from=5&fleet=edge");
-        assert_eq!(of_fleet(&named, "default"), named);
+        assert_eq!(with_fleet(&named, "default"), named);
     }
 
     #[test]
     fn another_fleet_has_the_same_page_but_not_the_same_nodes_and_versions() {
-        for (address, there) in [
+        for (url, expected) in [
             ("/", "/?fleet=edge"),
             ("/nodes/3f20?fleet=default", "/nodes?fleet=edge"),
             ("/configuration/7?from=5", "/configuration?fleet=edge"),
@@ -329,8 +337,11 @@ mod tests {
                 "/traffic?order=p99&fleet=edge",
             ),
         ] {
-            let path = address.split('?').next().unwrap_or_default();
-            assert_eq!(Place::parse(address).in_fleet(path, "edge"), there);
+            let path = url.split('?').next().unwrap_or_default();
+            assert_eq!(
+                PageLocation::parse(url).url_for_fleet(path, "edge"),
+                expected
+            );
         }
     }
 }

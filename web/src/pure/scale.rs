@@ -1,6 +1,6 @@
 //! Axes: which values get a grid line, and where they lie.
 
-use super::clock::Zone;
+use super::clock::TimeZone;
 
 /// Ticks from zero to the first round value at or above `max`, three to five of them.
 #[must_use]
@@ -66,9 +66,9 @@ pub fn log_ticks(min: f64, max: f64) -> Vec<f64> {
     if high > low + 1 {
         return powers.collect();
     }
-    let most = max.max(10f64.powi(high));
+    let limit = max.max(10f64.powi(high));
     let all = powers.flat_map(|power| [power, 3.0 * power]);
-    all.filter(|tick| *tick <= most).collect()
+    all.filter(|tick| *tick <= limit).collect()
 }
 
 /// Label of a tick: `6k`, `0.8`, `1,000`.
@@ -96,20 +96,20 @@ const DAY_MS: i64 = 86_400_000;
 
 /// Times at minutes, hours or days that are round in a zone, between `from` and `to`, at most `wanted` or one more.
 #[must_use]
-pub fn time_ticks(from: i64, to: i64, wanted: usize, zone: Zone) -> Vec<i64> {
+pub fn time_ticks(from: i64, to: i64, max_ticks: usize, zone: TimeZone) -> Vec<i64> {
     const STEPS_MIN: [i64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720];
     let span = (to - from).max(1);
-    let wanted = i64::try_from(wanted.max(1)).unwrap_or(6);
+    let max_ticks = i64::try_from(max_ticks.max(1)).unwrap_or(6);
     let step = STEPS_MIN
         .into_iter()
         .map(|m| m * 60_000)
         .chain([1, 2, 5, 10, 20].map(|d| d * DAY_MS))
-        .find(|step| span / step <= wanted)
+        .find(|step| span / step <= max_ticks)
         .unwrap_or(40 * DAY_MS);
-    let (mut local, mut out) = (zone.local(from - 1).div_euclid(step) * step, Vec::new());
+    let (mut local, mut out) = (zone.to_local(from - 1).div_euclid(step) * step, Vec::new());
     loop {
         local += step;
-        let at = zone.instant(local);
+        let at = zone.to_utc(local);
         if at > to {
             return out;
         }
@@ -122,17 +122,17 @@ pub fn time_ticks(from: i64, to: i64, wanted: usize, zone: Zone) -> Vec<i64> {
 
 /// How a tick of [`time_ticks`] is written: the day where one begins and the axis has several, else hours and minutes.
 #[must_use]
-pub fn time_label(at: i64, from: i64, to: i64, zone: Zone) -> String {
+pub fn time_label(at: i64, from: i64, to: i64, zone: TimeZone) -> String {
     if zone.midnight(at) == at && to - from > DAY_MS {
-        zone.day(at, to)
+        zone.format_day(at, to)
     } else {
-        zone.minutes(at)
+        zone.format_hm(at)
     }
 }
 
 /// Maps values to pixels.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Axis {
+pub struct ChartAxis {
     pub min: f64,
     pub max: f64,
     /// Pixel of `min`.
@@ -142,18 +142,18 @@ pub struct Axis {
     pub logarithmic: bool,
 }
 
-impl Axis {
+impl ChartAxis {
     /// Pixel of `value`, held inside the axis.
     #[must_use]
-    pub fn at(&self, value: f64) -> f64 {
+    pub fn position(&self, value: f64) -> f64 {
         // Not `clamp`: its panic writes floats, which is 8 kB of std.
         let value = value.max(self.min).min(self.max);
-        let share = if self.logarithmic {
+        let fraction = if self.logarithmic {
             (value / self.min).ln() / (self.max / self.min).ln()
         } else {
             (value - self.min) / (self.max - self.min)
         };
-        self.from_px + share * (self.to_px - self.from_px)
+        self.from_px + fraction * (self.to_px - self.from_px)
     }
 }
 
@@ -212,24 +212,24 @@ mod tests {
     #[test]
     fn times_fall_on_round_minutes_of_the_readers_zone() {
         let hour = 3_600_000;
-        let ticks = time_ticks(90_000, 90_000 + hour, 6, Zone::East(330));
+        let ticks = time_ticks(90_000, 90_000 + hour, 6, TimeZone::FixedOffset(330));
         assert_eq!(ticks.len(), 6);
         assert!(ticks.iter().all(|t| (t + 330 * 60_000) % 600_000 == 0));
     }
 
     #[test]
     fn ticks_of_many_days_are_days_and_have_room() {
-        for (days, wanted) in [(2, 5), (7, 4), (7, 9), (30, 4), (30, 9), (31, 2)] {
+        for (days, max_ticks) in [(2, 5), (7, 4), (7, 9), (30, 4), (30, 9), (31, 2)] {
             let to = 1_800_000_000_000;
             let from = to - days * DAY_MS;
-            let ticks = time_ticks(from, to, wanted, Zone::East(330));
+            let ticks = time_ticks(from, to, max_ticks, TimeZone::FixedOffset(330));
             assert!(
-                !ticks.is_empty() && ticks.len() <= wanted + 1,
+                !ticks.is_empty() && ticks.len() <= max_ticks + 1,
                 "{days}: {ticks:?}"
             );
             let mut labels: Vec<String> = ticks
                 .iter()
-                .map(|t| time_label(*t, from, to, Zone::East(330)))
+                .map(|t| time_label(*t, from, to, TimeZone::FixedOffset(330)))
                 .collect();
             let all = labels.len();
             labels.sort();
@@ -239,16 +239,19 @@ mod tests {
                 "{days}: {labels:?} look alike"
             );
         }
-        assert_eq!(time_label(0, -DAY_MS, DAY_MS, Zone::Utc), "1 Jan");
-        assert_eq!(time_label(0, -DAY_MS / 2, DAY_MS / 2, Zone::Utc), "00:00");
+        assert_eq!(time_label(0, -DAY_MS, DAY_MS, TimeZone::Utc), "1 Jan");
+        assert_eq!(
+            time_label(0, -DAY_MS / 2, DAY_MS / 2, TimeZone::Utc),
+            "00:00"
+        );
     }
 
     #[test]
     fn days_begin_at_midnight_on_both_sides_of_a_change_of_the_clocks() {
         let change = 1_792_890_000_000;
         let (from, to) = (change - 4 * DAY_MS, change + 4 * DAY_MS);
-        let ticks = time_ticks(from, to, 9, Zone::Reader);
-        let label = |t: &i64| time_label(*t, from, to, Zone::Reader);
+        let ticks = time_ticks(from, to, 9, TimeZone::Local);
+        let label = |t: &i64| time_label(*t, from, to, TimeZone::Local);
         let labels: Vec<String> = ticks.iter().map(label).collect();
         let days = (22..=29).map(|day| format!("{day} Oct"));
         assert_eq!(labels, days.collect::<Vec<_>>());
@@ -256,21 +259,21 @@ mod tests {
 
     #[test]
     fn an_axis_holds_values_inside() {
-        let axis = Axis {
+        let axis = ChartAxis {
             min: 0.0,
             max: 10.0,
             from_px: 100.0,
             to_px: 0.0,
             logarithmic: false,
         };
-        assert!((axis.at(5.0) - 50.0).abs() < 1e-9);
-        assert!((axis.at(50.0)).abs() < 1e-9);
-        let log = Axis {
+        assert!((axis.position(5.0) - 50.0).abs() < 1e-9);
+        assert!((axis.position(50.0)).abs() < 1e-9);
+        let log = ChartAxis {
             min: 1.0,
             max: 100.0,
             logarithmic: true,
             ..axis
         };
-        assert!((log.at(10.0) - 50.0).abs() < 1e-9);
+        assert!((log.position(10.0) - 50.0).abs() < 1e-9);
     }
 }

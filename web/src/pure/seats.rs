@@ -4,66 +4,71 @@ use std::collections::BTreeMap;
 
 use krakend_api::{Event, EventKind};
 
-use super::chart::Sample;
-use super::clock::{self, Zone};
-use super::order::Ordered;
+use super::chart::ChartSample;
+use super::clock::{self, TimeZone};
+use super::sort::SortExt;
 
 /// The most seats that were taken on each day of `range`, oldest first; days before the first event are not known.
 ///
 /// The events (any order) say when a node took its seat and when it gave it back; `taken` is how many have one now, from which the
 /// days are counted back. A seat that is kept for some minutes after a clean stop counts as given back.
 #[must_use]
-pub fn daily(events: &[Event], taken: u32, range: (i64, i64), zone: Zone) -> Vec<Sample> {
+pub fn daily_max(
+    events: &[Event],
+    in_use: u32,
+    range: (i64, i64),
+    zone: TimeZone,
+) -> Vec<ChartSample> {
     let (from, to) = range;
-    let mut told: Vec<(i64, &Event)> = events
+    let mut timed_events: Vec<(i64, &Event)> = events
         .iter()
         .filter_map(|e| Some((clock::parse(&e.time)?, e)))
         .collect();
-    told.order_by_key(|(at, event)| (*at, event.index, event.position));
-    let Some(first) = told.first().map(|t| t.0.max(from)) else {
+    timed_events.order_by_key(|(at, event)| (*at, event.index, event.position));
+    let Some(first) = timed_events.first().map(|t| t.0.max(from)) else {
         return Vec::new();
     };
-    let changes = changes(&told);
+    let changes = seat_changes(&timed_events);
     let mut out = Vec::new();
-    let (mut now, mut left) = (i64::from(taken), changes.as_slice());
+    let (mut count, mut remaining) = (i64::from(in_use), changes.as_slice());
     let mut end = to;
     while end > first {
-        let begin = zone.midnight(end - 1).max(first);
-        let mut most = now;
-        while let Some(((at, by), older)) = left.split_last()
-            && *at >= begin
+        let start = zone.midnight(end - 1).max(first);
+        let mut max = count;
+        while let Some(((at, delta), older)) = remaining.split_last()
+            && *at >= start
         {
-            now -= by;
-            most = most.max(now);
-            left = older;
+            count -= delta;
+            max = max.max(count);
+            remaining = older;
         }
-        out.push(Sample {
-            from: begin,
+        out.push(ChartSample {
+            from: start,
             to: end,
-            value: Some(most.max(0) as f64),
+            value: Some(max.max(0) as f64),
         });
-        end = begin;
+        end = start;
     }
     out.reverse();
     out
 }
 
 /// When seats were taken (1) or given back (-1), oldest first.
-fn changes(told: &[(i64, &Event)]) -> Vec<(i64, i64)> {
+fn seat_changes(timed_events: &[(i64, &Event)]) -> Vec<(i64, i64)> {
     let mut seated: BTreeMap<&str, bool> = BTreeMap::new();
     let mut out = Vec::new();
-    for (at, event) in told {
+    for (at, event) in timed_events {
         let Some(id) = event.subject_id.as_deref() else {
             continue;
         };
         // A node that is heard of for the first time had what its event ends, or lacked what it begins.
-        let (now, before) = match event.kind {
+        let (has_seat, had_seat) = match event.kind {
             EventKind::NodeJoined => (true, false),
             EventKind::NodeActive | EventKind::NodeUnreachable => (true, true),
             EventKind::NodeDown | EventKind::NodeRemoved => (false, true),
             _ => continue,
         };
-        match (seated.insert(id, now).unwrap_or(before), now) {
+        match (seated.insert(id, has_seat).unwrap_or(had_seat), has_seat) {
             (false, true) => out.push((*at, 1)),
             (true, false) => out.push((*at, -1)),
             _ => {}
@@ -105,7 +110,7 @@ mod tests {
             event("2026-11-11T10:00:00Z", EventKind::GroupFormed, "g"),
         ];
         let range = (at("2026-11-01T00:00:00Z"), at("2026-11-15T06:00:00Z"));
-        let days = daily(&events, 2, range, Zone::Utc);
+        let days = daily_max(&events, 2, range, TimeZone::Utc);
         let values: Vec<_> = days.iter().filter_map(|d| d.value).collect();
         // 11: b joins; 12: c joins; 14: c leaves at noon, so the day's most is still three.
         assert_eq!(values, [2.0, 3.0, 3.0, 3.0, 2.0]);
@@ -120,9 +125,9 @@ mod tests {
             assert_eq!(pair[0].to, pair[1].from);
         }
         // A day begins where the reader is.
-        let there = daily(&events, 2, range, Zone::East(330));
-        assert_eq!(there[1].from, at("2026-11-11T18:30:00Z"));
-        assert!(daily(&[], 2, range, Zone::Utc).is_empty());
+        let local_days = daily_max(&events, 2, range, TimeZone::FixedOffset(330));
+        assert_eq!(local_days[1].from, at("2026-11-11T18:30:00Z"));
+        assert!(daily_max(&[], 2, range, TimeZone::Utc).is_empty());
     }
 
     #[test]
@@ -134,7 +139,7 @@ mod tests {
             event("2026-11-14T10:00:00Z", EventKind::NodeActive, "b"),
         ];
         let range = (at("2026-11-11T00:00:00Z"), at("2026-11-14T20:00:00Z"));
-        let values: Vec<_> = daily(&events, 1, range, Zone::Utc)
+        let values: Vec<_> = daily_max(&events, 1, range, TimeZone::Utc)
             .iter()
             .filter_map(|d| d.value)
             .collect();

@@ -2,25 +2,25 @@
 
 use krakend_api::{Latency, Statistics, StatisticsPoint, Totals};
 
-use super::chart::{Chart, Moment, Sample, Series};
-use super::clock::{self, Zone};
+use super::chart::{ChartAnnotation, ChartSample, ChartSeries, ChartSpec};
+use super::clock::{self, TimeZone};
 use super::format;
 
 /// Time after a window's end for which late batches are waited for before an open window is drawn.
-const LATE_MS: i64 = 15_000;
+const LATE_BATCH_GRACE_MS: i64 = 15_000;
 
 /// Failed requests and calls beyond this share are marked.
-pub const OBJECTIVE: f64 = 0.01;
+pub const ERROR_RATIO_OBJECTIVE: f64 = 0.01;
 
 /// Figures of this moment, from the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Now {
+pub struct LiveMetrics {
     pub requests_per_s: Option<f64>,
     pub errors_per_s: Option<f64>,
     pub latency: Latency,
 }
 
-impl Now {
+impl LiveMetrics {
     /// Share of requests that failed, from 0 to 1. Without a request there is no share.
     #[must_use]
     pub fn error_ratio(&self) -> Option<f64> {
@@ -31,20 +31,20 @@ impl Now {
 
 /// What the charts are made of.
 #[derive(Clone, Copy, Debug)]
-pub struct Input<'a> {
+pub struct ChartInputs<'a> {
     pub statistics: Option<&'a Statistics>,
     /// Absent while the stream is interrupted: then the line ends where data ends.
-    pub now: Option<Now>,
+    pub live: Option<LiveMetrics>,
     pub now_ms: i64,
     pub range_s: u32,
-    pub zone: Zone,
-    pub moments: &'a [Moment],
+    pub zone: TimeZone,
+    pub annotations: &'a [ChartAnnotation],
 }
 
-impl Input<'_> {
+impl ChartInputs<'_> {
     /// Requests per second: all, and those answered 4xx or 5xx.
     #[must_use]
-    pub fn requests(&self) -> Chart {
+    pub fn requests(&self) -> ChartSpec {
         let all = self.samples(|p| Some(p.requests_per_s), |n| n.requests_per_s);
         let failed = self.samples(
             |p| {
@@ -65,7 +65,7 @@ impl Input<'_> {
 
     /// Requests per second: all, those answered 4xx, those answered 5xx.
     #[must_use]
-    pub fn by_status(&self) -> Chart {
+    pub fn by_status(&self) -> ChartSpec {
         let of = |count: fn(&StatisticsPoint) -> u64| {
             self.samples(
                 |p| {
@@ -87,10 +87,10 @@ impl Input<'_> {
 
     /// Bytes of answers' bodies per second.
     #[must_use]
-    pub fn bytes(&self) -> Chart {
-        let from = self.statistics.and_then(counted_from);
+    pub fn bytes(&self) -> ChartSpec {
+        let from = self.statistics.and_then(bytes_counted_from);
         let sent = self.samples(|p| sent_per_s(p, from.as_deref()), |_| None);
-        Chart {
+        ChartSpec {
             bytes: true,
             ..self.chart(false, vec![series("s-sent", "", true, sent)])
         }
@@ -98,20 +98,20 @@ impl Input<'_> {
 
     /// Share of failed requests in per cent.
     #[must_use]
-    pub fn errors(&self) -> Chart {
+    pub fn errors(&self) -> ChartSpec {
         let share = self.samples(
             |p| p.error_ratio.map(|r| r * 100.0),
             |n| n.error_ratio().map(|r| r * 100.0),
         );
-        Chart {
-            limit: Some((OBJECTIVE * 100.0, "objective 1 %".to_owned())),
+        ChartSpec {
+            limit: Some((ERROR_RATIO_OBJECTIVE * 100.0, "objective 1 %".to_owned())),
             ..self.chart(false, vec![series("s-5xx", "", true, share)])
         }
     }
 
     /// Four percentiles in milliseconds.
     #[must_use]
-    pub fn latency(&self) -> Chart {
+    pub fn latency(&self) -> ChartSpec {
         let of = |class, label, pick: fn(&Latency) -> Option<f64>| {
             let samples = self.samples(|p| pick(&p.latency), |n| pick(&n.latency));
             series(class, label, false, samples)
@@ -127,14 +127,14 @@ impl Input<'_> {
         )
     }
 
-    fn chart(&self, logarithmic: bool, series: Vec<Series>) -> Chart {
-        Chart {
+    fn chart(&self, logarithmic: bool, series: Vec<ChartSeries>) -> ChartSpec {
+        ChartSpec {
             from: self.now_ms - i64::from(self.range_s) * 1000,
             to: self.now_ms,
             logarithmic,
             bytes: false,
             series,
-            moments: self.moments.to_vec(),
+            annotations: self.annotations.to_vec(),
             zone: self.zone,
             limit: None,
         }
@@ -143,26 +143,26 @@ impl Input<'_> {
     /// Finished windows, then this moment's figure up to now. A window that still fills would show a dip that is none.
     fn samples(
         &self,
-        of_point: impl Fn(&StatisticsPoint) -> Option<f64>,
-        of_now: impl Fn(&Now) -> Option<f64>,
-    ) -> Vec<Sample> {
+        point_value: impl Fn(&StatisticsPoint) -> Option<f64>,
+        live_value: impl Fn(&LiveMetrics) -> Option<f64>,
+    ) -> Vec<ChartSample> {
         let points = self.statistics.map_or(&[][..], |s| &s.points);
-        let mut out: Vec<Sample> = points
+        let mut out: Vec<ChartSample> = points
             .iter()
             .filter_map(|point| {
                 let from = clock::parse(&point.start)?;
                 let to = from + i64::try_from(point.duration_ms).ok()?;
-                let settled = point.closed || to + LATE_MS <= self.now_ms;
-                let value = of_point(point).filter(|v| v.is_finite());
-                settled.then_some(Sample {
+                let settled = point.closed || to + LATE_BATCH_GRACE_MS <= self.now_ms;
+                let value = point_value(point).filter(|v| v.is_finite());
+                settled.then_some(ChartSample {
                     from,
                     to: to.min(self.now_ms),
                     value,
                 })
             })
             .collect();
-        if let Some(value) = self.now.as_ref().and_then(of_now) {
-            let recent = self.now_ms - 120_000 - LATE_MS;
+        if let Some(value) = self.live.as_ref().and_then(live_value) {
+            let recent = self.now_ms - 120_000 - LATE_BATCH_GRACE_MS;
             let from = out
                 .last()
                 .map(|s| s.to)
@@ -170,7 +170,7 @@ impl Input<'_> {
                 .or_else(|| points.last().and_then(|p| clock::parse(&p.start)))
                 .unwrap_or(self.now_ms - 10_000)
                 .clamp(recent, self.now_ms);
-            out.push(Sample {
+            out.push(ChartSample {
                 from,
                 to: self.now_ms,
                 value: Some(value),
@@ -181,7 +181,7 @@ impl Input<'_> {
 }
 
 /// From where on the windows count bytes: nodes and groups of an older level do not, and their zero is none.
-fn counted_from(statistics: &Statistics) -> Option<String> {
+fn bytes_counted_from(statistics: &Statistics) -> Option<String> {
     let counted = |p: &&StatisticsPoint| p.totals.bytes_sent > 0;
     let first = statistics.points.iter().find(counted)?;
     Some(first.start.clone())
@@ -189,8 +189,8 @@ fn counted_from(statistics: &Statistics) -> Option<String> {
 
 /// Nothing where it was not counted: before anybody did, and where requests were answered without a byte. (An API whose answers
 /// have no bodies at all reads the same; that is no loss.)
-fn sent_per_s(point: &StatisticsPoint, counted_from: Option<&str>) -> Option<f64> {
-    let from = clock::parse(counted_from?)?;
+fn sent_per_s(point: &StatisticsPoint, bytes_counted_from: Option<&str>) -> Option<f64> {
+    let from = clock::parse(bytes_counted_from?)?;
     let bytes = point.totals.bytes_sent;
     let counted = clock::parse(&point.start)? >= from && (bytes > 0 || point.totals.requests == 0);
     let seconds = point.duration_ms as f64 / 1000.0;
@@ -200,13 +200,13 @@ fn sent_per_s(point: &StatisticsPoint, counted_from: Option<&str>) -> Option<f64
 /// Bytes per second of each finished window, oldest first.
 #[must_use]
 pub fn bytes_per_s(statistics: Option<&Statistics>, now_ms: i64) -> Vec<Option<f64>> {
-    let input = Input {
+    let input = ChartInputs {
         statistics,
-        now: None,
+        live: None,
         now_ms,
         range_s: 0,
-        zone: Zone::Utc,
-        moments: &[],
+        zone: TimeZone::Utc,
+        annotations: &[],
     };
     let samples = input.bytes().series.into_iter().flat_map(|s| s.samples);
     samples.map(|s| s.value).collect()
@@ -215,19 +215,19 @@ pub fn bytes_per_s(statistics: Option<&Statistics>, now_ms: i64) -> Vec<Option<f
 /// For how long of the range there was somebody to count, in seconds: rates of a fleet that has just begun are not thinned by the
 /// time before it.
 #[must_use]
-pub fn counted_s(statistics: &Statistics, now_ms: i64) -> f64 {
+pub fn covered_seconds(statistics: &Statistics, now_ms: i64) -> f64 {
     let first = statistics.points.first().map(|p| p.start.as_str());
     let from = clock::parse(first.unwrap_or(&statistics.from)).unwrap_or(now_ms);
     // One node's endpoints and backends are kept for a shorter time than its totals.
-    let known = statistics.detail.endpoints_from.as_deref();
-    let from = from.max(known.and_then(clock::parse).unwrap_or(from));
+    let detail_from = statistics.detail.endpoints_from.as_deref();
+    let from = from.max(detail_from.and_then(clock::parse).unwrap_or(from));
     let to = clock::parse(&statistics.to).unwrap_or(now_ms).min(now_ms);
     ((to - from) as f64 / 1000.0).max(1.0)
 }
 
 /// How a rate of this moment differs from that of an earlier time, such as `+2.8 %`; nothing where nobody asked then.
 #[must_use]
-pub fn change(requests_per_s: f64, earlier: &Statistics) -> Option<String> {
+pub fn rate_change(requests_per_s: f64, earlier: &Statistics) -> Option<String> {
     let counted_ms: u64 = earlier.points.iter().map(|p| p.duration_ms).sum();
     let before = earlier.totals.requests as f64 * 1000.0 / counted_ms as f64;
     let tenths = (requests_per_s / before - 1.0) * 1000.0;
@@ -238,7 +238,7 @@ pub fn change(requests_per_s: f64, earlier: &Statistics) -> Option<String> {
 
 /// What the charts draw of an answer: requests, or `calls` to the backend that was asked for.
 #[must_use]
-pub fn charted(s: &Statistics, calls: bool) -> Statistics {
+pub fn chart_statistics(s: &Statistics, calls: bool) -> Statistics {
     let mut out = Statistics {
         step_ms: s.step_ms,
         ..Statistics::default()
@@ -275,8 +275,13 @@ pub fn bytes_sent(statistics: &Statistics) -> Option<u64> {
     (bytes > 0 || statistics.totals.requests == 0 && !statistics.points.is_empty()).then_some(bytes)
 }
 
-fn series(class: &'static str, label: &'static str, area: bool, samples: Vec<Sample>) -> Series {
-    Series {
+fn series(
+    class: &'static str,
+    label: &'static str,
+    area: bool,
+    samples: Vec<ChartSample>,
+) -> ChartSeries {
+    ChartSeries {
         class,
         label: label.into(),
         area,
@@ -331,27 +336,27 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_not_thinned_by_the_time_before_anybody_counted() {
+    fn rates_exclude_the_time_before_the_first_window() {
         let now = clock::parse("2026-11-17T13:02:30Z").expect("valid");
         let mut young = statistics(vec![point("2026-11-17T13:00:00Z", true, 10.0)]);
         young.from = "2026-11-17T12:02:00Z".to_owned();
         young.to = "2026-11-17T13:03:00Z".to_owned();
-        assert!((counted_s(&young, now) - 150.0).abs() < 0.1);
+        assert!((covered_seconds(&young, now) - 150.0).abs() < 0.1);
         young.detail.endpoints_from = Some("2026-11-17T13:01:30Z".to_owned());
-        assert!((counted_s(&young, now) - 60.0).abs() < 0.1);
+        assert!((covered_seconds(&young, now) - 60.0).abs() < 0.1);
         young.detail.endpoints_from = None;
         young.points.clear();
-        assert!((counted_s(&young, now) - 3_630.0).abs() < 0.1);
+        assert!((covered_seconds(&young, now) - 3_630.0).abs() < 0.1);
     }
 
-    fn requests(statistics: &Statistics, now: Option<Now>) -> Vec<Sample> {
-        let input = Input {
+    fn requests(statistics: &Statistics, live: Option<LiveMetrics>) -> Vec<ChartSample> {
+        let input = ChartInputs {
             statistics: Some(statistics),
-            now,
+            live,
             now_ms: clock::parse("2026-11-17T13:02:30Z").expect("valid"),
             range_s: 600,
-            zone: Zone::Utc,
-            moments: &[],
+            zone: TimeZone::Utc,
+            annotations: &[],
         };
         input.requests().series.remove(0).samples
     }
@@ -362,11 +367,14 @@ mod tests {
             point("2026-11-17T13:01:00Z", true, 10.0),
             point("2026-11-17T13:02:00Z", false, 3.0),
         ]);
-        let now = Now {
+        let live = LiveMetrics {
             requests_per_s: Some(11.0),
             ..Default::default()
         };
-        let values: Vec<_> = requests(&data, Some(now)).iter().map(|s| s.value).collect();
+        let values: Vec<_> = requests(&data, Some(live))
+            .iter()
+            .map(|s| s.value)
+            .collect();
         assert_eq!(values, [Some(10.0), Some(11.0)]);
         let stale: Vec<_> = requests(&data, None).iter().map(|s| s.value).collect();
         assert_eq!(stale, [Some(10.0)]);
@@ -375,11 +383,11 @@ mod tests {
     #[test]
     fn the_live_figure_shows_before_the_first_window_closes() {
         let data = statistics(vec![point("2026-11-17T13:02:00Z", false, 3.0)]);
-        let now = Now {
+        let live = LiveMetrics {
             requests_per_s: Some(11.0),
             ..Default::default()
         };
-        let samples = requests(&data, Some(now));
+        let samples = requests(&data, Some(live));
         assert_eq!(samples.len(), 1);
         assert_eq!(samples[0].to - samples[0].from, 30_000);
     }
@@ -410,18 +418,18 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_compared_with_an_earlier_one_where_somebody_asked_then() {
+    fn a_rate_is_compared_with_an_earlier_one_only_if_there_were_requests() {
         // Two minutes with 600 requests each.
         let minute = |start| point(start, true, 10.0);
         let minutes = ["2026-11-16T13:02:00Z", "2026-11-16T13:03:00Z"].map(minute);
         let mut earlier = statistics(minutes.to_vec());
         earlier.totals.requests = 1_200;
-        let texts = [10.28, 8.0, 10.0, 40.0].map(|now| change(now, &earlier));
-        let wanted = ["+2.8 %", "\u{2212}20 %", "+0 %", "+300 %"];
-        assert_eq!(texts, wanted.map(|text| Some(text.to_owned())));
+        let texts = [10.28, 8.0, 10.0, 40.0].map(|now| rate_change(now, &earlier));
+        let expected = ["+2.8 %", "\u{2212}20 %", "+0 %", "+300 %"];
+        assert_eq!(texts, expected.map(|text| Some(text.to_owned())));
         earlier.totals.requests = 0;
-        assert_eq!(change(10.0, &earlier), None);
-        assert_eq!(change(10.0, &statistics(Vec::new())), None);
+        assert_eq!(rate_change(10.0, &earlier), None);
+        assert_eq!(rate_change(10.0, &statistics(Vec::new())), None);
     }
 
     #[test]
@@ -435,7 +443,7 @@ mod tests {
             latency: Latency::default(),
         });
         let of = |calls: bool| {
-            let charted = charted(&data, calls);
+            let charted = chart_statistics(&data, calls);
             let samples = requests(&charted, None);
             (charted.totals.requests, samples[0].value)
         };
@@ -446,7 +454,7 @@ mod tests {
     #[test]
     fn without_requests_there_is_no_error_ratio() {
         assert_eq!(
-            Now {
+            LiveMetrics {
                 errors_per_s: Some(0.0),
                 requests_per_s: Some(0.0),
                 ..Default::default()
@@ -454,7 +462,7 @@ mod tests {
             .error_ratio(),
             None
         );
-        let some = Now {
+        let some = LiveMetrics {
             errors_per_s: Some(1.0),
             requests_per_s: Some(4.0),
             ..Default::default()

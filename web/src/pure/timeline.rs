@@ -3,13 +3,13 @@
 use krakend_api::{Event, EventKind, License};
 
 use super::clock;
-use super::order::Ordered;
+use super::sort::SortExt;
 
 const DAY_MS: i64 = 86_400_000;
 
 /// One stretch in shares of the line from 0 to 1.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stretch {
+pub struct TimelineSegment {
     pub from: f64,
     pub to: f64,
     /// `valid`, `expiring`, `grace`, `free`; or a node's state.
@@ -21,14 +21,14 @@ pub struct Stretch {
 
 /// The line of the licence, and where today is on it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Life {
-    pub stretches: Vec<Stretch>,
+pub struct LicenseTimeline {
+    pub segments: Vec<TimelineSegment>,
     pub today: f64,
 }
 
 /// From 90 days before the end (or today, when that is earlier) to some days after grace. Nothing for a licence without an end.
 #[must_use]
-pub fn life(license: &License, now_ms: i64) -> Option<Life> {
+pub fn license_timeline(license: &License, now_ms: i64) -> Option<LicenseTimeline> {
     let end = clock::parse(license.expires_at.as_deref()?)?;
     let grace = license
         .grace_ends_at
@@ -36,11 +36,11 @@ pub fn life(license: &License, now_ms: i64) -> Option<Life> {
         .and_then(clock::parse)
         .unwrap_or(end)
         .max(end);
-    let begun = license.not_before.as_deref().and_then(clock::parse);
+    let valid_from = license.not_before.as_deref().and_then(clock::parse);
     let from = (end - 90 * DAY_MS).min(now_ms - 3 * DAY_MS);
-    let from = begun.map_or(from, |begun| from.max(begun.min(now_ms)));
+    let from = valid_from.map_or(from, |valid_from| from.max(valid_from.min(now_ms)));
     let to = (grace + (grace - from) / 16).max(now_ms + (now_ms - from) / 40);
-    let cuts = [
+    let boundaries = [
         (from, "valid", "valid, reminder at 90 d".to_owned()),
         (end - 30 * DAY_MS, "expiring", "expiring, 30 d".to_owned()),
         (end - 15 * DAY_MS, "expiring", "15 d".to_owned()),
@@ -48,40 +48,40 @@ pub fn life(license: &License, now_ms: i64) -> Option<Life> {
         (end, "grace", format!("grace, {} d", (grace - end) / DAY_MS)),
         (grace, "free", "free".to_owned()),
     ];
-    let share = |at: i64| (at - from) as f64 / (to - from).max(1) as f64;
-    let mut stretches = Vec::new();
-    for (n, (at, kind, label)) in cuts.iter().enumerate() {
-        let next = cuts.get(n + 1).map_or(to, |cut| cut.0);
-        let begin = (*at).max(from);
-        if next > begin {
-            stretches.push(Stretch {
-                from: share(begin),
-                to: share(next),
+    let fraction = |at: i64| (at - from) as f64 / (to - from).max(1) as f64;
+    let mut segments = Vec::new();
+    for (n, (at, kind, label)) in boundaries.iter().enumerate() {
+        let next = boundaries.get(n + 1).map_or(to, |boundary| boundary.0);
+        let start = (*at).max(from);
+        if next > start {
+            segments.push(TimelineSegment {
+                from: fraction(start),
+                to: fraction(next),
                 kind,
                 label: label.clone(),
-                at_ms: begin,
+                at_ms: start,
             });
         }
     }
-    Some(Life {
-        stretches,
-        today: share(now_ms).clamp(0.0, 1.0),
+    Some(LicenseTimeline {
+        segments,
+        today: fraction(now_ms).clamp(0.0, 1.0),
     })
 }
 
 /// What a node was between two times, by its events (any order). Before the first of them it had not joined, unless it had long before.
 #[must_use]
-pub fn history(
+pub fn node_history(
     events: &[Event],
     node_id: &str,
     joined_ms: Option<i64>,
     range: (i64, i64),
-) -> Vec<Stretch> {
+) -> Vec<TimelineSegment> {
     let (from, to) = range;
     let mut changes: Vec<(i64, &'static str)> = events
         .iter()
         .filter(|e| e.subject_id.as_deref() == Some(node_id))
-        .filter_map(|e| Some((clock::parse(&e.time)?, state(e.kind)?)))
+        .filter_map(|e| Some((clock::parse(&e.time)?, state_after(e.kind)?)))
         .collect();
     changes.order_by_key(|change| change.0);
     if let Some(joined) = joined_ms
@@ -89,18 +89,18 @@ pub fn history(
     {
         changes.insert(0, (joined, "active"));
     }
-    let share = |at: i64| (at.clamp(from, to) - from) as f64 / (to - from).max(1) as f64;
-    let mut out: Vec<Stretch> = Vec::new();
+    let fraction = |at: i64| (at.clamp(from, to) - from) as f64 / (to - from).max(1) as f64;
+    let mut out: Vec<TimelineSegment> = Vec::new();
     for (n, (at, kind)) in changes.iter().enumerate() {
         let next = changes.get(n + 1).map_or(to, |c| c.0);
         if next <= from || *at >= to {
             continue;
         }
         match out.last_mut() {
-            Some(last) if last.kind == *kind => last.to = share(next),
-            _ => out.push(Stretch {
-                from: share(*at),
-                to: share(next),
+            Some(last) if last.kind == *kind => last.to = fraction(next),
+            _ => out.push(TimelineSegment {
+                from: fraction(*at),
+                to: fraction(next),
                 kind,
                 label: (*kind).to_owned(),
                 at_ms: *at,
@@ -110,7 +110,7 @@ pub fn history(
     out
 }
 
-fn state(kind: EventKind) -> Option<&'static str> {
+fn state_after(kind: EventKind) -> Option<&'static str> {
     Some(match kind {
         EventKind::NodeJoined | EventKind::NodeActive => "active",
         EventKind::NodeUnreachable => "unreachable",
@@ -122,14 +122,14 @@ fn state(kind: EventKind) -> Option<&'static str> {
 
 /// Time in each state, the longest first, in milliseconds.
 #[must_use]
-pub fn totals(stretches: &[Stretch], range: (i64, i64)) -> Vec<(&'static str, i64)> {
+pub fn totals(segments: &[TimelineSegment], range: (i64, i64)) -> Vec<(&'static str, i64)> {
     let span = (range.1 - range.0) as f64;
     let mut out: Vec<(&'static str, i64)> = Vec::new();
-    for stretch in stretches {
-        let ms = ((stretch.to - stretch.from) * span).round() as i64;
-        match out.iter_mut().find(|(kind, _)| *kind == stretch.kind) {
+    for segment in segments {
+        let ms = ((segment.to - segment.from) * span).round() as i64;
+        match out.iter_mut().find(|(kind, _)| *kind == segment.kind) {
             Some((_, sum)) => *sum += ms,
-            None => out.push((stretch.kind, ms)),
+            None => out.push((segment.kind, ms)),
         }
     }
     out.order_by_key(|total| std::cmp::Reverse(total.1));
@@ -138,7 +138,7 @@ pub fn totals(stretches: &[Stretch], range: (i64, i64)) -> Vec<(&'static str, i6
 
 /// Who led between two times.
 #[must_use]
-pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, Stretch)> {
+pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, TimelineSegment)> {
     let (from, to) = range;
     let mut changes: Vec<(i64, &Event)> = events
         .iter()
@@ -146,7 +146,7 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, Stretch)> {
         .filter_map(|e| Some((clock::parse(&e.time)?, e)))
         .collect();
     changes.order_by_key(|change| (change.0, change.1.index));
-    let share = |at: i64| (at.clamp(from, to) - from) as f64 / (to - from).max(1) as f64;
+    let fraction = |at: i64| (at.clamp(from, to) - from) as f64 / (to - from).max(1) as f64;
     let ends: Vec<i64> = changes.iter().skip(1).map(|c| c.0).chain([to]).collect();
     changes
         .iter()
@@ -155,11 +155,12 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, Stretch)> {
         .filter_map(|((at, event), end)| {
             Some((
                 event.subject_name.clone()?,
-                Stretch {
-                    from: share(*at),
-                    to: share(end),
+                TimelineSegment {
+                    from: fraction(*at),
+                    to: fraction(end),
                     kind: "leader",
-                    label: term(&event.message).map_or_else(String::new, |t| format!("term {t}")),
+                    label: parse_term(&event.message)
+                        .map_or_else(String::new, |t| format!("term {t}")),
                     at_ms: *at,
                 },
             ))
@@ -169,7 +170,7 @@ pub fn leaders(events: &[Event], range: (i64, i64)) -> Vec<(String, Stretch)> {
 
 /// The number after the word `term`.
 #[must_use]
-pub fn term(message: &str) -> Option<u64> {
+pub fn parse_term(message: &str) -> Option<u64> {
     let rest = message.split("term ").nth(1)?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     digits.parse().ok()
@@ -220,22 +221,24 @@ mod tests {
             installed_at: None,
             signed_with: None,
         };
-        let life = life(&license, at("2026-11-17T00:00:00Z")).expect("it ends");
-        let kinds: Vec<_> = life.stretches.iter().map(|s| s.kind).collect();
+        let timeline = license_timeline(&license, at("2026-11-17T00:00:00Z")).expect("it ends");
+        let kinds: Vec<_> = timeline.segments.iter().map(|s| s.kind).collect();
         assert_eq!(
             kinds,
             ["valid", "expiring", "expiring", "expiring", "grace", "free"]
         );
-        for pair in life.stretches.windows(2) {
+        for pair in timeline.segments.windows(2) {
             assert!((pair[0].to - pair[1].from).abs() < 1e-9);
         }
-        assert!((life.stretches[5].to - 1.0).abs() < 1e-9);
-        assert!(life.today > life.stretches[1].from && life.today < life.stretches[1].to);
+        assert!((timeline.segments[5].to - 1.0).abs() < 1e-9);
+        assert!(
+            timeline.today > timeline.segments[1].from && timeline.today < timeline.segments[1].to
+        );
         let endless = License {
             expires_at: None,
             ..license
         };
-        assert!(super::life(&endless, 0).is_none());
+        assert!(super::license_timeline(&endless, 0).is_none());
     }
 
     #[test]
@@ -247,11 +250,11 @@ mod tests {
             event("2026-11-03T00:00:00Z", EventKind::VersionApplied, "a"),
         ];
         let joined = Some(at("2026-10-01T00:00:00Z"));
-        let line = history(&events, "n", joined, range);
+        let line = node_history(&events, "n", joined, range);
         let kinds: Vec<_> = line.iter().map(|s| s.kind).collect();
         assert_eq!(kinds, ["active", "unreachable", "active"]);
         assert_eq!(totals(&line, range)[0], ("active", 9 * DAY_MS));
-        assert!(history(&events, "other", None, range).is_empty());
+        assert!(node_history(&events, "other", None, range).is_empty());
     }
 
     #[test]
@@ -261,12 +264,12 @@ mod tests {
             event("2026-11-01T12:00:00Z", EventKind::LeaderElected, "cm-2"),
             event("2026-10-20T12:00:00Z", EventKind::LeaderElected, "cm-1"),
         ];
-        let led = leaders(&events, range);
-        assert_eq!(led.len(), 2);
+        let terms = leaders(&events, range);
+        assert_eq!(terms.len(), 2);
         assert_eq!(
-            (led[0].0.as_str(), led[0].1.from, led[0].1.to),
+            (terms[0].0.as_str(), terms[0].1.from, terms[0].1.to),
             ("cm-1", 0.0, 0.5)
         );
-        assert_eq!(led[1].1.label, "term 47");
+        assert_eq!(terms[1].1.label, "term 47");
     }
 }

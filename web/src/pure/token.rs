@@ -18,19 +18,19 @@ pub fn limit(text: &str) -> Result<Option<u32>, &'static str> {
 
 /// `10 req/s, 2 concurrent`; `None` without limits.
 #[must_use]
-pub fn limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Option<String> {
+pub fn format_limits(requests_per_s: Option<u32>, concurrent: Option<u32>) -> Option<String> {
     let number = |limit: u32| format::integer(u64::from(limit));
     match (requests_per_s.map(number), concurrent.map(number)) {
         (None, None) => None,
         (Some(rate), None) => Some(format!("{rate} req/s")),
-        (None, Some(many)) => Some(format!("{many} concurrent")),
-        (Some(rate), Some(many)) => Some(format!("{rate} req/s, {many} concurrent")),
+        (None, Some(count)) => Some(format!("{count} concurrent")),
+        (Some(rate), Some(count)) => Some(format!("{rate} req/s, {count} concurrent")),
     }
 }
 
 /// `default`, `default and 2 more`; `all` without any.
 #[must_use]
-pub fn fleets(names: &[String]) -> String {
+pub fn format_fleets(names: &[String]) -> String {
     match names {
         [] => "all".to_owned(),
         [one] => one.clone(),
@@ -40,12 +40,12 @@ pub fn fleets(names: &[String]) -> String {
 
 /// Whether a licence has all its parts: a compact JWS has three.
 #[must_use]
-pub fn is_complete(licence: &str) -> bool {
+pub fn is_complete_license(license: &str) -> bool {
     let encoded = |part: &str| {
         let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         !part.is_empty() && part.bytes().all(is_base64url)
     };
-    licence.split('.').count() == 3 && licence.split('.').all(encoded)
+    license.split('.').count() == 3 && license.split('.').all(encoded)
 }
 
 #[cfg(test)]
@@ -54,9 +54,9 @@ mod tests {
 
     #[test]
     fn a_licence_that_was_cut_is_noticed() {
-        assert!(is_complete("eyJh.eyJz_dWI-.c2ln"));
+        assert!(is_complete_license("eyJh.eyJz_dWI-.c2ln"));
         for cut in ["", "eyJh.eyJz", "eyJh.eyJz.", "eyJh eyJz.a.b", "a.b.c.d"] {
-            assert!(!is_complete(cut), "{cut}");
+            assert!(!is_complete_license(cut), "{cut}");
         }
     }
 
@@ -64,23 +64,29 @@ mod tests {
     fn a_limit_is_a_whole_number_or_none_and_never_silently_dropped() {
         assert_eq!(limit(" "), Ok(None));
         assert_eq!(limit(" 25 "), Ok(Some(25)));
-        for wrong in ["0", "-1", "2.5", "ten", "99999999999"] {
-            assert!(limit(wrong).is_err(), "{wrong}");
+        for invalid in ["0", "-1", "2.5", "ten", "99999999999"] {
+            assert!(limit(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn what_a_token_is_bound_to_is_told_in_few_words() {
-        assert_eq!(limits(None, None), None);
-        assert_eq!(limits(Some(1_500), None).as_deref(), Some("1,500 req/s"));
-        assert_eq!(limits(None, Some(2)).as_deref(), Some("2 concurrent"));
+    fn token_restrictions_are_formatted_briefly() {
+        assert_eq!(format_limits(None, None), None);
         assert_eq!(
-            limits(Some(10), Some(2)).as_deref(),
+            format_limits(Some(1_500), None).as_deref(),
+            Some("1,500 req/s")
+        );
+        assert_eq!(
+            format_limits(None, Some(2)).as_deref(),
+            Some("2 concurrent")
+        );
+        assert_eq!(
+            format_limits(Some(10), Some(2)).as_deref(),
             Some("10 req/s, 2 concurrent")
         );
         let names = ["edge", "default", "lab"].map(str::to_owned);
-        assert_eq!(fleets(&[]), "all");
-        assert_eq!(fleets(&names[..1]), "edge");
-        assert_eq!(fleets(&names), "edge and 2 more");
+        assert_eq!(format_fleets(&[]), "all");
+        assert_eq!(format_fleets(&names[..1]), "edge");
+        assert_eq!(format_fleets(&names), "edge and 2 more");
     }
 }

@@ -2,16 +2,16 @@
 
 use krakend_api::{Alarm, GroupStatus, Node, NodeState};
 
-use super::clock::{self, Zone};
-use super::event::Mark;
+use super::clock::{self, TimeZone};
+use super::config_status::FleetConfigStatus;
+use super::event::StatusMark;
 use super::format;
-use super::rollout::{self, Step};
-use super::standing::Standing;
+use super::rollout::{self, ApplyStatus};
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tone {
-    Calm,
+pub enum VerdictSeverity {
+    Neutral,
     Good,
     Warning,
     Bad,
@@ -19,52 +19,52 @@ pub enum Tone {
 
 /// State and consequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
-    pub tone: Tone,
-    pub mark: Mark,
+pub struct HealthVerdict {
+    pub severity: VerdictSeverity,
+    pub mark: StatusMark,
     pub title: String,
     pub lines: Vec<String>,
 }
 
 /// What the verdict is made of.
 #[derive(Clone, Debug)]
-pub struct Facts<'a> {
+pub struct VerdictInputs<'a> {
     /// The one that is shown.
     pub fleet: &'a str,
     pub status: &'a GroupStatus,
     pub nodes: &'a [Node],
     pub requests_per_s: Option<f64>,
-    pub standing: Option<Standing>,
+    pub config_status: Option<FleetConfigStatus>,
     pub now_ms: i64,
-    pub zone: Zone,
+    pub zone: TimeZone,
 }
 
-impl Verdict {
+impl HealthVerdict {
     /// Judges the facts, the worst first.
     #[must_use]
-    pub fn of(facts: &Facts<'_>) -> Self {
-        no_leader(facts)
-            .or_else(|| no_nodes(facts))
-            .or_else(|| failing(facts))
-            .or_else(|| silent_nodes(facts))
-            .or_else(|| refused(facts))
-            .or_else(|| missing_managers(facts))
-            .or_else(|| not_ready(facts))
-            .or_else(|| alarmed(facts))
-            .unwrap_or_else(|| all_well(facts))
+    pub fn evaluate(inputs: &VerdictInputs<'_>) -> Self {
+        no_leader(inputs)
+            .or_else(|| no_nodes(inputs))
+            .or_else(|| outage(inputs))
+            .or_else(|| unresponsive_nodes(inputs))
+            .or_else(|| refused(inputs))
+            .or_else(|| missing_managers(inputs))
+            .or_else(|| not_ready(inputs))
+            .or_else(|| other_alarms(inputs))
+            .unwrap_or_else(|| healthy(inputs))
     }
 }
 
-fn no_leader(facts: &Facts<'_>) -> Option<Verdict> {
-    let status = facts.status;
+fn no_leader(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let status = inputs.status;
     if status.leader_id.is_some() {
         return None;
     }
     // Only a leader knows who answers.
     let needed = status.voters / 2 + 1;
-    Some(Verdict {
-        tone: Tone::Bad,
-        mark: Mark::ManagerUnreachable,
+    Some(HealthVerdict {
+        severity: VerdictSeverity::Bad,
+        mark: StatusMark::ManagerUnreachable,
         title: format!(
             "No leader: {needed} of {} managers must be connected.",
             status.voters
@@ -79,14 +79,14 @@ fn no_leader(facts: &Facts<'_>) -> Option<Verdict> {
     })
 }
 
-fn no_nodes(facts: &Facts<'_>) -> Option<Verdict> {
-    facts
+fn no_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    inputs
         .nodes
         .iter()
         .all(|n| n.state == NodeState::Removed)
-        .then(|| Verdict {
-            tone: Tone::Calm,
-            mark: Mark::Pending,
+        .then(|| HealthVerdict {
+            severity: VerdictSeverity::Neutral,
+            mark: StatusMark::Pending,
             title: "No nodes yet. Nothing serves traffic.".to_owned(),
             lines: vec![
                 "Start krakend-node on a machine with one manager as its seed.".to_owned(),
@@ -107,10 +107,10 @@ pub fn is_outage(kind: &str) -> bool {
 }
 
 /// Clients see this, so it comes before a node that is silent while others carry its traffic.
-fn failing(facts: &Facts<'_>) -> Option<Verdict> {
-    let mut alarms = alarms(facts).into_iter();
+fn outage(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let mut alarms = alarms(inputs).into_iter();
     let alarm = alarms.find(|alarm| is_outage(&alarm.kind))?;
-    facts.nodes.iter().find(|n| n.state == NodeState::Active)?;
+    inputs.nodes.iter().find(|n| n.state == NodeState::Active)?;
     // The figure of the alarm, so that the sentence and its line say the same.
     let share = alarm.message.split_once(" %");
     let share = share.and_then(|(before, _)| before.rsplit(' ').next());
@@ -123,61 +123,61 @@ fn failing(facts: &Facts<'_>) -> Option<Verdict> {
         "requests-refused" => format!("Serving traffic, but {share}requests are refused."),
         _ => format!("Serving traffic, but {share}requests fail."),
     };
-    Some(Verdict {
-        tone: Tone::Bad,
-        mark: Mark::Unreachable,
+    Some(HealthVerdict {
+        severity: VerdictSeverity::Bad,
+        mark: StatusMark::Unreachable,
         title,
         lines: vec![
-            format!("{}.", format::sentence(&alarm.message)),
-            since(facts, &alarm.since),
+            format!("{}.", format::capitalize(&alarm.message)),
+            since_text(inputs, &alarm.since),
         ],
     })
 }
 
 /// Those of the group and of the fleet that is shown. The sentence is not about other fleets.
-fn alarms<'a>(facts: &Facts<'a>) -> Vec<&'a Alarm> {
-    let alarms = facts.status.alarms.iter();
-    let here = |alarm: &&Alarm| alarm.fleet.as_deref().is_none_or(|f| f == facts.fleet);
-    alarms.filter(here).collect()
+fn alarms<'a>(inputs: &VerdictInputs<'a>) -> Vec<&'a Alarm> {
+    let alarms = inputs.status.alarms.iter();
+    let is_relevant = |alarm: &&Alarm| alarm.fleet.as_deref().is_none_or(|f| f == inputs.fleet);
+    alarms.filter(is_relevant).collect()
 }
 
 /// Every node answers, and yet something wants an operator.
-fn alarmed(facts: &Facts<'_>) -> Option<Verdict> {
-    let alarms = alarms(facts);
+fn other_alarms(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let alarms = alarms(inputs);
     let first = alarms.first()?;
     let count = u32::try_from(alarms.len()).unwrap_or(u32::MAX);
-    Some(Verdict {
-        tone: Tone::Warning,
-        mark: Mark::Unreachable,
+    Some(HealthVerdict {
+        severity: VerdictSeverity::Warning,
+        mark: StatusMark::Unreachable,
         title: format!(
             "{} {} attention.",
-            opening(facts),
-            subject(count, "alarm", "needs", "need")
+            traffic_sentence(inputs),
+            count_with_verb(count, "alarm", "needs", "need")
         ),
         lines: vec![
-            format!("{}.", format::sentence(&first.message)),
-            since(facts, &first.since),
+            format!("{}.", format::capitalize(&first.message)),
+            since_text(inputs, &first.since),
         ],
     })
 }
 
-fn since(facts: &Facts<'_>, at: &str) -> String {
+fn since_text(inputs: &VerdictInputs<'_>, at: &str) -> String {
     clock::parse(at).map_or_else(String::new, |at| {
-        format!("Since {}.", facts.zone.moment(at, facts.now_ms))
+        format!("Since {}.", inputs.zone.format_datetime(at, inputs.now_ms))
     })
 }
 
-fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
-    let of = |state| facts.nodes.iter().filter(move |n| n.state == state);
+fn unresponsive_nodes(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let in_state = |state| inputs.nodes.iter().filter(move |n| n.state == state);
     let (down, unreachable) = (
-        of(NodeState::Down).count(),
-        of(NodeState::Unreachable).count(),
+        in_state(NodeState::Down).count(),
+        in_state(NodeState::Unreachable).count(),
     );
-    let active = of(NodeState::Active).count();
-    let silent = u32::try_from(down + unreachable).unwrap_or(u32::MAX);
-    let first = of(NodeState::Unreachable)
+    let active = in_state(NodeState::Active).count();
+    let unresponsive = u32::try_from(down + unreachable).unwrap_or(u32::MAX);
+    let first = in_state(NodeState::Unreachable)
         .next()
-        .or_else(|| of(NodeState::Down).next())?;
+        .or_else(|| in_state(NodeState::Down).next())?;
     let title = if active == 0 {
         "No node is reachable. Traffic is at risk.".to_owned()
     } else {
@@ -186,30 +186,30 @@ fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
         } else {
             "unreachable"
         };
-        let nodes = subject(silent, "node", "is", "are");
-        format!("{} {nodes} {state}.", opening(facts))
+        let nodes = count_with_verb(unresponsive, "node", "is", "are");
+        format!("{} {nodes} {state}.", traffic_sentence(inputs))
     };
-    let names = listed(
-        facts
+    let names = format_names(
+        inputs
             .nodes
             .iter()
             .filter(|n| matches!(n.state, NodeState::Down | NodeState::Unreachable)),
     );
     let since = clock::parse(&first.state_since)
-        .map(|at| format::duration(facts.now_ms - at))
+        .map(|at| format::duration(inputs.now_ms - at))
         .unwrap_or_else(|| "a while".to_owned());
-    let mut line = if silent == 1 {
+    let mut line = if unresponsive == 1 {
         format!("No contact with {names} for {since}. Its seat is kept.")
     } else {
         format!("No contact with {names}, the latest for {since}. Their seats are kept.")
     };
     if let Some(at) = first.down_at.as_deref().and_then(clock::parse)
         && first.state == NodeState::Unreachable
-        && at > facts.now_ms
+        && at > inputs.now_ms
     {
         line.push_str(&format!(
             " It will be marked down at {}.",
-            facts.zone.seconds(at)
+            inputs.zone.format_hms(at)
         ));
     }
     let others = match active {
@@ -218,19 +218,19 @@ fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
         n => format!(
             "The other {} nodes are handling the traffic{}.",
             format::integer(n as u64),
-            busiest(facts)
+            highest_cpu_text(inputs)
         ),
     };
-    Some(Verdict {
-        tone: if active == 0 {
-            Tone::Bad
+    Some(HealthVerdict {
+        severity: if active == 0 {
+            VerdictSeverity::Bad
         } else {
-            Tone::Warning
+            VerdictSeverity::Warning
         },
         mark: if unreachable > 0 {
-            Mark::Unreachable
+            StatusMark::Unreachable
         } else {
-            Mark::Down
+            StatusMark::Down
         },
         title,
         lines: vec![line, others],
@@ -238,32 +238,32 @@ fn silent_nodes(facts: &Facts<'_>) -> Option<Verdict> {
 }
 
 /// How far those that carry it are from their limits: `: highest CPU 52 %, on gw-par-2`.
-fn busiest(facts: &Facts<'_>) -> String {
-    let active = facts.nodes.iter().filter(|n| n.state == NodeState::Active);
+fn highest_cpu_text(inputs: &VerdictInputs<'_>) -> String {
+    let active = inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     let busy = active.filter_map(|n| Some((n.cpu_percent?, &n.name)));
-    let most = busy.reduce(|a, b| if b.0 > a.0 { b } else { a });
-    most.map_or_else(String::new, |(cpu, name)| {
+    let highest = busy.reduce(|a, b| if b.0 > a.0 { b } else { a });
+    highest.map_or_else(String::new, |(cpu, name)| {
         format!(": highest CPU {cpu:.0} %, on {name}")
     })
 }
 
-fn refused(facts: &Facts<'_>) -> Option<Verdict> {
-    let refusing: Vec<&Node> = facts
+fn refused(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let refusing: Vec<&Node> = inputs
         .nodes
         .iter()
-        .filter(|n| rollout::step(n) == Step::Refused)
+        .filter(|n| rollout::apply_status(n) == ApplyStatus::Refused)
         .collect();
     let first = refusing.first()?;
     let count = u32::try_from(refusing.len()).unwrap_or(u32::MAX);
     let version = first
         .desired_version
         .map_or_else(String::new, |v| format!(" v{v}"));
-    Some(Verdict {
-        tone: Tone::Bad,
-        mark: Mark::Refused,
+    Some(HealthVerdict {
+        severity: VerdictSeverity::Bad,
+        mark: StatusMark::Refused,
         title: format!(
             "{} {} refused{version}.",
-            opening(facts),
+            traffic_sentence(inputs),
             format::nodes(count)
         ),
         lines: vec![
@@ -277,16 +277,16 @@ fn refused(facts: &Facts<'_>) -> Option<Verdict> {
     })
 }
 
-fn missing_managers(facts: &Facts<'_>) -> Option<Verdict> {
-    let status = facts.status;
+fn missing_managers(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let status = inputs.status;
     let missing = status.voters.saturating_sub(status.reachable_voters);
-    (missing > 0).then(|| Verdict {
-        tone: Tone::Warning,
-        mark: Mark::ManagerUnreachable,
+    (missing > 0).then(|| HealthVerdict {
+        severity: VerdictSeverity::Warning,
+        mark: StatusMark::ManagerUnreachable,
         title: format!(
             "{} {} unreachable.",
-            opening(facts),
-            subject(missing, "manager", "is", "are")
+            traffic_sentence(inputs),
+            count_with_verb(missing, "manager", "is", "are")
         ),
         lines: vec![
             match status.can_lose {
@@ -298,12 +298,12 @@ fn missing_managers(facts: &Facts<'_>) -> Option<Verdict> {
     })
 }
 
-fn not_ready(facts: &Facts<'_>) -> Option<Verdict> {
-    let active = || facts.nodes.iter().filter(|n| n.state == NodeState::Active);
+fn not_ready(inputs: &VerdictInputs<'_>) -> Option<HealthVerdict> {
+    let active = || inputs.nodes.iter().filter(|n| n.state == NodeState::Active);
     if active().all(|n| n.desired_version.is_none()) {
-        return Some(Verdict {
-            tone: Tone::Calm,
-            mark: Mark::Pending,
+        return Some(HealthVerdict {
+            severity: VerdictSeverity::Neutral,
+            mark: StatusMark::Pending,
             title: "Waiting for the first version. Nodes answer 503 until then.".to_owned(),
             lines: vec![
                 "Publish a KrakenD configuration; all nodes apply it within seconds.".to_owned(),
@@ -311,49 +311,52 @@ fn not_ready(facts: &Facts<'_>) -> Option<Verdict> {
         });
     }
     let waiting: Vec<&Node> = active()
-        .filter(|n| n.ready == Some(false) && rollout::step(n) == Step::Applied)
+        .filter(|n| n.ready == Some(false) && rollout::apply_status(n) == ApplyStatus::Applied)
         .collect();
     let count = u32::try_from(waiting.len()).unwrap_or(u32::MAX);
-    (count > 0).then(|| Verdict {
-        tone: Tone::Warning,
-        mark: Mark::Unreachable,
+    (count > 0).then(|| HealthVerdict {
+        severity: VerdictSeverity::Warning,
+        mark: StatusMark::Unreachable,
         title: format!(
             "{} {} not ready.",
-            opening(facts),
-            subject(count, "node", "is", "are")
+            traffic_sentence(inputs),
+            count_with_verb(count, "node", "is", "are")
         ),
         lines: vec![format!(
             "Health check failing: {}.",
-            listed(waiting.iter().copied())
+            format_names(waiting.iter().copied())
         )],
     })
 }
 
-fn all_well(facts: &Facts<'_>) -> Verdict {
-    let active = facts
+fn healthy(inputs: &VerdictInputs<'_>) -> HealthVerdict {
+    let active = inputs
         .nodes
         .iter()
         .filter(|n| n.state == NodeState::Active)
         .count();
-    let going = facts.standing.as_ref().and_then(Standing::headline);
+    let headline = inputs
+        .config_status
+        .as_ref()
+        .and_then(FleetConfigStatus::headline);
     let title = match active {
-        1 => format!("{} The only node is up.", opening(facts)),
+        1 => format!("{} The only node is up.", traffic_sentence(inputs)),
         n => {
             let count = format::integer(n as u64);
-            format!("{} All {count} nodes are up.", opening(facts))
+            format!("{} All {count} nodes are up.", traffic_sentence(inputs))
         }
     };
-    let first = match (&facts.standing, &going) {
-        (Some(now), Some((_, what))) => {
-            let reached = now.reached();
-            let applied = format::of(reached.applied.into(), reached.total.into());
-            format!("{what}: {applied} nodes updated.")
+    let first = match (&inputs.config_status, &headline) {
+        (Some(status), Some((_, activity))) => {
+            let progress = status.active_progress();
+            let applied = format::n_of_m(progress.applied.into(), progress.total.into());
+            format!("{activity}: {applied} nodes updated.")
         }
-        (Some(now), None) => {
-            let failed = now
+        (Some(status), None) => {
+            let failed = status
                 .failed
                 .map_or_else(String::new, |v| format!(" v{v} was rolled back."));
-            let (version, on) = (now.version, now.progress.applied);
+            let (version, on) = (status.version, status.progress.applied);
             match active {
                 _ if (on as usize) < active => {
                     format!("v{version} is on {}.{failed}", format::nodes(on))
@@ -364,14 +367,14 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
         }
         (None, _) => "No version published yet.".to_owned(),
     };
-    let second = match facts.status.can_lose {
+    let second = match inputs.status.can_lose {
         0 => "If a manager fails, changes are blocked until it is back.".to_owned(),
         n => format!(
             "{} can fail without affecting traffic or changes.",
             format::managers(n)
         ),
     };
-    let drained = facts.nodes.iter();
+    let drained = inputs.nodes.iter();
     let drained = drained.filter(|n| n.state == NodeState::Active && n.draining_since.is_some());
     let drained = match u32::try_from(drained.count()).unwrap_or(u32::MAX) {
         0 => None,
@@ -381,12 +384,12 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
             format::nodes(n)
         )),
     };
-    Verdict {
-        tone: match going {
-            Some((Mark::Refused, _)) => Tone::Warning,
-            _ => Tone::Good,
+    HealthVerdict {
+        severity: match headline {
+            Some((StatusMark::Refused, _)) => VerdictSeverity::Warning,
+            _ => VerdictSeverity::Good,
         },
-        mark: going.map_or(Mark::Applied, |(mark, _)| mark),
+        mark: headline.map_or(StatusMark::Applied, |(mark, _)| mark),
         title,
         lines: [Some(first), drained, Some(second)]
             .into_iter()
@@ -396,20 +399,20 @@ fn all_well(facts: &Facts<'_>) -> Verdict {
 }
 
 /// Says what the fleet does: only what was measured counts as serving.
-fn opening(facts: &Facts<'_>) -> &'static str {
-    match facts.requests_per_s {
+fn traffic_sentence(inputs: &VerdictInputs<'_>) -> &'static str {
+    match inputs.requests_per_s {
         Some(rate) if rate > 0.0 => "Serving traffic.",
         _ => "No traffic right now.",
     }
 }
 
-fn subject(n: u32, noun: &str, singular: &str, plural: &str) -> String {
+fn count_with_verb(n: u32, noun: &str, singular: &str, plural: &str) -> String {
     let verb = if n == 1 { singular } else { plural };
     format!("{} {verb}", format::count(n.into(), noun))
 }
 
 /// `a`, `a and b`, `a, b and 3 more`.
-fn listed<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
+fn format_names<'a>(nodes: impl Iterator<Item = &'a Node>) -> String {
     let names: Vec<&str> = nodes.map(|n| n.name.as_str()).collect();
     match names.as_slice() {
         [] => String::new(),

@@ -1,45 +1,45 @@
 //! A line chart at real pixels with a cross-hair that all charts share.
 
-use crate::pure::chart::{Chart, Drawing, Marked, MomentKind};
-use crate::pure::event::Mark;
+use crate::pure::chart::{AnnotationIcon, AnnotationKind, ChartLayout, ChartSpec};
+use crate::pure::event::StatusMark;
 use leptos::html::Div;
 use leptos::prelude::*;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::ResizeObserver;
 
-use super::icon::{Icon, IconView};
+use super::icon::{IconName, IconView};
 use super::mark::MarkIcon;
 use super::{cell, chart_table};
 
 const HEIGHT: f64 = 154.0;
-const TALL: f64 = 190.0;
+const TALL_HEIGHT: f64 = 190.0;
 /// Width of the time below the cross-hair.
-const BADGE: f64 = 40.0;
+const TIME_BADGE_WIDTH: f64 = 40.0;
 
 /// Draws `chart` as wide as its cell.
 #[component]
 pub fn LineChart(
-    #[prop(into)] chart: Signal<Chart>,
+    #[prop(into)] chart: Signal<ChartSpec>,
     /// The sentence that readers hear.
     #[prop(into)]
     sentence: Signal<String>,
     hover: RwSignal<Option<i64>>,
     #[prop(optional)] tall: bool,
     /// See [`cell::lost`].
-    lost: Signal<cell::Lost>,
+    lost: Signal<cell::MissingDataState>,
 ) -> impl IntoView {
     let lost = Memo::new(move |_| lost.get());
-    let height = if tall { TALL } else { HEIGHT };
-    let host = NodeRef::<Div>::new();
-    let width = width_of(host);
-    let drawing = Memo::new(move |_| chart.with(|c| c.draw(width.get(), height)));
-    let point = move |event: web_sys::PointerEvent| {
+    let height = if tall { TALL_HEIGHT } else { HEIGHT };
+    let container = NodeRef::<Div>::new();
+    let width = observe_width(container);
+    let layout = Memo::new(move |_| chart.with(|c| c.layout(width.get(), height)));
+    let on_pointer_move = move |event: web_sys::PointerEvent| {
         // The drawing takes no pointer, so the offset is the chart's own.
         let x = f64::from(event.offset_x());
-        hover.set(drawing.with_untracked(|d| d.time_at(x)));
+        hover.set(layout.with_untracked(|d| d.time_at(x)));
     };
-    let step = move |event: web_sys::KeyboardEvent| {
+    let on_key_down = move |event: web_sys::KeyboardEvent| {
         let later = match event.key().as_str() {
             "ArrowLeft" => false,
             "ArrowRight" => true,
@@ -48,40 +48,40 @@ pub fn LineChart(
         };
         event.prevent_default();
         let at = hover.get_untracked();
-        hover.set(chart.with_untracked(|c| c.beside(at, later)));
+        hover.set(chart.with_untracked(|c| c.adjacent_step(at, later)));
     };
     let as_table = RwSignal::new(false);
     view! {
         <div class="chart-frame" class:tall=tall>
-        <div class="chart" class:tall=tall class:away=move || as_table.get() || lost.with(Option::is_some) node_ref=host tabindex="0" role="group" aria-label="Chart: the left and right arrow keys move through time"
-            on:pointermove=point on:pointerleave=move |_| hover.set(None) on:keydown=step on:blur=move |_| hover.set(None)>
-            <svg role="img" aria-label=sentence width=move || drawing.with(|d| d.width) height=height
-                viewBox=move || drawing.with(|d| format!("0 0 {:.0} {height:.0}", d.width))>
-                {move || drawing.with(body)}
-                {move || hover.get().and_then(|at| drawing.with(|d| d.x_of(at).map(|x| (at, x, d.width, d.top, d.bottom)))).map(|(at, x, width, top, bottom)| {
+        <div class="chart" class:tall=tall class:away=move || as_table.get() || lost.with(Option::is_some) node_ref=container tabindex="0" role="group" aria-label="Chart: the left and right arrow keys move through time"
+            on:pointermove=on_pointer_move on:pointerleave=move |_| hover.set(None) on:keydown=on_key_down on:blur=move |_| hover.set(None)>
+            <svg role="img" aria-label=sentence width=move || layout.with(|d| d.width) height=height
+                viewBox=move || layout.with(|d| format!("0 0 {:.0} {height:.0}", d.width))>
+                {move || layout.with(body)}
+                {move || hover.get().and_then(|at| layout.with(|d| d.x_of(at).map(|x| (at, x, d.width, d.top, d.bottom)))).map(|(at, x, width, top, bottom)| {
                     let zone = chart.with_untracked(|c| c.zone);
                     // Whole at both ends of the axis.
-                    let middle = x.min(width - BADGE / 2.0).max(BADGE / 2.0);
-                    let dots = chart.with_untracked(|c| drawing.with(|d| c.dots(d, at)));
+                    let middle = x.min(width - TIME_BADGE_WIDTH / 2.0).max(TIME_BADGE_WIDTH / 2.0);
+                    let dots = chart.with_untracked(|c| layout.with(|d| c.dots(d, at)));
                     let dots = dots.into_iter().map(|(class, x, y)| view! { <circle class=format!("line dot {class}") cx=x cy=y r="3.5" /> });
                     view! {
                         <line class="cross" x1=x x2=x y1=top - 6.0 y2=bottom />
                         {dots.collect_view()}
-                        <rect class="today" x=middle - BADGE / 2.0 y=bottom + 4.0 width=BADGE height="17" rx="3" />
-                        <text class="today-text" x=middle y=bottom + 16.5>{zone.minutes(at)}</text>
+                        <rect class="today" x=middle - TIME_BADGE_WIDTH / 2.0 y=bottom + 4.0 width=TIME_BADGE_WIDTH height="17" rx="3" />
+                        <text class="today-text" x=middle y=bottom + 16.5>{zone.format_hm(at)}</text>
                     }
                 })}
             </svg>
         </div>
-        {move || lost.with(|l| l.as_ref().map(|failure| cell::missing(failure.as_ref())))}
+        {move || lost.with(|l| l.as_ref().map(|failure| cell::placeholder(failure.as_ref())))}
         {move || as_table.get().then(|| chart.with(|c| chart_table::table(c, sentence.get())))}
         <button type="button" class="quiet-icon chart-switch" data-testid="chart-table" aria-pressed=move || as_table.get().to_string()
-            aria-label="Show as a table" title="Show as a table" on:click=move |_| as_table.update(|t| *t = !*t)><IconView icon=Icon::List /></button>
+            aria-label="Show as a table" title="Show as a table" on:click=move |_| as_table.update(|t| *t = !*t)><IconView icon=IconName::List /></button>
         </div>
     }
 }
 
-fn body(d: &Drawing) -> impl IntoView + use<> {
+fn body(d: &ChartLayout) -> impl IntoView + use<> {
     let (left, right, top, bottom) = (d.left, d.right, d.top, d.bottom);
     let grid = d.y_ticks.iter().map(|(y, label)| {
         let (y, label) = (*y, label.clone());
@@ -97,12 +97,12 @@ fn body(d: &Drawing) -> impl IntoView + use<> {
             <text class="axis axis-x" x=x y=bottom + 17.0>{label}</text>
         }
     });
-    let hatches = d.hatches.iter().map(|(x, width)| {
+    let hatches = d.gaps.iter().map(|(x, width)| {
         view! { <rect class="hatch" x=*x y=top width=*width height=bottom - top fill="url(#hatch)" /> }
     });
     let lines = d.series.iter().map(|s| {
         let end = s
-            .end
+            .end_label
             .clone()
             .map(|(label, y)| view! { <text class="axis" x=right + 6.0 y=y + 4.0>{label}</text> });
         view! {
@@ -111,25 +111,25 @@ fn body(d: &Drawing) -> impl IntoView + use<> {
             {end}
         }
     });
-    let empty = d.series.iter().all(|s| s.line.is_empty()) && d.hatches.is_empty();
+    let empty = d.series.iter().all(|s| s.line.is_empty()) && d.gaps.is_empty();
     let empty = empty.then(|| {
         let (x, y) = ((left + right) / 2.0, (top + bottom) / 2.0);
         view! { <text class="axis axis-x" x=x y=y>"no data yet"</text> }
     });
-    let moments = d.moments.iter().map(|(x, moment, marked)| {
-        let class = match moment.kind {
-            MomentKind::Trouble => "moment t-warn",
-            MomentKind::Published | MomentKind::Elected => "moment t-accent",
+    let annotations = d.annotations.iter().map(|(x, annotation, icon)| {
+        let class = match annotation.kind {
+            AnnotationKind::Warning => "moment t-warn",
+            AnnotationKind::Published | AnnotationKind::Elected => "moment t-accent",
         };
-        let mark = match marked {
-            Marked::With => None,
-            Marked::Own(MomentKind::Trouble) => Some(Mark::Unreachable),
-            Marked::Own(MomentKind::Published) => Some(Mark::Published),
-            Marked::Own(MomentKind::Elected) => Some(Mark::Leader),
+        let mark = match icon {
+            AnnotationIcon::Merged => None,
+            AnnotationIcon::Visible(AnnotationKind::Warning) => Some(StatusMark::Unreachable),
+            AnnotationIcon::Visible(AnnotationKind::Published) => Some(StatusMark::Published),
+            AnnotationIcon::Visible(AnnotationKind::Elected) => Some(StatusMark::Leader),
         };
         view! {
             <g class=class>
-                <title>{moment.title.clone()}</title>
+                <title>{annotation.title.clone()}</title>
                 <line x1=*x x2=*x y1=if mark.is_some() { top + 7.0 } else { top } y2=bottom />
                 {mark.map(|mark| view! { <svg x=*x - 6.0 y=top - 6.0 width="12" height="12" class="moment-mark"><MarkIcon mark /></svg> })}
             </g>
@@ -148,7 +148,7 @@ fn body(d: &Drawing) -> impl IntoView + use<> {
         {times.collect_view()}
         {lines.collect_view()}
         {limit}
-        {moments.collect_view()}
+        {annotations.collect_view()}
         {empty}
     }
 }
@@ -171,27 +171,29 @@ pub fn HatchPattern() -> impl IntoView {
 }
 
 /// Draws what has no chart around it as wide as its cell, in pixels: letters that are stretched with a drawing have no size of their own.
-pub fn at_width(draw: impl Fn(f64) -> AnyView + Send + 'static) -> AnyView {
-    let host = NodeRef::<Div>::new();
-    let width = width_of(host);
-    view! { <div node_ref=host>{move || draw(width.get())}</div> }.into_any()
+pub fn with_measured_width(draw: impl Fn(f64) -> AnyView + Send + 'static) -> AnyView {
+    let container = NodeRef::<Div>::new();
+    let width = observe_width(container);
+    view! { <div node_ref=container>{move || draw(width.get())}</div> }.into_any()
 }
 
 /// The element's width in pixels, kept up to date.
-fn width_of(host: NodeRef<Div>) -> RwSignal<f64> {
+fn observe_width(container: NodeRef<Div>) -> RwSignal<f64> {
     let width = RwSignal::new(320.0);
     Effect::new(move |_| {
-        let Some(element) = host.get() else { return };
+        let Some(element) = container.get() else {
+            return;
+        };
         let observed = element.clone();
         let on_resize = Closure::<dyn FnMut(JsValue, ResizeObserver)>::new(
             move |_, observer: ResizeObserver| {
                 // The chart is gone, but another one may have its element now.
-                let Some(before) = width.try_get_untracked() else {
+                let Some(previous) = width.try_get_untracked() else {
                     return observer.disconnect();
                 };
-                let now = f64::from(observed.client_width());
-                if now > 0.0 && (now - before).abs() >= 1.0 {
-                    width.set(now);
+                let current = f64::from(observed.client_width());
+                if current > 0.0 && (current - previous).abs() >= 1.0 {
+                    width.set(current);
                 }
             },
         );

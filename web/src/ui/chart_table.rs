@@ -1,17 +1,17 @@
 //! The numbers of a chart as a table, for who cannot or does not want to read lines.
 
-use crate::pure::chart::{Chart, Series};
+use crate::pure::chart::{ChartSeries, ChartSpec};
 use crate::pure::format;
 use leptos::prelude::*;
 
 /// The newest first.
-const MOST_ROWS: usize = 400;
+const MAX_ROWS: usize = 400;
 
 /// All values, one row for each step.
-pub fn table(chart: &Chart, sentence: String) -> AnyView {
-    let apart = chart.series.iter().any(|s| s.class == "s-5xx");
-    let name = |s: &Series| match s.class {
-        "s-4xx" if apart => "4xx".to_owned(),
+pub fn table(chart: &ChartSpec, description: String) -> AnyView {
+    let has_5xx_series = chart.series.iter().any(|s| s.class == "s-5xx");
+    let name = |s: &ChartSeries| match s.class {
+        "s-4xx" if has_5xx_series => "4xx".to_owned(),
         _ => s.name().to_owned(),
     };
     let head = chart.series.iter();
@@ -22,18 +22,19 @@ pub fn table(chart: &Chart, sentence: String) -> AnyView {
     // Ten minutes have steps of ten seconds.
     let in_seconds = chart.to - chart.from <= 600_000;
     let time = |at: i64| match in_seconds {
-        true => chart.zone.seconds(at),
-        false => chart.zone.moment(at, chart.to),
+        true => chart.zone.format_hms(at),
+        false => chart.zone.format_datetime(at, chart.to),
     };
     let rows = rows
         .into_iter()
         .rev()
-        .take(MOST_ROWS)
+        .take(MAX_ROWS)
         .map(|(at, values)| {
             let cells = values
                 .into_iter()
                 .map(|v| {
-                    let text = v.map_or_else(|| format::NO_DATA.to_owned(), format::plain);
+                    let text =
+                        v.map_or_else(|| format::NO_DATA.to_owned(), format::significant_digits);
                     view! { <td class="number">{text}</td> }
                 })
                 .collect_view();
@@ -41,7 +42,7 @@ pub fn table(chart: &Chart, sentence: String) -> AnyView {
         })
         .collect_view();
     view! {
-        <div class="chart-table" tabindex="0" role="region" aria-label=sentence>
+        <div class="chart-table" tabindex="0" role="region" aria-label=description>
             <table class="table dense"><thead><tr><th scope="col">"Time"</th>{head}</tr></thead><tbody>{rows}</tbody></table>
         </div>
     }

@@ -1,18 +1,18 @@
 //! Segments, choices, the search field, the range of the charts.
 
-use super::icon::{Icon, IconView};
-use crate::data::choices::RANGES;
-use crate::data::store::Store;
+use super::icon::{IconName, IconView};
+use crate::data::selection::TIME_RANGES;
+use crate::data::store::AppStore;
 use leptos::prelude::*;
 
 /// The range of all charts.
 #[component]
-pub fn Ranges(store: Store) -> impl IntoView {
-    let buttons = RANGES
+pub fn TimeRangePicker(store: AppStore) -> impl IntoView {
+    let buttons = TIME_RANGES
         .into_iter()
         .map(|(range, label)| {
             view! {
-                <button type="button" aria-pressed=move || (store.range_s.get() == range && store.place.with(|p| p.get("from").is_none())).to_string() on:click=move |_| store.choose_range(range)>
+                <button type="button" aria-pressed=move || (store.range_s.get() == range && store.location.with(|p| p.get("from").is_none())).to_string() on:click=move |_| store.select_range(range)>
                     {label}
                 </button>
             }
@@ -23,7 +23,7 @@ pub fn Ranges(store: Store) -> impl IntoView {
 
 /// A few choices side by side.
 #[component]
-pub fn Segments<T>(
+pub fn SegmentedControl<T>(
     label: &'static str,
     choices: Vec<(T, &'static str)>,
     #[prop(into)] chosen: Signal<T>,
@@ -34,10 +34,10 @@ where
 {
     let buttons = choices
         .into_iter()
-        .map(|(value, word)| {
-            let (choose, mine) = (choose.clone(), value.clone());
+        .map(|(value, text)| {
+            let (choose, option_value) = (choose.clone(), value.clone());
             view! {
-                <button type="button" aria-pressed=move || (chosen.get() == mine).to_string() on:click=move |_| choose(value.clone())>{word}</button>
+                <button type="button" aria-pressed=move || (chosen.get() == option_value).to_string() on:click=move |_| choose(value.clone())>{text}</button>
             }
         })
         .collect_view();
@@ -46,7 +46,7 @@ where
 
 /// A choice that opens: the browser's own list.
 #[component]
-pub fn Choice(
+pub fn Dropdown(
     label: &'static str,
     /// Value and word.
     #[prop(into)]
@@ -59,12 +59,12 @@ pub fn Choice(
         <label class="choice">
             <span>{label} ":"</span>
             <select data-testid=testid prop:value=chosen on:change=move |e| choose(event_target_value(&e))>
-                {move || choices.get().into_iter().map(|(value, word)| {
-                    let mine = value.clone();
-                    view! { <option value=value selected=move || chosen.get() == mine>{word}</option> }
+                {move || choices.get().into_iter().map(|(value, text)| {
+                    let option_value = value.clone();
+                    view! { <option value=value selected=move || chosen.get() == option_value>{text}</option> }
                 }).collect_view()}
             </select>
-            <IconView icon=Icon::Down />
+            <IconView icon=IconName::Down />
         </label>
     }
 }
@@ -79,7 +79,7 @@ pub fn SearchField(
 ) -> impl IntoView {
     view! {
         <div class="search" role="search">
-            <IconView icon=Icon::Search />
+            <IconView icon=IconName::Search />
             <input type="search" data-testid="search" aria-label=placeholder placeholder=placeholder prop:value=text autocomplete="off" spellcheck="false"
                 on:input=move |e| change(event_target_value(&e))
                 on:keydown=move |e: web_sys::KeyboardEvent| {

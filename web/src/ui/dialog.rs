@@ -1,15 +1,15 @@
 //! Dialogs: the browser's own, so focus stays inside and Esc closes.
 
 use super::mark::MarkIcon;
-use crate::data::store::{Ask, Store};
-use crate::pure::event::Mark;
+use crate::data::store::{AppStore, ConfirmPrompt};
+use crate::pure::event::StatusMark;
 use leptos::html;
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// A dialog that is open while `open` is true.
 #[component]
-pub fn Dialog(
+pub fn ModalDialog(
     open: RwSignal<bool>,
     #[prop(into)] title: Signal<String>,
     #[prop(optional)] wide: bool,
@@ -35,12 +35,12 @@ pub fn Dialog(
 
 /// The question of the store.
 #[component]
-pub fn Confirm(store: Store) -> impl IntoView {
+pub fn ConfirmDialog(store: AppStore) -> impl IntoView {
     let open = RwSignal::new(false);
-    Effect::new(move |_| open.set(store.ask.with(Option::is_some)));
+    Effect::new(move |_| open.set(store.prompt.with(Option::is_some)));
     Effect::new(move |_| {
-        if !open.get() && store.ask.with_untracked(Option::is_some) {
-            store.ask.set(None);
+        if !open.get() && store.prompt.with_untracked(Option::is_some) {
+            store.prompt.set(None);
         }
     });
     let node = NodeRef::<html::Dialog>::new();
@@ -54,98 +54,101 @@ pub fn Confirm(store: Store) -> impl IntoView {
             dialog.close();
         }
     });
-    let label = move || store.ask.with(|a| a.as_ref().map(|a| a.title.clone()));
+    let label = move || store.prompt.with(|a| a.as_ref().map(|a| a.title.clone()));
     view! {
         <dialog class="dialog" node_ref=node aria-label=label on:close=move |_| open.set(false)>
-            {move || store.ask.get().map(|ask| view! { <Question store ask open /> })}
+            {move || store.prompt.get().map(|ask| view! { <ConfirmForm store ask open /> })}
         </dialog>
     }
 }
 
 #[component]
-fn Question(store: Store, ask: Ask, open: RwSignal<bool>) -> impl IntoView {
+fn ConfirmForm(store: AppStore, ask: ConfirmPrompt, open: RwSignal<bool>) -> impl IntoView {
     let typed = RwSignal::new(String::new());
     let busy = RwSignal::new(false);
-    let wrong = RwSignal::new(None::<String>);
-    let must_type = ask.typed.clone();
+    let error = RwSignal::new(None::<String>);
+    let required_input = ask.required_input.clone();
     let ready = {
-        let must_type = must_type.clone();
+        let required_input = required_input.clone();
         move || {
-            must_type
+            required_input
                 .as_ref()
                 .is_none_or(|name| typed.get().trim() == name)
                 && !busy.get()
         }
     };
-    let can = Memo::new(move |_| ready());
+    let can_confirm = Memo::new(move |_| ready());
     let run = ask.run.clone();
-    let go = move || {
-        if !can.get_untracked() {
+    let submit = move || {
+        if !can_confirm.get_untracked() {
             return;
         }
         busy.set(true);
-        wrong.set(None);
-        let doing = run();
+        error.set(None);
+        let future = run();
         spawn_local(async move {
-            match doing.await {
+            match future.await {
                 Ok(text) => {
                     open.set(false);
-                    store.say(text, false);
+                    store.show_toast(text, false);
                 }
                 Err(failure) => {
                     busy.set(false);
-                    wrong.set(Some(failure.text()));
+                    error.set(Some(failure.message()));
                 }
             }
         });
     };
-    let go_by_key = go.clone();
+    let submit_on_enter = submit.clone();
     let lines = ask
-        .consequence
+        .consequences
         .into_iter()
         .map(|(bold, rest)| view! { <p><strong>{bold}</strong> " " {rest}</p> })
         .collect_view();
-    let choices = store.choices.get_untracked().into_iter();
+    let choices = store.prompt_options.get_untracked().into_iter();
     let choices: Vec<_> = choices
-        .map(|(value, label)| choice(store, value, label))
+        .map(|(value, label)| option_checkbox(store, value, label))
         .collect();
-    let (danger, busy_text) = (ask.danger.clone(), format!("{}\u{2026}", ask.danger));
+    let (confirm_label, busy_text) = (
+        ask.confirm_label.clone(),
+        format!("{}\u{2026}", ask.confirm_label),
+    );
     let class = if ask.dangerous {
         "button danger filled"
     } else {
         "button primary"
     };
-    let types = must_type.is_some();
+    let needs_input = required_input.is_some();
     view! {
         <div class="dialog-body with-mark">
-            <MarkIcon mark=if ask.dangerous { Mark::Unreachable } else { Mark::Leader } />
+            <MarkIcon mark=if ask.dangerous { StatusMark::Unreachable } else { StatusMark::Leader } />
             <h2>{ask.title}</h2>
             {lines}
             {choices}
-            {must_type.map(|name| view! {
+            {required_input.map(|name| view! {
                 <label for="confirm-name">"Type " <code>{name}</code> " to confirm"</label>
                 <div class="field">
                     <input id="confirm-name" data-testid="confirm-name" autocomplete="off" spellcheck="false" autofocus
                         on:input=move |e| typed.set(event_target_value(&e))
-                        on:keydown=move |e: web_sys::KeyboardEvent| if e.key() == "Enter" { go_by_key() } />
+                        on:keydown=move |e: web_sys::KeyboardEvent| if e.key() == "Enter" { submit_on_enter() } />
                 </div>
             })}
-            <p class="field-note" role="alert">{move || wrong.get()}</p>
+            <p class="field-note" role="alert">{move || error.get()}</p>
             <div class="dialog-foot">
-                <button type="button" class="button" autofocus=!types on:click=move |_| open.set(false)>{ask.safe}</button>
-                <button type="button" class=class data-testid="confirm" prop:disabled=move || !can.get() on:click=move |_| go()>
-                    {move || if busy.get() { busy_text.clone() } else { danger.clone() }}
+                <button type="button" class="button" autofocus=!needs_input on:click=move |_| open.set(false)>{ask.cancel_label}</button>
+                <button type="button" class=class data-testid="confirm" prop:disabled=move || !can_confirm.get() on:click=move |_| submit()>
+                    {move || if busy.get() { busy_text.clone() } else { confirm_label.clone() }}
                 </button>
             </div>
         </div>
     }
 }
 
-fn choice(store: Store, value: String, label: String) -> AnyView {
+fn option_checkbox(store: AppStore, value: String, label: String) -> AnyView {
     let toggle = move |event: web_sys::Event| {
-        store.ticked.update(|ticked| {
-            ticked.retain(|it| *it != value);
-            ticked.extend(event_target_checked(&event).then(|| value.clone()));
+        store.checked_options.update(|checked| {
+            checked.retain(|it| *it != value);
+            checked.extend(event_target_checked(&event).then(|| value.clone()));
         });
     };
     view! { <label class="check choice" on:change=toggle><input type="checkbox" data-testid="choice" /> {label}</label> }.into_any()

@@ -1,12 +1,12 @@
 //! What is missing, one command, what happens next.
 
-use super::command::Command;
+use super::command::CopyableCommand;
 use crate::pure::contours;
 use leptos::prelude::*;
 
 /// Fills a page that has nothing to show yet.
 #[component]
-pub fn Empty(
+pub fn EmptyState(
     title: &'static str,
     text: &'static str,
     #[prop(into)] command: String,
@@ -27,7 +27,7 @@ pub fn Empty(
             <div class="empty-body">
                 <h2>{title}</h2>
                 <p class="lead">{text}</p>
-                <Command text=command />
+                <CopyableCommand text=command />
                 {children.map(|children| children())}
                 <ol>{steps}</ol>
             </div>

@@ -1,6 +1,6 @@
 //! Heat strips and their key.
 
-use crate::pure::heat::{self, Cell, LIMITS_MS, LIMITS_PERCENT, Measure};
+use crate::pure::heat::{self, HeatmapCell, HeatmapMetric, LIMITS_MS, LIMITS_PERCENT};
 use crate::pure::scale::tick_label;
 use leptos::prelude::*;
 use wasm_bindgen::JsCast;
@@ -10,8 +10,8 @@ const HEIGHT: f64 = 18.0;
 
 /// One strip; the cross-hair is drawn over it without drawing it anew.
 #[component]
-pub fn Strip(
-    cells: Vec<Cell>,
+pub fn HeatStrip(
+    cells: Vec<HeatmapCell>,
     range: (i64, i64),
     hover: RwSignal<Option<i64>>,
     sentence: String,
@@ -22,21 +22,23 @@ pub fn Strip(
         .collect_view();
     let x = move || {
         let at = hover.get()?;
-        let share = (at - range.0) as f64 / (range.1 - range.0).max(1) as f64;
-        (0.0..=1.0).contains(&share).then_some(share * WIDTH)
+        let fraction = (at - range.0) as f64 / (range.1 - range.0).max(1) as f64;
+        (0.0..=1.0).contains(&fraction).then_some(fraction * WIDTH)
     };
-    let point = move |e: web_sys::PointerEvent| {
+    let on_pointer_move = move |e: web_sys::PointerEvent| {
         // A narrow cell draws it narrower.
         let strip = e
             .current_target()
             .and_then(|t| t.dyn_into::<web_sys::Element>().ok());
-        let drawn = strip.map(|strip| f64::from(strip.client_width()));
-        let width = drawn.filter(|width| *width > 0.0).unwrap_or(WIDTH);
-        let share = (f64::from(e.offset_x()) / width).clamp(0.0, 1.0);
-        hover.set(Some(range.0 + (share * (range.1 - range.0) as f64) as i64));
+        let rendered_width = strip.map(|strip| f64::from(strip.client_width()));
+        let width = rendered_width.filter(|width| *width > 0.0).unwrap_or(WIDTH);
+        let fraction = (f64::from(e.offset_x()) / width).clamp(0.0, 1.0);
+        hover.set(Some(
+            range.0 + (fraction * (range.1 - range.0) as f64) as i64,
+        ));
     };
     view! {
-        <svg class="heat" width=WIDTH height=HEIGHT viewBox="0 0 240 18" preserveAspectRatio="none" role="img" aria-label=sentence on:pointermove=point on:pointerleave=move |_| hover.set(None)>
+        <svg class="heat" width=WIDTH height=HEIGHT viewBox="0 0 240 18" preserveAspectRatio="none" role="img" aria-label=sentence on:pointermove=on_pointer_move on:pointerleave=move |_| hover.set(None)>
             {rects}
             {move || x().map(|x| view! { <line class="cross" x1=x x2=x y1="0" y2=HEIGHT /> })}
         </svg>
@@ -45,12 +47,12 @@ pub fn Strip(
 
 /// Colours with their limits.
 #[component]
-pub fn Key(#[prop(into)] measure: Signal<Measure>) -> impl IntoView {
+pub fn HeatLegend(#[prop(into)] measure: Signal<HeatmapMetric>) -> impl IntoView {
     move || {
         let (title, limits): (_, &[f64]) = match measure.get() {
-            Measure::P99 => ("p99, ms", &LIMITS_MS),
-            Measure::Errors => ("errors, %", &LIMITS_PERCENT),
-            Measure::Rate => ("share of its own highest rate", &[]),
+            HeatmapMetric::P99 => ("p99, ms", &LIMITS_MS),
+            HeatmapMetric::Errors => ("errors, %", &LIMITS_PERCENT),
+            HeatmapMetric::Rate => ("share of its own highest rate", &[]),
         };
         let last = heat::LIMITS_MS.len();
         let boxes = (0..=last)

@@ -4,7 +4,7 @@ use leptos::prelude::*;
 
 /// Which icon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Icon {
+pub enum IconName {
     Overview,
     Person,
     Theme,
@@ -24,71 +24,71 @@ pub enum Icon {
     Right,
     Close,
     Columns,
-    Sorted,
+    SortedDown,
     SortedUp,
 }
 
 /// Draws an icon.
 #[component]
-pub fn IconView(icon: Icon) -> impl IntoView {
+pub fn IconView(icon: IconName) -> impl IntoView {
     let (lines, fill) = match icon {
-        Icon::Overview => (
+        IconName::Overview => (
             "M1.8 10.6a6.2 6.2 0 0 1 12.4 0M7.6 10.6l2.8-3.8M4.8 13.4h6.4",
             "",
         ),
-        Icon::Person => (
+        IconName::Person => (
             "M10.6 5.2a2.6 2.6 0 1 1-5.2 0 2.6 2.6 0 0 1 5.2 0zM2.8 13.4c.4-2.6 2.6-3.8 5.2-3.8s4.8 1.2 5.2 3.8",
             "",
         ),
-        Icon::Theme => (
+        IconName::Theme => (
             "M13.6 8A5.6 5.6 0 1 1 2.4 8a5.6 5.6 0 0 1 11.2 0z",
             "M8 2.4a5.6 5.6 0 0 1 0 11.2z",
         ),
-        Icon::SignOut => (
+        IconName::SignOut => (
             "M6.4 2.6H3.6a1 1 0 0 0-1 1v8.8a1 1 0 0 0 1 1h2.8M6.6 8h6.8M10.8 5.2 13.6 8l-2.8 2.8",
             "",
         ),
-        Icon::More => (
+        IconName::More => (
             "",
             "M4.2 8a1.2 1.2 0 1 1-2.4 0 1.2 1.2 0 0 1 2.4 0zM9.2 8a1.2 1.2 0 1 1-2.4 0 1.2 1.2 0 0 1 2.4 0zM14.2 8a1.2 1.2 0 1 1-2.4 0 1.2 1.2 0 0 1 2.4 0z",
         ),
-        Icon::Nodes => (
+        IconName::Nodes => (
             "M5.4 3.8a1.8 1.8 0 1 1-3.6 0 1.8 1.8 0 0 1 3.6 0zM14.2 3.8a1.8 1.8 0 1 1-3.6 0 1.8 1.8 0 0 1 3.6 0zM5.4 12.2a1.8 1.8 0 1 1-3.6 0 1.8 1.8 0 0 1 3.6 0zM14.2 12.2a1.8 1.8 0 1 1-3.6 0 1.8 1.8 0 0 1 3.6 0z",
             "",
         ),
-        Icon::Traffic => ("M1.4 8.4h2.8L6.4 3l3.2 10 2.2-4.6h2.8", ""),
-        Icon::Braces => (
+        IconName::Traffic => ("M1.4 8.4h2.8L6.4 3l3.2 10 2.2-4.6h2.8", ""),
+        IconName::Braces => (
             "M5.4 1.8C3 2.2 4.4 6.4 1.8 8c2.6 1.6 1.2 5.8 3.6 6.2M10.6 1.8c2.4.4 1 4.6 3.6 6.2-2.6 1.6-1.2 5.8-3.6 6.2",
             "",
         ),
-        Icon::Managers => (
+        IconName::Managers => (
             "M8 1.6l2.6 1.5v3L8 7.6 5.4 6.1v-3zM4.4 8.2 7 9.7v3l-2.6 1.5-2.6-1.5v-3zM11.6 8.2l2.6 1.5v3l-2.6 1.5L9 12.7v-3z",
             "",
         ),
-        Icon::Licence => (
+        IconName::Licence => (
             "M12.4 6.2a4.4 4.4 0 1 1-8.8 0 4.4 4.4 0 0 1 8.8 0zM5.6 10l-.8 4.4L8 12.8l3.2 1.6-.8-4.4M6.2 6.2l1.2 1.3 2.4-2.5",
             "",
         ),
-        Icon::List => (
+        IconName::List => (
             "M5.6 4h8.4M5.6 8h8.4M5.6 12h8.4M2.2 4h.6M2.2 8h.6M2.2 12h.6",
             "",
         ),
-        Icon::Key => (
+        IconName::Key => (
             "M7.6 11a2.8 2.8 0 1 1-5.6 0 2.8 2.8 0 0 1 5.6 0zM6.8 9l6.4-6.4M10.6 5.2l2 2M8.8 7l1.2 1.2",
             "",
         ),
-        Icon::Search => (
+        IconName::Search => (
             "M11.4 7a4.6 4.6 0 1 1-9.2 0 4.6 4.6 0 0 1 9.2 0zM10.4 10.4l3.6 3.6",
             "",
         ),
-        Icon::Down => ("M4.4 6.4 8 10l3.6-3.6", ""),
-        Icon::UpDown => ("M5 6 8 3l3 3M5 10l3 3 3-3", ""),
-        Icon::Right => ("M6.2 4.2 10 8l-3.8 3.8", ""),
-        Icon::Close => ("M4 4l8 8M12 4l-8 8", ""),
-        Icon::Columns => ("M2 4.4h12M4 8h8M6 11.6h4", ""),
-        Icon::Sorted => ("", "M3.6 6h8.8L8 11.2z"),
-        Icon::SortedUp => ("", "M3.6 10.4h8.8L8 5.2z"),
-        Icon::Copy => (
+        IconName::Down => ("M4.4 6.4 8 10l3.6-3.6", ""),
+        IconName::UpDown => ("M5 6 8 3l3 3M5 10l3 3 3-3", ""),
+        IconName::Right => ("M6.2 4.2 10 8l-3.8 3.8", ""),
+        IconName::Close => ("M4 4l8 8M12 4l-8 8", ""),
+        IconName::Columns => ("M2 4.4h12M4 8h8M6 11.6h4", ""),
+        IconName::SortedDown => ("", "M3.6 6h8.8L8 11.2z"),
+        IconName::SortedUp => ("", "M3.6 10.4h8.8L8 5.2z"),
+        IconName::Copy => (
             "M6.6 5.4h5.8a1 1 0 0 1 1 1v5.8a1 1 0 0 1-1 1H6.6a1 1 0 0 1-1-1V6.4a1 1 0 0 1 1-1zM3.4 10.6a.8.8 0 0 1-.8-.8V3.6a1 1 0 0 1 1-1h6.2a.8.8 0 0 1 .8.8",
             "",
         ),

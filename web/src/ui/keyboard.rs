@@ -1,54 +1,54 @@
 //! Keys that work on every page, and the list of them.
 
-use super::dialog::Dialog;
+use super::dialog::ModalDialog;
 use crate::data::browser;
 use crate::data::navigation;
-use crate::data::store::{Login, Store};
-use crate::pure::keys::{Action, Keys};
-use crate::pure::route::Section;
+use crate::data::store::{AppStore, LoginState};
+use crate::pure::route::NavSection;
+use crate::pure::shortcuts::{ShortcutAction, ShortcutParser};
 use leptos::ev;
 use leptos::prelude::*;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement, KeyboardEvent};
 
 /// Listens as long as the page lives.
-pub fn listen(store: Store) {
-    let keys = StoredValue::new(Keys::default());
+pub fn listen(store: AppStore) {
+    let keys = StoredValue::new(ShortcutParser::default());
     let _listener = window_event_listener(ev::keydown, move |event: KeyboardEvent| {
-        let with_others = event.ctrl_key() || event.meta_key() || event.alt_key();
-        if with_others || !matches!(store.login.get_untracked(), Login::In(_)) {
+        let has_modifier = event.ctrl_key() || event.meta_key() || event.alt_key();
+        if has_modifier || !matches!(store.login.get_untracked(), LoginState::SignedIn(_)) {
             return;
         }
         let target: Option<Element> = event.target().and_then(|t| t.dyn_into().ok());
-        let is = |selector: &str| {
+        let is_inside = |selector: &str| {
             target
                 .as_ref()
                 .is_some_and(|t| t.closest(selector).ok().flatten().is_some())
         };
-        let typing = is("input, textarea, select");
-        if is("dialog") {
+        let typing = is_inside("input, textarea, select");
+        if is_inside("dialog") {
             return;
         }
         let action = keys.try_update_value(|keys| keys.press(&event.key(), typing));
         if let Some(Some(action)) = action {
-            act(store, action, &event);
+            perform(store, action, &event);
         }
     });
 }
 
-fn act(store: Store, action: Action, event: &KeyboardEvent) {
+fn perform(store: AppStore, action: ShortcutAction, event: &KeyboardEvent) {
     match action {
-        Action::Search => {
+        ShortcutAction::Search => {
             event.prevent_default();
             browser::focus("#sheet input[type=search]");
         }
-        Action::Open(section) => navigation::go(store, section.path()),
-        Action::NextRow => step(1),
-        Action::PreviousRow => step(-1),
-        Action::ShorterRange => store.step_range(false),
-        Action::LongerRange => store.step_range(true),
-        Action::Help => store.help.set(true),
-        Action::Close => {
+        ShortcutAction::Open(section) => navigation::navigate(store, section.path()),
+        ShortcutAction::NextRow => move_row_focus(1),
+        ShortcutAction::PreviousRow => move_row_focus(-1),
+        ShortcutAction::ShorterRange => store.step_range(false),
+        ShortcutAction::LongerRange => store.step_range(true),
+        ShortcutAction::Help => store.help_open.set(true),
+        ShortcutAction::Close => {
             store.toast.set(None);
             browser::focus("#sheet");
         }
@@ -56,7 +56,7 @@ fn act(store: Store, action: Action, event: &KeyboardEvent) {
 }
 
 /// Moves the focus among the rows of the page; Enter then follows the row's own link.
-fn step(by: i32) {
+fn move_row_focus(delta: i32) {
     let Some(document) = web_sys::window().and_then(|w| w.document()) else {
         return;
     };
@@ -65,13 +65,13 @@ fn step(by: i32) {
     };
     let count = i32::try_from(rows.length()).unwrap_or(0);
     let active = document.active_element();
-    let now = (0..count).find(|at| {
-        let row = rows.get(at.unsigned_abs());
+    let current = (0..count).find(|index| {
+        let row = rows.get(index.unsigned_abs());
         row.is_some() && row == active.clone().map(Into::into)
     });
-    let next = match now {
-        Some(now) => now + by,
-        None if by > 0 => 0,
+    let next = match current {
+        Some(current) => current + delta,
+        None if delta > 0 => 0,
         None => count - 1,
     };
     let next = next.clamp(0, (count - 1).max(0));
@@ -85,15 +85,15 @@ fn step(by: i32) {
 
 /// All keys.
 #[component]
-pub fn Help(store: Store) -> impl IntoView {
+pub fn ShortcutsDialog(store: AppStore) -> impl IntoView {
     let pages = || {
-        Section::ALL
+        NavSection::ALL
             .into_iter()
-            .map(|s| view! { <li><span><kbd>"g"</kbd> <kbd>{s.letter().to_string()}</kbd></span> <span>{s.name()}</span></li> })
+            .map(|s| view! { <li><span><kbd>"g"</kbd> <kbd>{s.shortcut_key().to_string()}</kbd></span> <span>{s.name()}</span></li> })
             .collect_view()
     };
     view! {
-        <Dialog open=store.help title="Keyboard shortcuts">
+        <ModalDialog open=store.help_open title="Keyboard shortcuts">
             <ul class="keys">
                 {pages()}
                 <li><span><kbd>"/"</kbd></span> <span>"Search or filter"</span></li>
@@ -103,7 +103,7 @@ pub fn Help(store: Store) -> impl IntoView {
                 <li><span><kbd>"?"</kbd></span> <span>"Show shortcuts"</span></li>
                 <li><span><kbd>"Esc"</kbd></span> <span>"Close"</span></li>
             </ul>
-            <div class="dialog-foot"><button type="button" class="button" on:click=move |_| store.help.set(false)>"Close"</button></div>
-        </Dialog>
+            <div class="dialog-foot"><button type="button" class="button" on:click=move |_| store.help_open.set(false)>"Close"</button></div>
+        </ModalDialog>
     }
 }

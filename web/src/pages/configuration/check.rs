@@ -1,11 +1,11 @@
 //! What a gateway would say of the draft.
 
-use super::compare::{Changes, last_day, removes};
-use super::editor::Draft;
-use crate::data::api::{self, Failure};
-use crate::data::store::Store;
-use crate::pure::event::Mark;
-use crate::pure::{format, lines, route};
+use super::compare::{ChangeList, last_day_traffic, removes_endpoints};
+use super::editor::EditorDraft;
+use crate::data::api::{self, RequestError};
+use crate::data::store::AppStore;
+use crate::pure::event::StatusMark;
+use crate::pure::{format, route, text_position};
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
 use krakend_api::{self as wire, ConfigurationDiff, Finding, FindingSummary};
@@ -13,40 +13,40 @@ use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// What the field of the text is described by.
-pub const SUMMARY: &str = "check-summary";
+pub const SUMMARY_ID: &str = "check-summary";
 
 /// The newest answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
+pub struct DraftCheckResult {
     /// The text that was checked.
     pub text: String,
     /// Each place.
     pub findings: Vec<Finding>,
     /// Each kind once.
-    pub kinds: Vec<FindingSummary>,
+    pub summaries: Vec<FindingSummary>,
     pub at_ms: i64,
     pub took_ms: u64,
     /// Where it is not the configuration that is wrong.
     pub failure: Option<String>,
 }
 
-impl Checked {
+impl DraftCheckResult {
     /// Kinds of findings of a severity.
     pub fn count(&self, severity: &str) -> usize {
-        self.kinds
+        self.summaries
             .iter()
             .filter(|k| k.first.severity == severity)
             .count()
     }
 
     /// Takes what another look at the same text found.
-    pub fn take(&mut self, found: wire::Checked) {
-        self.kinds = match found.summary.is_empty() {
+    pub fn set_findings(&mut self, result: wire::Checked) {
+        self.summaries = match result.summary.is_empty() {
             // An older manager tells of places alone.
-            true => found.findings.iter().map(single).collect(),
-            false => found.summary,
+            true => result.findings.iter().map(single_summary).collect(),
+            false => result.summary,
         };
-        self.findings = found.findings;
+        self.findings = result.findings;
     }
 
     /// True when this text may be published.
@@ -56,44 +56,44 @@ impl Checked {
 }
 
 /// Checks the draft without publishing it.
-pub fn run(store: Store, draft: Draft) {
+pub fn run(store: AppStore, draft: EditorDraft) {
     if draft.checking.get_untracked() {
         return;
     }
     draft.checking.set(true);
     let (text, fleet) = (draft.text.get_untracked(), store.fleet_name.get_untracked());
-    let begun = store.now_ms();
+    let started_ms = store.now_ms();
     spawn_local(async move {
         let path = format!("/v1/fleets/{}/check?summary=true", route::encode(&fleet));
-        let (found, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
-            Ok(answer) => (read(&answer), None),
-            Err(failure) => split(failure),
+        let (result, failure) = match api::write(Method::POST, &path, Some(&text), &[]).await {
+            Ok(response) => (parse_response(&response), None),
+            Err(failure) => split_failure(failure),
         };
         let at_ms = store.now_ms();
-        let mut checked = Checked {
+        let mut checked = DraftCheckResult {
             text,
             findings: Vec::new(),
-            kinds: Vec::new(),
+            summaries: Vec::new(),
             at_ms,
-            took_ms: u64::try_from(at_ms - begun).unwrap_or(0),
+            took_ms: u64::try_from(at_ms - started_ms).unwrap_or(0),
             failure,
         };
-        checked.take(found);
-        draft.checked.set(Some(checked));
+        checked.set_findings(result);
+        draft.check_result.set(Some(checked));
         draft.checking.set(false);
     });
 }
 
-fn read(answer: &str) -> wire::Checked {
-    let places = |_| {
-        let findings = api::parse(answer).unwrap_or_default();
+fn parse_response(response: &str) -> wire::Checked {
+    let parse_legacy = |_| {
+        let findings = api::parse(response).unwrap_or_default();
         let summary = Vec::new();
         wire::Checked { findings, summary }
     };
-    api::parse(answer).unwrap_or_else(places)
+    api::parse(response).unwrap_or_else(parse_legacy)
 }
 
-fn single(finding: &Finding) -> FindingSummary {
+fn single_summary(finding: &Finding) -> FindingSummary {
     FindingSummary {
         first: finding.clone(),
         count: 1,
@@ -101,15 +101,15 @@ fn single(finding: &Finding) -> FindingSummary {
 }
 
 /// What is wrong with the document, or with the request.
-pub fn split(failure: Failure) -> (wire::Checked, Option<String>) {
+pub fn split_failure(failure: RequestError) -> (wire::Checked, Option<String>) {
     match failure.problem() {
-        Some(problem) if !problem.findings.is_empty() => (found(problem), None),
-        _ => (wire::Checked::default(), Some(failure.text())),
+        Some(problem) if !problem.findings.is_empty() => (problem_findings(problem), None),
+        _ => (wire::Checked::default(), Some(failure.message())),
     }
 }
 
 /// What a refusal says of the document.
-pub fn found(problem: &wire::Problem) -> wire::Checked {
+pub fn problem_findings(problem: &wire::Problem) -> wire::Checked {
     wire::Checked {
         findings: problem.findings.clone(),
         summary: problem.summary.clone(),
@@ -118,9 +118,9 @@ pub fn found(problem: &wire::Problem) -> wire::Checked {
 
 /// The findings, the message, and what changed against the serving version.
 #[component]
-pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
+pub fn FindingsPanel(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let summary = move || {
-        draft.checked.with(|c| match c {
+        draft.check_result.with(|c| match c {
             None => "not run yet".to_owned(),
             Some(c) if c.failure.is_some() => "failed".to_owned(),
             Some(c) => {
@@ -135,31 +135,31 @@ pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
         })
     };
     let when = move || {
-        draft.checked.with(|c| {
+        draft.check_result.with(|c| {
             c.as_ref().map(|c| {
                 format!(
                     "{}, {}",
-                    store.zone().seconds(c.at_ms),
-                    format::took(c.took_ms)
+                    store.zone().format_hms(c.at_ms),
+                    format::elapsed(c.took_ms)
                 )
             })
         })
     };
-    let old = move || {
-        draft.checked.with(|c| {
+    let is_outdated = move || {
+        draft.check_result.with(|c| {
             c.as_ref()
                 .is_some_and(|c| draft.text.with(|t| *t != c.text))
         })
     };
     let list = move || {
-        draft.checked.with(|c| {
+        draft.check_result.with(|c| {
             let c = c.as_ref()?;
             if let Some(failure) = &c.failure {
-                return Some(view! { <p class="failed"><MarkIcon mark=Mark::Refused /> <span>{failure.clone()}</span></p> }.into_any());
+                return Some(view! { <p class="failed"><MarkIcon mark=StatusMark::Refused /> <span>{failure.clone()}</span></p> }.into_any());
             }
-            let rows = c.kinds.iter().map(|kind| {
-                let at = c.findings.iter().position(|f| *f == kind.first);
-                finding(draft, at, kind)
+            let rows = c.summaries.iter().map(|kind| {
+                let index = c.findings.iter().position(|f| *f == kind.first);
+                finding(draft, index, kind)
             });
             let rows = rows.collect_view();
             Some(view! { <ul class="findings" data-testid="findings">{rows}</ul> }.into_any())
@@ -168,46 +168,56 @@ pub fn Findings(store: Store, draft: Draft) -> impl IntoView {
     view! {
         <aside class="editor-side">
             <section class="cell" aria-labelledby="check-title">
-                <div class="cell-head"><h2 id="check-title">"Check"</h2> <span class="context" role="status" id=SUMMARY data-testid="check-summary">{summary}</span> <span class="grow"></span> <span class="context">{when}</span></div>
-                {move || old().then(|| view! { <p class="note">"The text has changed since this check."</p> })}
+                <div class="cell-head"><h2 id="check-title">"Check"</h2> <span class="context" role="status" id=SUMMARY_ID data-testid="check-summary">{summary}</span> <span class="grow"></span> <span class="context">{when}</span></div>
+                {move || is_outdated().then(|| view! { <p class="note">"The text has changed since this check."</p> })}
                 {list}
             </section>
-            <super::publish::Message store />
-            <Against store draft parent=Signal::derive(move || store.of_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
+            <super::publish::MessageField store />
+            <DraftChanges store draft parent=Signal::derive(move || store.with_fleet(|f| f.completed_version).or(draft.parent.get().map(|p| p.0))) />
         </aside>
     }
 }
 
 /// Class, mark and word of a finding.
-pub fn grade(finding: &Finding) -> (&'static str, Mark, &'static str) {
+pub fn severity_style(finding: &Finding) -> (&'static str, StatusMark, &'static str) {
     match finding.severity.as_str() {
-        "error" => ("error", Mark::Refused, "Error"),
-        _ => ("warning", Mark::Unreachable, "Warning"),
+        "error" => ("error", StatusMark::Refused, "Error"),
+        _ => ("warning", StatusMark::Unreachable, "Warning"),
     }
 }
 
-fn finding(draft: Draft, at: Option<usize>, kind: &FindingSummary) -> impl IntoView + use<> {
+fn finding(
+    draft: EditorDraft,
+    index: Option<usize>,
+    kind: &FindingSummary,
+) -> impl IntoView + use<> {
     let finding = &kind.first;
     let (line, column) = (finding.line as usize, finding.column as usize);
-    let (_, mark, word) = grade(finding);
-    let now = move |lines: &Vec<Option<usize>>| at.and_then(|at| *lines.get(at)?).unwrap_or(line);
+    let (_, mark, label) = severity_style(finding);
+    let current_line = move |lines: &Vec<Option<usize>>| {
+        index.and_then(|index| *lines.get(index)?).unwrap_or(line)
+    };
     let jump = move |_| {
-        let line = draft.lines.with_untracked(now);
-        let units = draft.text.with_untracked(|t| lines::units(t, line, column));
+        let line = draft.finding_lines.with_untracked(current_line);
+        let offset = draft
+            .text
+            .with_untracked(|t| text_position::utf16_offset(t, line, column));
         if let Some(field) = draft.field.get_untracked() {
-            let units = u32::try_from(units).unwrap_or(0);
-            field.set_selection_range(units, units).unwrap_or_default();
+            let offset = u32::try_from(offset).unwrap_or(0);
+            field
+                .set_selection_range(offset, offset)
+                .unwrap_or_default();
             // After the caret is there: then the browser scrolls to it.
             field.focus().unwrap_or_default();
             draft.cursor.set((line, column));
         }
     };
-    let line = move || draft.lines.with(now);
-    let places = (kind.count > 1).then(|| format!(" First of {} places.", kind.count));
+    let line = move || draft.finding_lines.with(current_line);
+    let occurrences = (kind.count > 1).then(|| format!(" First of {} places.", kind.count));
     view! {
         <li>
             <MarkIcon mark />
-            <span><span class="reader">{word} ": "</span> {finding.message.clone()} {places}</span>
+            <span><span class="reader">{label} ": "</span> {finding.message.clone()} {occurrences}</span>
             <button type="button" class="link mono" aria-label=move || format!("Go to {}:{column}, line and column", line()) on:click=jump>{move || format!("{}:{column}", line())}</button>
         </li>
     }
@@ -215,12 +225,16 @@ fn finding(draft: Draft, at: Option<usize>, kind: &FindingSummary) -> impl IntoV
 
 /// The structural difference of the draft to a version, where the manager can tell.
 #[component]
-pub fn Against(store: Store, draft: Draft, parent: Signal<Option<u64>>) -> impl IntoView {
+pub fn DraftChanges(
+    store: AppStore,
+    draft: EditorDraft,
+    parent: Signal<Option<u64>>,
+) -> impl IntoView {
     let diff = RwSignal::new(None::<ConfigurationDiff>);
-    let wanted = move || diff.with(|d| d.as_ref().is_some_and(removes));
-    let served = last_day(store, Signal::derive(wanted));
+    let has_removals = move || diff.with(|d| d.as_ref().is_some_and(removes_endpoints));
+    let served = last_day_traffic(store, Signal::derive(has_removals));
     Effect::new(move |_| {
-        let passed = draft.checked.with(|c| {
+        let passed = draft.check_result.with(|c| {
             c.as_ref()
                 .filter(|c| c.passes(&c.text))
                 .map(|c| c.text.clone())
@@ -233,8 +247,8 @@ pub fn Against(store: Store, draft: Draft, parent: Signal<Option<u64>>) -> impl 
             );
             spawn_local(async move {
                 // An older manager cannot compare a draft: then nothing is shown.
-                if let Ok(answer) = api::write(Method::POST, &path, Some(&text), &[]).await {
-                    diff.set(api::parse(&answer).ok());
+                if let Ok(response) = api::write(Method::POST, &path, Some(&text), &[]).await {
+                    diff.set(api::parse(&response).ok());
                 }
             });
         }
@@ -245,7 +259,7 @@ pub fn Against(store: Store, draft: Draft, parent: Signal<Option<u64>>) -> impl 
             view! {
                 <section class="cell" aria-label=title.clone()>
                     <div class="cell-head"><h2>{title.clone()}</h2></div>
-                    <Changes changes=d.changes served />
+                    <ChangeList changes=d.changes served />
                 </section>
             }
         })

@@ -1,35 +1,35 @@
 //! What one version changed: by endpoint first, then the documents.
 
-use super::View;
-use super::source::Document;
+use super::VersionsPageState;
+use super::document::DocumentView;
 use crate::data::api;
 use crate::data::browser;
 use crate::data::resource;
-use crate::data::store::{Remote, Store};
-use crate::pure::{clock, format, route, served};
+use crate::data::store::{AppStore, RemoteData};
+use crate::pure::{clock, format, removed_endpoints, route};
 use crate::ui::cell;
-use crate::ui::control::Segments;
-use crate::ui::diff::{SideBySide, Unified};
+use crate::ui::control::SegmentedControl;
+use crate::ui::diff::{SideBySideDiff, UnifiedDiff};
 use krakend_api::{
     ChangeKind, ConfigurationChange, ConfigurationDiff, FileDiff, Statistics, VersionSummary,
 };
 use leptos::prelude::*;
 
 /// What the endpoints of the fleet served.
-pub type Served = RwSignal<Remote<Statistics>>;
+pub type RecentTraffic = RwSignal<RemoteData<Statistics>>;
 
 /// Structural lines, then side by side or unified.
 #[component]
-pub fn Compare(store: Store, page: View) -> impl IntoView {
-    let sides = if browser::is_phone() {
+pub fn VersionDiff(store: AppStore, page: VersionsPageState) -> impl IntoView {
+    let view_mode = if browser::is_phone() {
         "unified"
     } else {
         "side"
     };
-    let sides = RwSignal::new(sides.to_owned());
-    let diff = resource::live::<ConfigurationDiff>(store, move || {
+    let view_mode = RwSignal::new(view_mode.to_owned());
+    let diff = resource::polled::<ConfigurationDiff>(store, move || {
         let fleet = store.fleet_name.get();
-        match (page.against.get(), page.shown.get()) {
+        match (page.baseline.get(), page.selected.get()) {
             (Some(from), Some(to)) => format!(
                 "/v1/fleets/{}/diff?from={}&to={}",
                 route::encode(&fleet),
@@ -39,16 +39,16 @@ pub fn Compare(store: Store, page: View) -> impl IntoView {
             _ => String::new(),
         }
     });
-    let served = last_day(
+    let served = last_day_traffic(
         store,
-        Signal::derive(move || diff.with(|d| d.value.as_ref().is_some_and(removes))),
+        Signal::derive(move || diff.with(|d| d.value.as_ref().is_some_and(removes_endpoints))),
     );
     let choices = vec![
         ("side".to_owned(), "Side by side"),
         ("unified".to_owned(), "Unified"),
         ("document".to_owned(), "Document"),
     ];
-    let title = move || match (page.against.get(), page.shown.get()) {
+    let title = move || match (page.baseline.get(), page.selected.get()) {
         (Some(from), Some(to)) => format!("v{} to v{}", from.number, to.number),
         (None, Some(to)) => format!("v{}, the first version", to.number),
         _ => String::new(),
@@ -60,42 +60,45 @@ pub fn Compare(store: Store, page: View) -> impl IntoView {
                 <h2 id="compare-title">{title}</h2>
                 <span class="context">{counts}</span>
                 <span class="grow"></span>
-                <Segments label="View" choices chosen=sides choose=move |s| sides.set(s) />
+                <SegmentedControl label="View" choices chosen=view_mode choose=move |s| view_mode.set(s) />
             </div>
             {move || {
-                let first = page.against.with(Option::is_none);
-                if first || sides.get() == "document" {
-                    return view! { <Document store page /> }.into_any();
+                let first = page.baseline.with(Option::is_none);
+                if first || view_mode.get() == "document" {
+                    return view! { <DocumentView store page /> }.into_any();
                 }
-                let side = sides.get() == "side";
-                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, (d, served), side)).into_any()
+                let side_by_side = view_mode.get() == "side";
+                cell::remote(diff, move |d: &ConfigurationDiff| body(store, page, (d, served), side_by_side)).into_any()
             }}
         </section>
     }
 }
 
 /// True when an endpoint goes.
-pub fn removes(diff: &ConfigurationDiff) -> bool {
+pub fn removes_endpoints(diff: &ConfigurationDiff) -> bool {
     diff.endpoints_removed > 0
 }
 
 /// What the fleet served in the last 24 hours, as long as it is `wanted`.
-pub fn last_day(store: Store, wanted: Signal<bool>) -> Served {
-    resource::live(store, move || match wanted.get() {
-        true => day(&store.fleet_name.get()),
+pub fn last_day_traffic(store: AppStore, enabled: Signal<bool>) -> RecentTraffic {
+    resource::polled(store, move || match enabled.get() {
+        true => last_day_url(&store.fleet_name.get()),
         false => String::new(),
     })
 }
 
 /// The endpoints that a difference takes away, with what they served, for the question before it is published.
-pub async fn removed(fleet: &str, diff: Option<&ConfigurationDiff>) -> Option<(String, String)> {
-    let diff = diff.filter(|it| removes(it))?;
-    let told = api::get::<Statistics>(&day(fleet)).await.ok();
-    served::removed(diff, told.as_ref())
+pub async fn removal_warning(
+    fleet: &str,
+    diff: Option<&ConfigurationDiff>,
+) -> Option<(String, String)> {
+    let diff = diff.filter(|it| removes_endpoints(it))?;
+    let statistics = api::get::<Statistics>(&last_day_url(fleet)).await.ok();
+    removed_endpoints::warning(diff, statistics.as_ref())
 }
 
 /// Address of what a fleet served in the last 24 hours.
-fn day(fleet: &str) -> String {
+fn last_day_url(fleet: &str) -> String {
     let fleet = route::encode(fleet);
     format!("/v1/statistics?fleet={fleet}&range_s=86400&step=24h&top=2000&consistency=stale")
 }
@@ -126,45 +129,45 @@ fn counts(diff: &ConfigurationDiff) -> String {
 }
 
 fn body(
-    store: Store,
-    page: View,
-    (diff, served): (&ConfigurationDiff, Served),
-    side: bool,
+    store: AppStore,
+    page: VersionsPageState,
+    (diff, served): (&ConfigurationDiff, RecentTraffic),
+    side_by_side: bool,
 ) -> impl IntoView + use<> {
     let same = diff.changes.is_empty();
     let head = move |v: Option<VersionSummary>| {
         v.map(|v| {
         let at = clock::parse(&v.published_at);
-        let when = at.map(|at| store.zone().moment(at, store.now_ms()));
-        view! { <strong>{format!("v{}", v.number)}</strong> <code title=v.digest.clone()>{v.digest.get(..8).unwrap_or_default().to_owned()}</code> <span title=at.map(clock::utc)>{v.author} ", " {when}</span> }
+        let when = at.map(|at| store.zone().format_datetime(at, store.now_ms()));
+        view! { <strong>{format!("v{}", v.number)}</strong> <code title=v.digest.clone()>{v.digest.get(..8).unwrap_or_default().to_owned()}</code> <span title=at.map(clock::format_utc)>{v.author} ", " {when}</span> }
     })
     };
     let unified = diff.unified.clone();
     let file = |it: &FileDiff| {
-        view! { <div class="diff-heads"><p><code>{it.name.clone()}</code></p></div> <Unified unified=it.unified.clone() /> }.into_any()
+        view! { <div class="diff-heads"><p><code>{it.name.clone()}</code></p></div> <UnifiedDiff unified=it.unified.clone() /> }.into_any()
     };
     let files: Vec<_> = diff.files.iter().map(file).collect();
     view! {
-        <Changes changes=diff.changes.clone() served />
+        <ChangeList changes=diff.changes.clone() served />
         {files}
         {same.then(|| view! { <p class="cell calm">"No differences"</p> })}
-        {(!same && side).then(|| view! { <div class="diff-heads"><p>{head(page.against.get_untracked())}</p><p>{head(page.shown.get_untracked())}</p></div> })}
-        {(!same).then(|| if side { view! { <SideBySide unified /> }.into_any() } else { view! { <Unified unified /> }.into_any() })}
+        {(!same && side_by_side).then(|| view! { <div class="diff-heads"><p>{head(page.baseline.get_untracked())}</p><p>{head(page.selected.get_untracked())}</p></div> })}
+        {(!same).then(|| if side_by_side { view! { <SideBySideDiff unified /> }.into_any() } else { view! { <UnifiedDiff unified /> }.into_any() })}
     }
 }
 
 /// `~ GET /v1/orders/{id} timeout 2s, then 3s`.
 #[component]
-pub fn Changes(
+pub fn ChangeList(
     changes: Vec<ConfigurationChange>,
     /// See [`last_day`]; removed endpoints tell of it.
     #[prop(optional)]
-    served: Option<Served>,
+    served: Option<RecentTraffic>,
 ) -> impl IntoView {
     let lines = changes
         .into_iter()
         .map(|change| {
-            let (sign, class, word) = match change.kind {
+            let (sign, class, label) = match change.kind {
                 ChangeKind::Added => ("+", "sign new", "added"),
                 ChangeKind::Changed => ("~", "sign", "changed"),
                 ChangeKind::Removed => ("\u{2212}", "sign old", "removed"),
@@ -173,11 +176,11 @@ pub fn Changes(
                 (Some(method), Some(endpoint)) => format!("{method} {endpoint}"),
                 _ => change.subject.clone(),
             };
-            let details = if change.details.is_empty() { word.to_owned() } else { change.details.join(", ") };
+            let details = if change.details.is_empty() { label.to_owned() } else { change.details.join(", ") };
             // The font has no arrow.
             let details = details.replace('\u{2192}', "to");
-            let requests = move || served?.with(|s| served::requests(&change, s.value.as_ref()?)).map(|n| format!(", {} in the last 24 h", format::count(n, "request")));
-            view! { <li><span class=class aria-label=word>{sign}</span> <code>{subject}</code> <span>{details} {requests}</span></li> }
+            let requests = move || served?.with(|s| removed_endpoints::request_count(&change, s.value.as_ref()?)).map(|n| format!(", {} in the last 24 h", format::count(n, "request")));
+            view! { <li><span class=class aria-label=label>{sign}</span> <code>{subject}</code> <span>{details} {requests}</span></li> }
         })
         .collect_view();
     view! { <ul class="changes" data-testid="changes">{lines}</ul> }

@@ -2,33 +2,33 @@
 
 mod check;
 mod compare;
+mod document;
 mod drift;
 mod editor;
-mod list;
 mod policy;
 mod progress;
 mod publish;
 mod rollback;
-mod sheet;
-mod source;
-mod track;
+mod staged_rollout;
+mod text_area;
+mod version_list;
 
 pub use drift::DriftPage;
-pub use editor::Editor;
-pub use progress::verification;
+pub use editor::EditorPage;
+pub use progress::version_comparison;
 
 use crate::data::resource;
-use crate::data::store::{Remote, Store};
+use crate::data::store::{AppStore, RemoteData};
 use crate::pure::format;
-use crate::pure::route::{self, Page};
+use crate::pure::route::{self, PageRoute};
 use crate::ui::cell;
-use crate::ui::empty::Empty;
-use crate::ui::frame::{Head, HeadTabs};
+use crate::ui::empty::EmptyState;
+use crate::ui::layout::{HeaderTabs, PageHeader};
 use krakend_api::{Node, VersionList, VersionSummary};
 use leptos::prelude::*;
 
 /// The links to the three parts.
-pub fn tabs(store: Store, current: usize) -> AnyView {
+pub fn tabs(store: AppStore, current: usize) -> AnyView {
     let drifted = Signal::derive(move || {
         store.nodes.with(|n| {
             let drifted = |all: &Vec<Node>| all.iter().filter(|n| n.drift.is_some()).count();
@@ -41,27 +41,27 @@ pub fn tabs(store: Store, current: usize) -> AnyView {
         ("/configuration/editor".to_owned(), "Editor", None),
         ("/configuration/drift".to_owned(), "Drift", Some(drifted)),
     ];
-    view! { <HeadTabs tabs current /> }.into_any()
+    view! { <HeaderTabs tabs current /> }.into_any()
 }
 
 /// The name of the fleet, beside the title.
-pub fn context(store: Store) -> Signal<String> {
+pub fn context(store: AppStore) -> Signal<String> {
     Signal::derive(move || store.fleet_name.get())
 }
 
 /// What the cells of the page share.
 #[derive(Clone, Copy)]
-pub struct View {
+pub struct VersionsPageState {
     pub versions: Memo<Vec<VersionSummary>>,
     /// The version that is looked at, and the one that it is compared with.
-    pub shown: Memo<Option<VersionSummary>>,
-    pub against: Memo<Option<VersionSummary>>,
+    pub selected: Memo<Option<VersionSummary>>,
+    pub baseline: Memo<Option<VersionSummary>>,
 }
 
 /// The page of versions.
 #[component]
-pub fn Versions(store: Store) -> impl IntoView {
-    let list = resource::live::<VersionList>(store, move || {
+pub fn VersionsPage(store: AppStore) -> impl IntoView {
+    let list = resource::polled::<VersionList>(store, move || {
         let fleet = store.fleet_name.get();
         format!(
             "/v1/fleets/{}/versions?consistency=stale&limit=200",
@@ -69,56 +69,56 @@ pub fn Versions(store: Store) -> impl IntoView {
         )
     });
     let number = Memo::new(move |_| {
-        store.place.with(|p| match p.page {
-            Page::Versions(number) => number,
+        store.location.with(|p| match p.page {
+            PageRoute::Versions(number) => number,
             _ => None,
         })
     });
     let from = Memo::new(move |_| {
         store
-            .place
+            .location
             .with(|p| p.get("from").and_then(|f| f.parse::<u64>().ok()))
     });
-    let older = older(store, list, number, from);
+    let older_versions = older_versions(store, list, number, from);
     let versions = Memo::new(move |_| {
-        let all = |l: &Remote<VersionList>| l.value.as_ref().map(|l| l.versions.clone());
+        let all = |l: &RemoteData<VersionList>| l.value.as_ref().map(|l| l.versions.clone());
         let mut versions = list.with(all).unwrap_or_default();
         let last = versions.last().map_or(0, |v| v.number);
-        let more = older.with(all).into_iter().flatten();
+        let more = older_versions.with(all).into_iter().flatten();
         versions.extend(more.filter(|v| v.number < last));
         versions
     });
-    let shown = Memo::new(move |_| {
+    let selected = Memo::new(move |_| {
         versions.with(|v| match number.get() {
             Some(number) => v.iter().find(|v| v.number == number).cloned(),
             None => v.first().cloned(),
         })
     });
-    let against = Memo::new(move |_| {
-        let shown = shown.get()?;
-        versions.with(|v| match from.get().or(shown.replaces) {
+    let baseline = Memo::new(move |_| {
+        let selected = selected.get()?;
+        versions.with(|v| match from.get().or(selected.replaces) {
             Some(number) if from.get().is_some() || v.iter().any(|v| v.number == number) => {
                 v.iter().find(|v| v.number == number).cloned()
             }
             // The replaced version is older than those that were read.
-            _ => v.iter().find(|v| v.number < shown.number).cloned(),
+            _ => v.iter().find(|v| v.number < selected.number).cloned(),
         })
     });
-    let page = View {
+    let page = VersionsPageState {
         versions,
-        shown,
-        against,
+        selected,
+        baseline,
     };
-    let rollout = track::shown(store, page);
+    let rollout = staged_rollout::selected_rollout(store, page);
     let is_staged = Memo::new(move |_| rollout.with(Option::is_some));
     let progress = move || match is_staged.get() {
-        true => track::track(store, rollout),
-        false => view! { <progress::Progress store page /> }.into_any(),
+        true => staged_rollout::panel(store, rollout),
+        false => view! { <progress::PublishProgress store page /> }.into_any(),
     };
     let (policy, dialog) = policy::dialog(store);
     let actions = view! {
         {policy}
-        {move || shown.get().is_some().then(|| view! { <source::Export store page /> <rollback::RollBack store page /> })}
+        {move || selected.get().is_some().then(|| view! { <document::ExportButton store page /> <rollback::RollBackButton store page /> })}
         <a class="button primary hide-phone" href="/configuration/editor" data-testid="edit">"Edit"</a>
     }
     .into_any();
@@ -128,26 +128,26 @@ pub fn Versions(store: Store) -> impl IntoView {
             None => Err(l.failure.clone()),
         })
     });
-    let absent = Memo::new(move |_| number.get().is_some() && shown.with(Option::is_none));
-    let why = move || {
-        older.with(|o| match (&o.value, number.get()) {
+    let absent = Memo::new(move |_| number.get().is_some() && selected.with(Option::is_none));
+    let placeholder = move || {
+        older_versions.with(|o| match (&o.value, number.get()) {
             (Some(_), Some(number)) => format!("There is no v{number}.").into_any(),
-            _ => cell::missing(o.failure.as_ref()),
+            _ => cell::placeholder(o.failure.as_ref()),
         })
     };
     view! {
-        <Head store title="Configuration" context=context(store) middle=tabs(store, 0) actions />
+        <PageHeader store title="Configuration" context=context(store) middle=tabs(store, 0) actions />
         {move || match state.get() {
-            Err(failure) => view! { <div class="cell">{cell::missing(failure.as_ref())}</div> }.into_any(),
-            Ok(true) => nothing().into_any(),
+            Err(failure) => view! { <div class="cell">{cell::placeholder(failure.as_ref())}</div> }.into_any(),
+            Ok(true) => empty_state().into_any(),
             Ok(false) => view! {
                 <div class="list-and-rest">
-                    <list::List store page />
+                    <version_list::VersionListPanel store page />
                     <div class="rest">
                         {move || if absent.get() {
-                            view! { <div class="cell" data-testid="absent">{why}</div> }.into_any()
+                            view! { <div class="cell" data-testid="absent">{placeholder}</div> }.into_any()
                         } else {
-                            view! { {progress} <compare::Compare store page /> }.into_any()
+                            view! { {progress} <compare::VersionDiff store page /> }.into_any()
                         }}
                     </div>
                 </div>
@@ -159,22 +159,22 @@ pub fn Versions(store: Store) -> impl IntoView {
 
 /// Events and nodes lead to versions that are not in the list: they are read by their numbers, with the one before, which is what a
 /// version is compared with.
-fn older(
-    store: Store,
-    list: RwSignal<Remote<VersionList>>,
+fn older_versions(
+    store: AppStore,
+    list: RwSignal<RemoteData<VersionList>>,
     number: Memo<Option<u64>>,
     from: Memo<Option<u64>>,
-) -> RwSignal<Remote<VersionList>> {
-    resource::live(store, move || {
-        let listed = |number: &u64| {
+) -> RwSignal<RemoteData<VersionList>> {
+    resource::polled(store, move || {
+        let is_listed = |number: &u64| {
             list.with(|l| {
                 let all = l.value.as_ref().map(|l| l.versions.as_slice());
                 all.is_none_or(|all| all.iter().any(|v| v.number == *number))
             })
         };
-        let mut wanted = vec![number.get(), from.get()];
-        wanted.retain(|number| number.is_some_and(|number| !listed(&number)));
-        let (Some(Some(first)), Some(Some(last))) = (wanted.iter().min(), wanted.iter().max())
+        let mut missing = vec![number.get(), from.get()];
+        missing.retain(|number| number.is_some_and(|number| !is_listed(&number)));
+        let (Some(Some(first)), Some(Some(last))) = (missing.iter().min(), missing.iter().max())
         else {
             return String::new();
         };
@@ -184,9 +184,9 @@ fn older(
     })
 }
 
-fn nothing() -> impl IntoView {
+fn empty_state() -> impl IntoView {
     view! {
-        <Empty title="No version yet" text="Until a configuration is published, nodes answer 503 or serve their own file. Any KrakenD configuration of version 3 works."
+        <EmptyState title="No version yet" text="Until a configuration is published, nodes answer 503 or serve their own file. Any KrakenD configuration of version 3 works."
             command="krakend-cluster-manager config publish krakend.json -m 'First version'"
             steps=vec![
                 ("It is checked as a gateway would", view! { "Each finding has its line and column. " <a href="/configuration/editor">"Open the editor"</a> }.into_any()),

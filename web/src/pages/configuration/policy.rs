@@ -1,11 +1,11 @@
 //! How the fleet's rollouts go, and whether it is frozen.
 
-use crate::data::api::{self, Failure};
-use crate::data::store::{Act, Store};
+use crate::data::api::{self, RequestError};
+use crate::data::store::{AppStore, AsyncAction};
 use crate::pure::policy::{self, FIELDS};
-use crate::ui::button::Action;
-use crate::ui::control::Segments;
-use crate::ui::dialog::Dialog;
+use crate::ui::button::ActionButton;
+use crate::ui::control::SegmentedControl;
+use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::Role;
 use leptos::prelude::*;
@@ -14,55 +14,55 @@ use serde_json::{Value, json};
 
 /// What is typed and chosen.
 #[derive(Clone, Copy)]
-struct Form {
+struct PolicyForm {
     open: RwSignal<bool>,
     kind: RwSignal<String>,
     texts: RwSignal<Vec<String>>,
     /// What the policy that is saved would do.
     preview: RwSignal<String>,
     reason: RwSignal<String>,
-    wrong: RwSignal<String>,
+    error: RwSignal<String>,
 }
 
 /// The policy of the fleet that is shown, with its preview.
-pub async fn read(store: Store) -> Result<Value, Failure> {
+pub async fn fetch(store: AppStore) -> Result<Value, RequestError> {
     api::get(&untrack(|| store.fleet_path("policy?consistency=stale"))).await
 }
 
 /// The button, and the dialog that it opens once the policy has been read.
-pub fn dialog(store: Store) -> (AnyView, AnyView) {
-    let form = Form {
+pub fn dialog(store: AppStore) -> (AnyView, AnyView) {
+    let form = PolicyForm {
         open: RwSignal::new(false),
         kind: RwSignal::default(),
         texts: RwSignal::default(),
         preview: RwSignal::default(),
         reason: RwSignal::default(),
-        wrong: RwSignal::default(),
+        error: RwSignal::default(),
     };
     let show = move |_| {
         spawn_local(async move {
-            match read(store).await {
-                Ok(answer) => form.show(&answer),
-                Err(failure) => store.say(failure.text(), true),
+            match fetch(store).await {
+                Ok(response) => form.show(&response),
+                Err(failure) => store.show_toast(failure.message(), true),
             }
         });
     };
-    let label = move || match store.of_fleet(|f| f.freeze.as_ref().map(drop)) {
+    let label = move || match store.with_fleet(|f| f.freeze.as_ref().map(drop)) {
         Some(()) => "Policy: frozen".to_owned(),
         None => "Policy".to_owned(),
     };
     (
         view! { <button type="button" class="button" data-testid="policy" aria-haspopup="dialog" on:click=show>{label}</button> }.into_any(),
-        view! { <Dialog open=form.open title="Rollout policy" wide=true>{body(store, form)}</Dialog> }.into_any(),
+        view! { <ModalDialog open=form.open title="Rollout policy" wide=true>{body(store, form)}</ModalDialog> }.into_any(),
     )
 }
 
-impl Form {
-    fn show(self, answer: &Value) {
-        let (kind, texts) = policy::form(answer);
+impl PolicyForm {
+    fn show(self, response: &Value) {
+        let (kind, texts) = policy::form_values(response);
         self.kind.set(kind.to_owned());
         self.texts.set(texts);
-        self.preview.set(match policy::preview(answer) {
+        self.preview.set(match policy::preview(response) {
             Some((bold, rest)) => format!(
                 "As saved: {} {rest}",
                 bold.replacen("Goes", "a version goes", 1)
@@ -70,39 +70,42 @@ impl Form {
             None => "As saved: a version goes to all nodes at once.".to_owned(),
         });
         self.reason.set(String::new());
-        self.wrong.set(String::new());
+        self.error.set(String::new());
         self.open.set(true);
     }
 
     /// A refusal is told in the dialog, which covers the toasts.
-    fn send(self, store: Store, change: &Act) {
-        let doing = change();
+    fn send(self, store: AppStore, action: &AsyncAction) {
+        let future = action();
         spawn_local(async move {
-            match doing.await {
+            match future.await {
                 Ok(text) => {
                     self.open.set(false);
-                    store.say(text, false);
+                    store.show_toast(text, false);
                 }
-                Err(failure) => self.wrong.set(failure.text()),
+                Err(failure) => self.error.set(failure.message()),
             }
         });
     }
 
-    fn save(self, store: Store) {
+    fn save(self, store: AppStore) {
         let kind = self.kind.get_untracked();
-        let (method, body) = match policy::body(&kind, &self.texts.get_untracked()) {
+        let (method, body) = match policy::request_body(&kind, &self.texts.get_untracked()) {
             _ if kind == "none" => (Method::DELETE, None),
             Ok(body) => (Method::PUT, Some(body)),
-            Err(wrong) => return self.wrong.set(wrong),
+            Err(error) => return self.error.set(error),
         };
         let path = untrack(|| store.fleet_path("policy"));
-        let done = "The policy is saved. The next rollout follows it.".to_owned();
-        self.send(store, &api::change(method, path, body, done));
+        let success_message = "The policy is saved. The next rollout follows it.".to_owned();
+        self.send(
+            store,
+            &api::write_action(method, path, body, success_message),
+        );
     }
 
-    fn freeze(self, store: Store, is_frozen: bool) {
+    fn toggle_freeze(self, store: AppStore, is_frozen: bool) {
         let reason = json!({ "reason": self.reason.get_untracked().trim() });
-        let (method, body, done) = match is_frozen {
+        let (method, body, success_message) = match is_frozen {
             true => (Method::DELETE, None, "The fleet is unfrozen."),
             false => (
                 Method::PUT,
@@ -111,17 +114,20 @@ impl Form {
             ),
         };
         let path = untrack(|| store.fleet_path("freeze"));
-        self.send(store, &api::change(method, path, body, done.to_owned()));
+        self.send(
+            store,
+            &api::write_action(method, path, body, success_message.to_owned()),
+        );
     }
 }
 
-fn body(store: Store, form: Form) -> AnyView {
+fn body(store: AppStore, form: PolicyForm) -> AnyView {
     let kinds = [
         ("none", "None"),
         ("recommended", "Recommended"),
         ("own", "Own values"),
     ];
-    let choices = kinds.map(|(kind, word)| (kind.to_owned(), word)).to_vec();
+    let choices = kinds.map(|(kind, label)| (kind.to_owned(), label)).to_vec();
     let fields = move || {
         let note = match form.kind.get().as_str() {
             "none" => {
@@ -133,37 +139,37 @@ fn body(store: Store, form: Form) -> AnyView {
             }
             _ => "What stays empty has its default.",
         };
-        let fields: Vec<_> = (0..FIELDS.len()).map(|at| field(form, at)).collect();
+        let fields: Vec<_> = (0..FIELDS.len()).map(|index| field(form, index)).collect();
         view! { <p class="note">{note}</p> <div class="pair-of-fields">{fields}</div> }.into_any()
     };
     view! {
         <p data-testid="policy-preview">{move || form.preview.get()}</p>
-        <Segments label="Policy" choices chosen=form.kind choose=move |kind| form.kind.set(kind) />
+        <SegmentedControl label="Policy" choices chosen=form.kind choose=move |kind| form.kind.set(kind) />
         {fields}
-        <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.wrong.get()}</p>
+        <p class="field-note" role="alert" data-testid="policy-wrong">{move || form.error.get()}</p>
         <div class="dialog-foot">
             <button type="button" class="button" on:click=move |_| form.open.set(false)>"Cancel"</button>
-            <Action store label="Save policy" need=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
+            <ActionButton store label="Save policy" need=Role::Operator class="primary" testid="policy-save" run=move || form.save(store) />
         </div>
-        {freezing(store, form)}
+        {freeze_section(store, form)}
     }
     .into_any()
 }
 
-fn field(form: Form, at: usize) -> AnyView {
-    let field = FIELDS[at];
-    let value = form.texts.with_untracked(|texts| texts[at].clone());
+fn field(form: PolicyForm, index: usize) -> AnyView {
+    let field = FIELDS[index];
+    let value = form.texts.with_untracked(|texts| texts[index].clone());
     let set = move |e: web_sys::Event| {
-        form.wrong.set(String::new());
+        form.error.set(String::new());
         form.texts
-            .update(|texts| texts[at] = event_target_value(&e));
+            .update(|texts| texts[index] = event_target_value(&e));
     };
     let control = if field.choices.is_empty() {
         view! { <input data-testid=field.key value=value placeholder=field.hint autocomplete="off" /> }.into_any()
     } else {
         let all = [("", "default")].iter().chain(field.choices);
-        let options = all.map(|(it, word)| {
-            view! { <option value=*it selected=*it == value>{*word}</option> }.into_any()
+        let options = all.map(|(it, label)| {
+            view! { <option value=*it selected=*it == value>{*label}</option> }.into_any()
         });
         let options: Vec<_> = options.collect();
         view! { <select data-testid=field.key>{options}</select> }.into_any()
@@ -172,8 +178,8 @@ fn field(form: Form, at: usize) -> AnyView {
         .into_any()
 }
 
-fn freezing(store: Store, form: Form) -> AnyView {
-    let frozen = untrack(|| store.of_fleet(|f| f.freeze.as_ref().map(policy::frozen)));
+fn freeze_section(store: AppStore, form: PolicyForm) -> AnyView {
+    let frozen = untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
     let is_frozen = frozen.is_some();
     let label = if is_frozen { "Unfreeze" } else { "Freeze" };
     let (bold, rest) = frozen.unwrap_or_else(|| {
@@ -186,7 +192,7 @@ fn freezing(store: Store, form: Form) -> AnyView {
             <span class="field" hidden=is_frozen>
                 <input data-testid="freeze-reason" aria-label="Reason" placeholder="Reason" maxlength="500" on:input=move |e| form.reason.set(event_target_value(&e)) />
             </span>
-            <Action store label need=Role::Operator testid="freeze" run=move || form.freeze(store, is_frozen) />
+            <ActionButton store label need=Role::Operator testid="freeze" run=move || form.toggle_freeze(store, is_frozen) />
         </div>
     }
     .into_any()

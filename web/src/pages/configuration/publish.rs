@@ -1,14 +1,14 @@
 //! Publishing the draft.
 
-use super::check::{Against, found};
-use super::compare::{self, Changes};
-use super::editor::Draft;
+use super::check::{DraftChanges, problem_findings};
+use super::compare::{self, ChangeList};
+use super::editor::EditorDraft;
 use crate::data::api;
 use crate::data::navigation;
-use crate::data::store::{Act, Ask, Remote, Store};
-use crate::pure::{clock, format, policy, rollout, route, standing};
-use crate::ui::button::{Action, act, ask_with};
-use crate::ui::dialog::Dialog;
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, RemoteData};
+use crate::pure::{clock, config_status, format, policy, rollout, route};
+use crate::ui::button::{ActionButton, confirm_with_options, run_action};
+use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::{ConfigurationDiff, Node, Published, Role};
 use leptos::prelude::*;
@@ -16,41 +16,43 @@ use leptos::task::spawn_local;
 use std::sync::Arc;
 use wasm_bindgen::JsCast;
 
-const MESSAGE: &str = "publish-message";
-const MESSAGE_LIMIT: usize = 500;
+const MESSAGE_FIELD_ID: &str = "publish-message";
+const MAX_MESSAGE_LEN: usize = 500;
 
 /// Why, for the list of versions.
 #[component]
-pub fn Message(store: Store) -> impl IntoView {
-    let goes = move || match store.of_fleet(|f| f.version.filter(|_| f.has_policy)) {
+pub fn MessageField(store: AppStore) -> impl IntoView {
+    let plan = move || match store.with_fleet(|f| f.version.filter(|_| f.has_policy)) {
         Some(_) => format!(
             "Goes to {} in steps, by the fleet\u{2019}s policy.",
-            concerned(store)
+            target_nodes_text(store)
         ),
         None => format!(
             "Goes to {} immediately. Nodes whose gateway refuses it keep their current version.",
-            concerned(store)
+            target_nodes_text(store)
         ),
     };
     view! {
         <section class="cell">
-            <label class="strong" for=MESSAGE>"Message"</label>
-            <textarea class="message" id=MESSAGE data-testid="publish-message" rows="3" maxlength=MESSAGE_LIMIT placeholder="What changes, and why"></textarea>
-            <p class="note">{goes}</p>
+            <label class="strong" for=MESSAGE_FIELD_ID>"Message"</label>
+            <textarea class="message" id=MESSAGE_FIELD_ID data-testid="publish-message" rows="3" maxlength=MAX_MESSAGE_LEN placeholder="What changes, and why"></textarea>
+            <p class="note">{plan}</p>
         </section>
     }
 }
 
 /// How many a publication goes to.
-pub fn concerned(store: Store) -> String {
-    let all = |n: &Remote<Vec<Node>>| rollout::on(n.value.as_deref().unwrap_or_default(), 0).1;
+pub fn target_nodes_text(store: AppStore) -> String {
+    let all = |n: &RemoteData<Vec<Node>>| {
+        rollout::count_on_version(n.value.as_deref().unwrap_or_default(), 0).1
+    };
     format::nodes(store.nodes.with(all))
 }
 
 fn message() -> String {
     let field = web_sys::window()
         .and_then(|w| w.document())
-        .and_then(|d| d.get_element_by_id(MESSAGE))
+        .and_then(|d| d.get_element_by_id(MESSAGE_FIELD_ID))
         .and_then(|e| e.dyn_into::<web_sys::HtmlTextAreaElement>().ok());
     field
         .map(|f| f.value().trim().to_owned())
@@ -59,10 +61,10 @@ fn message() -> String {
 
 /// The button; it works once the text has passed its check.
 #[component]
-pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
+pub fn PublishButton(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let blocked = Signal::derive(move || {
         let passes = draft
-            .checked
+            .check_result
             .with(|c| c.as_ref().map(|c| draft.text.with(|t| c.passes(t))));
         match passes {
             None => Some("Run the check first.".to_owned()),
@@ -72,18 +74,20 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
     });
     let run = move || {
         spawn_local(async move {
-            let diff = against_serving(store, draft).await;
-            let removed = compare::removed(&store.fleet_name.get_untracked(), diff.as_ref()).await;
-            let goes = goes(store).await;
+            let diff = diff_against_serving(store, draft).await;
+            let removed =
+                compare::removal_warning(&store.fleet_name.get_untracked(), diff.as_ref()).await;
+            let plan = describe_rollout(store).await;
             // The page may be gone by now.
             let Some(parent) = draft.parent.try_get_untracked() else {
                 return;
             };
             let next = parent.map_or(1, |p| p.0 + 1);
-            let frozen = untrack(|| store.of_fleet(|f| f.freeze.as_ref().map(policy::frozen)));
+            let frozen =
+                untrack(|| store.with_fleet(|f| f.freeze.as_ref().map(policy::freeze_notice)));
             let dangerous = removed.is_some() || frozen.is_some();
             // Only a staged rollout has a judge.
-            let is_staged = untrack(|| store.of_fleet(|f| f.has_policy.then_some(()))).is_some();
+            let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
             let declarable = diff
                 .filter(|_| is_staged)
                 .into_iter()
@@ -96,48 +100,48 @@ pub fn Publish(store: Store, draft: Draft) -> impl IntoView {
                     rest.to_owned(),
                 )
             });
-            let mut consequence = Vec::new();
+            let mut consequences = Vec::new();
             for line in [
                 frozen,
                 removed,
-                Some(goes),
-                untrack(|| replaced(store)),
+                Some(plan),
+                untrack(|| supersede_notice(store)),
                 hint,
             ] {
-                consequence.extend(line);
+                consequences.extend(line);
             }
-            ask_with(
+            confirm_with_options(
                 store,
-                Ask {
+                ConfirmPrompt {
                     title: format!("Publish v{next}?"),
-                    consequence,
-                    typed: None,
-                    safe: "Cancel".to_owned(),
-                    danger: format!("Publish v{next}"),
+                    consequences,
+                    required_input: None,
+                    cancel_label: "Cancel".to_owned(),
+                    confirm_label: format!("Publish v{next}"),
                     dangerous,
-                    run: publish(store, draft),
+                    run: publish_action(store, draft),
                 },
                 choices,
             );
         });
     };
     view! {
-        <Action store label="Publish" need=Role::Operator class="primary" blocked testid="publish" run />
-        <Stale store draft />
+        <ActionButton store label="Publish" need=Role::Operator class="primary" blocked testid="publish" run />
+        <ConflictDialog store draft />
     }
 }
 
 /// What a publication touches, and how long it takes.
-async fn goes(store: Store) -> (String, String) {
-    let (nodes, fleet) = untrack(|| (concerned(store), store.fleet_name.get()));
+async fn describe_rollout(store: AppStore) -> (String, String) {
+    let (nodes, fleet) = untrack(|| (target_nodes_text(store), store.fleet_name.get()));
     // A fleet's first version goes to all at once, whatever its policy.
-    if untrack(|| store.of_fleet(|f| f.version)).is_some() {
-        let answer = super::policy::read(store).await;
-        let is_staged = untrack(|| store.of_fleet(|f| f.has_policy.then_some(()))).is_some();
-        match answer.as_ref().map(policy::preview) {
+    if untrack(|| store.with_fleet(|f| f.version)).is_some() {
+        let response = super::policy::fetch(store).await;
+        let is_staged = untrack(|| store.with_fleet(|f| f.has_policy.then_some(()))).is_some();
+        match response.as_ref().map(policy::preview) {
             Ok(Some(preview)) => return preview,
             Err(failure) if is_staged => {
-                let rest = format!("Its policy could not be read: {}", failure.text());
+                let rest = format!("Its policy could not be read: {}", failure.message());
                 return (format!("Goes to {nodes} of {fleet} in steps."), rest);
             }
             _ => {}
@@ -150,8 +154,8 @@ async fn goes(store: Store) -> (String, String) {
 }
 
 /// That a rollout under way ends with it.
-pub fn replaced(store: Store) -> Option<(String, String)> {
-    let subject = standing::subject(store.standing()?.under_way()?);
+pub fn supersede_notice(store: AppStore) -> Option<(String, String)> {
+    let subject = config_status::subject(store.config_status()?.active_rollout()?);
     Some((
         String::new(),
         format!("It takes the place of {subject}, which is still being rolled out."),
@@ -159,67 +163,67 @@ pub fn replaced(store: Store) -> Option<(String, String)> {
 }
 
 /// The draft against the version that the fleet serves, which after a failed rollout is not the newest.
-async fn against_serving(store: Store, draft: Draft) -> Option<ConfigurationDiff> {
+async fn diff_against_serving(store: AppStore, draft: EditorDraft) -> Option<ConfigurationDiff> {
     let (parent, _) = draft.parent.get_untracked()?;
-    let served = untrack(|| store.of_fleet(|f| f.completed_version));
+    let served = untrack(|| store.with_fleet(|f| f.completed_version));
     let parent = served.unwrap_or(parent);
     let fleet = store.fleet_name.get_untracked();
     let path = format!("/v1/fleets/{}/diff?from={parent}", route::encode(&fleet));
     let text = draft.text.get_untracked();
     let diff = api::write(Method::POST, &path, Some(&text), &[]).await;
     // Errors in the document are reported when it is published.
-    diff.and_then(|answer| api::parse(&answer)).ok()
+    diff.and_then(|response| api::parse(&response)).ok()
 }
 
 /// Somebody else published since the draft began: who, what, and the way on.
 #[component]
-fn Stale(store: Store, draft: Draft) -> impl IntoView {
+fn ConflictDialog(store: AppStore, draft: EditorDraft) -> impl IntoView {
     let open = RwSignal::new(false);
-    Effect::new(move |_| open.set(draft.stale.with(Option::is_some)));
+    Effect::new(move |_| open.set(draft.conflict.with(Option::is_some)));
     let newer = move || {
         draft
-            .stale
+            .conflict
             .with(|p| p.as_ref().and_then(|p| p.current.clone()))
     };
     let number = Signal::derive(move || newer().map(|v| v.number));
-    let keep = move |_| {
+    let publish_anyway = move |_| {
         open.set(false);
         draft.parent.set(newer().map(|v| (v.number, v.digest)));
         // With its new parent, should it be refused again.
-        draft.write(store, draft.text.get_untracked());
-        act(store, &publish(store, draft));
+        draft.set_text(store, draft.text.get_untracked());
+        run_action(store, &publish_action(store, draft));
     };
     let body = move || {
-        let (problem, newer) = (draft.stale.get()?, newer()?);
+        let (problem, newer) = (draft.conflict.get()?, newer()?);
         let at = clock::parse(&newer.published_at);
-        let when = at.map(|at| store.zone().moment(at, store.now_ms()));
+        let when = at.map(|at| store.zone().format_datetime(at, store.now_ms()));
         let name = format!("v{}", newer.number);
         Some(view! {
             <p><strong>{newer.author} " published " {name.clone()} ", " {when} "."</strong> " " {newer.message}</p>
-            <Changes changes=problem.changes />
+            <ChangeList changes=problem.changes />
             <details><summary>"Line by line"</summary><pre class="quote">{problem.diff}</pre></details>
-            <Against store draft parent=number />
+            <DraftChanges store draft parent=number />
             <div class="dialog-foot">
                 <button type="button" class="button" autofocus on:click=move |_| open.set(false)>"Back to my draft"</button>
-                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=keep>"Publish mine on top of " {name}</button>
+                <button type="button" class="button danger filled" data-testid="keep-mine" on:click=publish_anyway>"Publish mine on top of " {name}</button>
             </div>
         })
     };
-    view! { <Dialog open title="A newer version exists" wide=true>{body}</Dialog> }
+    view! { <ModalDialog open title="A newer version exists" wide=true>{body}</ModalDialog> }
 }
 
 /// With the changes that were ticked as intended.
-fn publish(store: Store, draft: Draft) -> Act {
+fn publish_action(store: AppStore, draft: EditorDraft) -> AsyncAction {
     Arc::new(move || {
         let text = draft.text.get_untracked();
         let parent = draft.parent.get_untracked();
         let fleet = store.fleet_name.get_untracked();
         Box::pin(async move {
-            let path = route::address(
+            let path = route::build_url(
                 &format!("/v1/fleets/{}/versions", route::encode(&fleet)),
                 &[
                     ("message", &message()),
-                    ("expect", &store.ticked.get_untracked().join(",")),
+                    ("expect", &store.checked_options.get_untracked().join(",")),
                 ],
             );
             let etag = parent.map(|(_, digest)| format!("\"{digest}\""));
@@ -228,10 +232,10 @@ fn publish(store: Store, draft: Draft) -> Act {
                 None => ("If-None-Match", "*"),
             };
             match api::write(Method::POST, &path, Some(&text), &[header]).await {
-                Ok(answer) => {
-                    let published: Published = api::parse(&answer)?;
-                    draft.forget(store);
-                    navigation::go(store, "/configuration");
+                Ok(response) => {
+                    let published: Published = api::parse(&response)?;
+                    draft.delete_saved(store);
+                    navigation::navigate(store, "/configuration");
                     Ok(match published.unchanged {
                         true => format!("v{} already has this content.", published.number),
                         false if published.rollout.is_some() => {
@@ -244,12 +248,12 @@ fn publish(store: Store, draft: Draft) -> Act {
                     let problem = failure.problem().cloned().unwrap_or_default();
                     if problem.current.is_some() {
                         // Instead of the question whether to publish.
-                        store.ask.set(None);
-                        draft.stale.set(Some(problem));
+                        store.prompt.set(None);
+                        draft.conflict.set(Some(problem));
                     } else if !problem.findings.is_empty() {
-                        draft.checked.update(|c| {
+                        draft.check_result.update(|c| {
                             if let Some(c) = c {
-                                c.take(found(&problem));
+                                c.set_findings(problem_findings(&problem));
                             }
                         });
                     }

@@ -1,11 +1,11 @@
 //! Rolling back: an old content as a new version.
 
-use super::{View, publish};
+use super::{VersionsPageState, publish};
 use crate::data::api;
 use crate::data::navigation;
-use crate::data::store::{Act, Ask, Store};
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::pure::route;
-use crate::ui::button::{Action, ask};
+use crate::ui::button::{ActionButton, confirm};
 use gloo_net::http::Method;
 use krakend_api::{Published, Role, RolloutPhase, VersionSummary};
 use leptos::prelude::*;
@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 /// Rolls back to the shown version, or, from the newest, to the last that served well.
 #[component]
-pub fn RollBack(store: Store, page: View) -> impl IntoView {
+pub fn RollBackButton(store: AppStore, page: VersionsPageState) -> impl IntoView {
     let newest = move || page.versions.with(|v| v.first().cloned());
     let target = Memo::new(move |_| {
-        let shown = page.shown.get()?;
-        if newest().is_some_and(|n| n.number == shown.number) {
+        let selected = page.selected.get()?;
+        if newest().is_some_and(|n| n.number == selected.number) {
             let good = store.fleet.with(|fleet| {
                 let fleet = fleet.value.as_ref().and_then(Option::as_ref);
                 fleet.and_then(|fleet| fleet.roll_back_to)
@@ -26,7 +26,7 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
             let is_good = |v: &&VersionSummary| Some(v.number) == good;
             return page.versions.with(|v| v.iter().find(is_good).cloned());
         }
-        Some(shown)
+        Some(selected)
     });
     let label = Signal::derive(move || match target.get() {
         Some(to) => format!("Roll back to v{}", to.number),
@@ -43,57 +43,60 @@ pub fn RollBack(store: Store, page: View) -> impl IntoView {
             return;
         };
         let fleet = store.fleet_name.get_untracked();
-        let now = untrack(|| store.standing()).unwrap_or_default();
-        let nodes = untrack(|| publish::concerned(store));
+        let status = untrack(|| store.config_status()).unwrap_or_default();
+        let nodes = untrack(|| publish::target_nodes_text(store));
         let number = to.number;
         let message = format!("Roll back to v{number}");
         let body = json!({ "to": number, "message": message, "parent": newest.digest }).to_string();
-        let act: Act = Arc::new(move || {
+        let action: AsyncAction = Arc::new(move || {
             let (fleet, body) = (fleet.clone(), body.clone());
             Box::pin(async move {
                 let path = format!("/v1/fleets/{}/rollback", route::encode(&fleet));
-                let answer = api::write(Method::POST, &path, Some(&body), &[]).await?;
-                let published: Published = api::parse(&answer)?;
-                navigation::go(store, "/configuration");
+                let response = api::write(Method::POST, &path, Some(&body), &[]).await?;
+                let published: Published = api::parse(&response)?;
+                navigation::navigate(store, "/configuration");
                 Ok(match published.unchanged {
                     true => format!("v{} has the content of v{number}.", published.number),
                     false => format!("Rolled back to v{number} as v{}.", published.number),
                 })
             })
         });
-        let again = format!("v{number} is published again as v{}", newest.number + 1);
-        let kept = "No requests are lost. Versions in between are kept.";
+        let republished = format!("v{number} is published again as v{}", newest.number + 1);
+        let safety_note = "No requests are lost. Versions in between are kept.";
         let (bold, rest) = match to.rollout_phase {
             Some(phase) if phase != RolloutPhase::Complete => (
-                again + ", like any new version.",
+                republished + ", like any new version.",
                 "Its rollout never completed, so the fleet\u{2019}s policy applies, and content that failed is refused.",
             ),
-            _ if now.failed.is_some() && now.version == number => {
-                (again + ".", "The nodes serve it already.")
+            _ if status.failed.is_some() && status.version == number => {
+                (republished + ".", "The nodes serve it already.")
             }
-            _ => (format!("{again} and goes to {nodes} immediately."), kept),
+            _ => (
+                format!("{republished} and goes to {nodes} immediately."),
+                safety_note,
+            ),
         };
-        let about = match to.message.as_str() {
+        let description = match to.message.as_str() {
             "" => format!("v{number} is by {}.", to.author),
             message => format!("v{number} is \u{201c}{message}\u{201d} by {}.", to.author),
         };
-        let mut consequence = vec![(bold, rest.to_owned()), (String::new(), about)];
-        consequence.extend(untrack(|| publish::replaced(store)));
-        ask(
+        let mut consequences = vec![(bold, rest.to_owned()), (String::new(), description)];
+        consequences.extend(untrack(|| publish::supersede_notice(store)));
+        confirm(
             store,
-            Ask {
+            ConfirmPrompt {
                 title: format!("Roll back to v{}?", to.number),
-                consequence,
-                typed: None,
-                safe: match now.failed {
+                consequences,
+                required_input: None,
+                cancel_label: match status.failed {
                     Some(_) => "Cancel".to_owned(),
                     None => format!("Keep v{}", newest.number),
                 },
-                danger: format!("Roll back to v{}", to.number),
+                confirm_label: format!("Roll back to v{}", to.number),
                 dangerous: true,
-                run: act,
+                run: action,
             },
         );
     };
-    view! { <Action store label need=Role::Operator blocked testid="roll-back" run /> }
+    view! { <ActionButton store label need=Role::Operator blocked testid="roll-back" run /> }
 }

@@ -1,12 +1,12 @@
 //! One row whole, and the chain of the trail.
 
-use super::View;
+use super::EventsPageState;
 use crate::data::api;
-use crate::data::store::Store;
-use crate::pure::event::Mark;
-use crate::pure::{clock, format, route, trail};
-use crate::ui::button::Download;
-use crate::ui::icon::{Icon, IconView};
+use crate::data::store::AppStore;
+use crate::pure::event::StatusMark;
+use crate::pure::{activity_log, clock, format, route};
+use crate::ui::button::DownloadLink;
+use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
 use krakend_api::{AuditRecord, AuditVerification, Role};
 use leptos::prelude::*;
@@ -14,7 +14,7 @@ use leptos::task::spawn_local;
 
 /// Beside the list.
 #[component]
-pub fn Details(store: Store, page: View) -> impl IntoView {
+pub fn EventDetails(store: AppStore, page: EventsPageState) -> impl IntoView {
     let found = Memo::new(move |_| {
         let (index, position) = page.open.get()?;
         page.rows.with(|rows| {
@@ -25,29 +25,29 @@ pub fn Details(store: Store, page: View) -> impl IntoView {
     });
     move || {
         found.get().map(|row| {
-        let when = format!("{} {}.{:03}", store.zone().day(row.at_ms, store.now_ms()), store.zone().seconds(row.at_ms), row.at_ms.rem_euclid(1000));
+        let when = format!("{} {}.{:03}", store.zone().format_day(row.at_ms, store.now_ms()), store.zone().format_hms(row.at_ms), row.at_ms.rem_euclid(1000));
         let fleet = row.event.as_ref().and_then(|e| e.fleet.clone());
         // The list is of all fleets, and each has nodes and versions of its own.
-        let there = |path: String| route::of_fleet(&path, fleet.as_deref().unwrap_or_default());
+        let fleet_url = |path: String| route::with_fleet(&path, fleet.as_deref().unwrap_or_default());
         let subject = row.event.as_ref().and_then(|e| {
             let (id, name) = (e.subject_id.clone()?, e.subject_name.clone()?);
-            (trail::kind(e.kind) == "node").then(|| view! { <div><dt>"Node"</dt><dd><a href=there(format!("/nodes/{id}"))>{name}</a></dd></div> })
+            (activity_log::kind(e.kind) == "node").then(|| view! { <div><dt>"Node"</dt><dd><a href=fleet_url(format!("/nodes/{id}"))>{name}</a></dd></div> })
         });
-        let version = row.event.as_ref().and_then(|e| e.version).map(|v| view! { <p><a href=there(format!("/configuration/{v}")) data-testid="open-version">{format!("Open v{v}")}</a></p> });
+        let version = row.event.as_ref().and_then(|e| e.version).map(|v| view! { <p><a href=fleet_url(format!("/configuration/{v}")) data-testid="open-version">{format!("Open v{v}")}</a></p> });
         let record = row.record.clone();
-        let now = store.status.with_untracked(|s| s.value.as_ref().filter(|s| s.leader_id.is_some()).map(|s| s.term));
-        let term = page.events.with_untracked(|e| trail::term(e.value.as_ref().map(|e| e.events.as_slice()).unwrap_or_default(), &row, now));
+        let current_term = store.status.with_untracked(|s| s.value.as_ref().filter(|s| s.leader_id.is_some()).map(|s| s.term));
+        let term = page.events.with_untracked(|e| activity_log::term(e.value.as_ref().map(|e| e.events.as_slice()).unwrap_or_default(), &row, current_term));
         view! {
             <aside class="cell details" aria-label="Details" data-testid="details">
-                <div class="cell-head"><h2>{row.text.clone()}</h2> <span class="grow"></span> <button type="button" class="quiet-icon" aria-label="Close" on:click=move |_| page.open.set(None)><IconView icon=Icon::Close /></button></div>
+                <div class="cell-head"><h2>{row.text.clone()}</h2> <span class="grow"></span> <button type="button" class="quiet-icon" aria-label="Close" on:click=move |_| page.open.set(None)><IconView icon=IconName::Close /></button></div>
                 <dl class="pairs">
-                    <div><dt>"When"</dt><dd>{when} " " <small>{clock::utc(row.at_ms)}</small></dd></div>
+                    <div><dt>"When"</dt><dd>{when} " " <small>{clock::format_utc(row.at_ms)}</small></dd></div>
                     <div><dt>"Log index, term"</dt><dd>{format::integer(row.index)} {term.map(|t| format!(", term {t}"))}</dd></div>
                     <div><dt>"Kind"</dt><dd>{row.kind}</dd></div>
                     {subject}
                     {fleet.map(|fleet| view! { <div><dt>"Fleet"</dt><dd>{fleet}</dd></div> })}
                 </dl>
-                {record.map(|r| written(store, page, r))}
+                {record.map(|r| audit_details(store, page, r))}
                 {version}
             </aside>
         }
@@ -55,13 +55,14 @@ pub fn Details(store: Store, page: View) -> impl IntoView {
     }
 }
 
-fn written(store: Store, page: View, r: AuditRecord) -> impl IntoView {
+fn audit_details(store: AppStore, page: EventsPageState, r: AuditRecord) -> impl IntoView {
     let index = r.index;
     let verified = move || {
-        let chain = |c: &Chain| trail::verified(c.as_ref()?.as_ref().ok()?, index);
+        let chain =
+            |c: &AuditChainResult| activity_log::verified_at(c.as_ref()?.as_ref().ok()?, index);
         page.chain.with(chain).map_or_else(
             || "not yet".to_owned(),
-            |at| store.zone().moment(at, store.now_ms()),
+            |at| store.zone().format_datetime(at, store.now_ms()),
         )
     };
     let role = r.actor.role.map(|role| format!(", {}", format::role(role)));
@@ -95,30 +96,30 @@ fn written(store: Store, page: View, r: AuditRecord) -> impl IntoView {
 }
 
 /// What came of verifying the trail, once that was done.
-pub type Chain = Option<Result<AuditVerification, String>>;
+pub type AuditChainResult = Option<Result<AuditVerification, String>>;
 
 /// Verifies the trail, once by itself, and saves it.
 #[component]
-pub fn ChainActions(store: Store, chain: RwSignal<Chain>) -> impl IntoView {
+pub fn AuditActions(store: AppStore, chain: RwSignal<AuditChainResult>) -> impl IntoView {
     let busy = RwSignal::new(false);
     let verify = move || {
         busy.set(true);
         spawn_local(async move {
             let path = "/v1/audit/verify?consistency=stale";
-            let answer = api::get::<AuditVerification>(path).await;
+            let response = api::get::<AuditVerification>(path).await;
             // The page may be gone.
             if busy.try_update(|b| *b = false).is_some() {
-                chain.set(Some(answer.map_err(|f| f.text())));
+                chain.set(Some(response.map_err(|f| f.message())));
             }
         });
     };
-    if untrack(|| store.lacks(Role::Operator)).is_none() {
+    if untrack(|| store.missing_role_reason(Role::Operator)).is_none() {
         verify();
     }
     let verdict = move || {
-        chain.get().map(|seen| match seen {
+        chain.get().map(|result| match result {
             Ok(v) if v.ok => (
-                Mark::Applied,
+                StatusMark::Applied,
                 format!(
                     "hash chain verified to {}",
                     v.to_index
@@ -126,16 +127,16 @@ pub fn ChainActions(store: Store, chain: RwSignal<Chain>) -> impl IntoView {
                 ),
             ),
             Ok(v) => (
-                Mark::Refused,
+                StatusMark::Refused,
                 v.problem
                     .unwrap_or_else(|| "the chain is broken".to_owned()),
             ),
-            Err(text) => (Mark::Refused, text),
+            Err(text) => (StatusMark::Refused, text),
         })
     };
     view! {
         <span class="head-note hide-phone" role="status" data-testid="chain">{move || verdict().map(|(mark, text)| view! { <MarkIcon mark /> " " {text} })}</span>
         <button type="button" class="button" data-testid="verify" prop:disabled=move || busy.get() on:click=move |_| verify()>{move || if busy.get() { "Verifying\u{2026}" } else { "Verify" }}</button>
-        <Download store label="Export" need=Role::Operator href="/v1/audit/export" testid="export-audit" />
+        <DownloadLink store label="Export" need=Role::Operator href="/v1/audit/export" testid="export-audit" />
     }
 }

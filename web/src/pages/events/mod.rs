@@ -1,109 +1,113 @@
 //! Events and the audit trail, newest first, with the details of one beside them.
 
+mod audit_pagination;
 mod details;
-mod older;
 
-use details::{Chain, ChainActions, Details};
-use older::{Trail, read_on};
+use audit_pagination::{LoadedAuditTrail, load_more_on_demand};
+use details::{AuditActions, AuditChainResult, EventDetails};
 
-use crate::data::api::Failure;
+use crate::data::api::RequestError;
 use crate::data::browser;
+use crate::data::event_history;
 use crate::data::navigation;
-use crate::data::past;
 use crate::data::resource;
-use crate::data::store::{Remote, Store};
-use crate::pure::event::{self, Mark};
-use crate::pure::order::Ordered;
-use crate::pure::trail::{self, Filter, Row, Tab};
+use crate::data::store::{AppStore, RemoteData};
+use crate::pure::activity_log::{self, ActivityLogFilter, ActivityLogRow, ActivityLogTab};
+use crate::pure::event::{self, StatusMark};
+use crate::pure::sort::SortExt;
 use crate::pure::{clock, format, route};
 use crate::ui::cell;
-use crate::ui::control::{Choice, SearchField};
-use crate::ui::frame::{Head, HeadTabs};
+use crate::ui::control::{Dropdown, SearchField};
+use crate::ui::interaction::HoverFocusTracker;
+use crate::ui::layout::{HeaderTabs, PageHeader};
 use crate::ui::mark::MarkIcon;
-use crate::ui::reader::Reader;
 use krakend_api::EventList;
 use leptos::prelude::*;
 use std::sync::Arc;
 
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 const DAY_MS: i64 = 86_400_000;
 /// The managers keep 5,000 events, whatever their age.
 const ALL_DAYS: i64 = 36_500;
-const TABS: [(&str, Tab); 3] = [
-    ("", Tab::All),
-    ("events", Tab::Events),
-    ("audit", Tab::Audit),
+const TABS: [(&str, ActivityLogTab); 3] = [
+    ("", ActivityLogTab::All),
+    ("events", ActivityLogTab::Events),
+    ("audit", ActivityLogTab::Audit),
 ];
 
 /// What the parts of the page share.
 #[derive(Clone, Copy)]
-pub struct View {
-    filter: Memo<Filter>,
-    rows: Memo<Vec<Row>>,
-    reader: Reader,
-    shown: RwSignal<usize>,
+pub struct EventsPageState {
+    filter: Memo<ActivityLogFilter>,
+    rows: Memo<Vec<ActivityLogRow>>,
+    interaction: HoverFocusTracker,
+    row_limit: RwSignal<usize>,
     /// Index and position of the row whose details are open.
     open: RwSignal<Option<(u64, u32)>>,
-    events: RwSignal<Remote<EventList>>,
-    trail: Trail,
-    chain: RwSignal<Chain>,
+    events: RwSignal<RemoteData<EventList>>,
+    trail: LoadedAuditTrail,
+    chain: RwSignal<AuditChainResult>,
 }
 
 /// The page.
 #[component]
-pub fn Events(store: Store) -> impl IntoView {
-    let events = past::events(store, ALL_DAYS, Arc::new(event::is_shown));
+pub fn EventsPage(store: AppStore) -> impl IntoView {
+    let events = event_history::events(store, ALL_DAYS, Arc::new(event::is_visible));
     let audit = || "/v1/audit?limit=500&consistency=stale".to_owned();
-    let trail = Trail {
-        newest: resource::live(store, audit),
+    let trail = LoadedAuditTrail {
+        newest: resource::polled(store, audit),
         older: RwSignal::new(None),
     };
     let filter = Memo::new(move |_| {
-        store.place.with(|p| Filter {
+        store.location.with(|p| ActivityLogFilter {
             tab: TABS
                 .iter()
-                .find(|(word, _)| p.get("tab").unwrap_or_default() == *word)
-                .map_or(Tab::All, |(_, tab)| *tab),
+                .find(|(name, _)| p.get("tab").unwrap_or_default() == *name)
+                .map_or(ActivityLogTab::All, |(_, tab)| *tab),
             text: p.get("q").unwrap_or_default().to_lowercase(),
             kind: p.get("kind").map(str::to_owned),
-            who: p.get("who").map(str::to_owned),
+            actor: p.get("who").map(str::to_owned),
             since_ms: p
                 .get("days")
                 .and_then(|d| d.parse::<i64>().ok())
                 .map(|days| store.now_ms() - days * DAY_MS),
         })
     });
-    let reader = Reader::new();
-    let found = Memo::new(move |_| {
+    let interaction = HoverFocusTracker::new();
+    let matching = Memo::new(move |_| {
         let records = trail.records();
         events.with(|e| {
             let events = e.value.as_ref().map(|e| e.events.as_slice());
-            filter.with(|f| trail::rows(events.unwrap_or_default(), &records, f))
+            filter.with(|f| activity_log::rows(events.unwrap_or_default(), &records, f))
         })
     });
     // New rows come in above: not while somebody reads below.
-    let rows = Memo::new(move |before: Option<&(Filter, Vec<Row>)>| {
-        let (filter, mut rows) = (filter.get(), found.get());
-        let key = |row: &Row| (row.index, row.position);
-        let same = before.filter(|(of, _)| *of == filter && reader.is_busy());
-        if let Some(first) = same.and_then(|(_, rows)| rows.first().map(key)) {
-            rows.retain(|row| key(row) <= first);
-        }
-        (filter, rows)
-    });
+    let rows = Memo::new(
+        move |previous: Option<&(ActivityLogFilter, Vec<ActivityLogRow>)>| {
+            let (filter, mut rows) = (filter.get(), matching.get());
+            let key = |row: &ActivityLogRow| (row.index, row.position);
+            let same = previous.filter(|(previous_filter, _)| {
+                *previous_filter == filter && interaction.is_active()
+            });
+            if let Some(first) = same.and_then(|(_, rows)| rows.first().map(key)) {
+                rows.retain(|row| key(row) <= first);
+            }
+            (filter, rows)
+        },
+    );
     let rows = Memo::new(move |_| rows.with(|(_, rows)| rows.clone()));
-    let page = View {
+    let page = EventsPageState {
         filter,
         rows,
-        reader,
-        shown: RwSignal::new(PAGE),
+        interaction,
+        row_limit: RwSignal::new(PAGE_SIZE),
         open: RwSignal::new(None),
         events,
         trail,
         chain: RwSignal::new(None),
     };
-    read_on(store, page);
-    let tab_href = |word: &str| route::address("/events", &[("tab", word)]);
+    load_more_on_demand(store, page);
+    let tab_href = |name: &str| route::build_url("/events", &[("tab", name)]);
     let middle = move || {
         let tabs = vec![
             (tab_href(""), "All", None),
@@ -114,30 +118,30 @@ pub fn Events(store: Store) -> impl IntoView {
             .iter()
             .position(|(_, tab)| filter.with(|f| f.tab) == *tab)
             .unwrap_or(0);
-        view! { <HeadTabs tabs current /> }
+        view! { <HeaderTabs tabs current /> }
     };
     view! {
-        <Head store title="Events and audit" middle=middle.into_any() actions=view! { <ChainActions store chain=page.chain /> }.into_any() />
-        <Toolbar store page />
+        <PageHeader store title="Events and audit" middle=middle.into_any() actions=view! { <AuditActions store chain=page.chain /> }.into_any() />
+        <EventsToolbar store page />
         <div class="events-page" class:with-details=move || page.open.get().is_some()>
-            <List store page />
-            <Details store page />
+            <EventTable store page />
+            <EventDetails store page />
         </div>
     }
 }
 
 #[component]
-fn Toolbar(store: Store, page: View) -> impl IntoView {
+fn EventsToolbar(store: AppStore, page: EventsPageState) -> impl IntoView {
     let text = Signal::derive(move || page.filter.with(|f| f.text.clone()));
-    let any = |word: &str| (String::new(), word.to_owned());
+    let any = |name: &str| (String::new(), name.to_owned());
     let kinds: Vec<(String, String)> = std::iter::once(any("any"))
         .chain(
-            trail::KINDS
+            activity_log::KINDS
                 .iter()
                 .map(|k| ((*k).to_owned(), (*k).to_owned())),
         )
         .collect();
-    let people = Signal::derive(move || {
+    let actors = Signal::derive(move || {
         page.trail.newest.with(|a| {
             let mut names: Vec<String> = a
                 .value
@@ -159,66 +163,68 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
     ]
     .map(|(v, w)| (v.to_owned(), w.to_owned()))
     .to_vec();
-    let of = move |key: &'static str| {
+    let query_param = move |key: &'static str| {
         Signal::derive(move || {
             store
-                .place
+                .location
                 .with(|p| p.get(key).unwrap_or_default().to_owned())
         })
     };
     view! {
         <div class="toolbar">
-            <SearchField placeholder="Filter by text, node, person, index" text change=move |t: String| navigation::change(store, &[("q", &t)]) />
-            <Choice label="Kind" choices=Signal::stored(kinds) chosen=of("kind") choose=move |k: String| navigation::change(store, &[("kind", &k)]) />
-            <Choice label="Who" choices=people chosen=of("who") choose=move |w: String| navigation::change(store, &[("who", &w)]) />
-            <Choice label="When" choices=Signal::stored(days) chosen=of("days") choose=move |d: String| navigation::change(store, &[("days", &d)]) />
+            <SearchField placeholder="Filter by text, node, person, index" text change=move |t: String| navigation::update_query(store, &[("q", &t)]) />
+            <Dropdown label="Kind" choices=Signal::stored(kinds) chosen=query_param("kind") choose=move |k: String| navigation::update_query(store, &[("kind", &k)]) />
+            <Dropdown label="Who" choices=actors chosen=query_param("who") choose=move |w: String| navigation::update_query(store, &[("who", &w)]) />
+            <Dropdown label="When" choices=Signal::stored(days) chosen=query_param("days") choose=move |d: String| navigation::update_query(store, &[("days", &d)]) />
             <span class="grow"></span>
-            {move || if store.is_stale() || page.reader.is_busy() {
-                view! { <span class="tag warn"><MarkIcon mark=Mark::Reconnecting /> "paused"</span> }
+            {move || if store.is_stale() || page.interaction.is_active() {
+                view! { <span class="tag warn"><MarkIcon mark=StatusMark::Reconnecting /> "paused"</span> }
             } else {
-                view! { <span class="tag"><MarkIcon mark=Mark::Live /> "live"</span> }
+                view! { <span class="tag"><MarkIcon mark=StatusMark::Live /> "live"</span> }
             }}
         </div>
     }
 }
 
 #[component]
-fn List(store: Store, page: View) -> impl IntoView {
+fn EventTable(store: AppStore, page: EventsPageState) -> impl IntoView {
     let total = move || page.rows.with(Vec::len);
     let rows = move || {
-        let shown = page.shown.get();
+        let row_limit = page.row_limit.get();
         page.rows
-            .with(|rows| rows.iter().take(shown).cloned().collect::<Vec<_>>())
+            .with(|rows| rows.iter().take(row_limit).cloned().collect::<Vec<_>>())
     };
     // The record of a write may come after its event.
-    let key = |row: &Row| (row.index, row.position, row.record.is_some());
+    let key = |row: &ActivityLogRow| (row.index, row.position, row.record.is_some());
     view! {
         <div class="events-list">
-            {move || unread(page).map(|why| view! { <div class="cell">{why}</div> })}
+            {move || loading_placeholder(page).map(|placeholder| view! { <div class="cell">{placeholder}</div> })}
             <table class="table events-table" data-testid="events"
-                on:pointerenter=move |_| page.reader.points(true) on:pointerleave=move |_| page.reader.points(false)
-                on:focusin=move |_| page.reader.focuses(true) on:focusout=move |_| page.reader.focuses(false)>
+                on:pointerenter=move |_| page.interaction.set_hovered(true) on:pointerleave=move |_| page.interaction.set_hovered(false)
+                on:focusin=move |_| page.interaction.set_focused(true) on:focusout=move |_| page.interaction.set_focused(false)>
                 <thead><tr><th class="c-time" scope="col">{format!("Time, {}", browser::zone_name())}</th><th scope="col">"Event"</th><th class="c-kind" scope="col">"Kind"</th><th class="c-by" scope="col">"By"</th><th class="number c-index" scope="col">"Log index"</th></tr></thead>
-                <tbody><For each=rows key let(found)>{row(store, page, &found)}</For></tbody>
+                <tbody><For each=rows key let(matching)>{row(store, page, &matching)}</For></tbody>
             </table>
             <p class="cell more-rows">{move || {
-                let (shown, all) = (page.shown.get(), total());
-                let more = if page.trail.rest().is_some() { " or more" } else { "" };
+                let (row_limit, all) = (page.row_limit.get(), total());
+                let more = if page.trail.next_cursor().is_some() { " or more" } else { "" };
                 match all {
-                    0 if unread(page).is_some() => String::new(),
+                    0 if loading_placeholder(page).is_some() => String::new(),
                     0 => "No matching events.".to_owned(),
-                    all => format!("{}{more} matching events ", format::of(shown.min(all) as u64, all as u64)),
+                    all => format!("{}{more} matching events ", format::n_of_m(row_limit.min(all) as u64, all as u64)),
                 }
             }}
-            {move || (total() > page.shown.get()).then(|| view! { <button type="button" class="link" data-testid="load-older" on:click=move |_| page.shown.update(|s| *s += PAGE)>"Load older"</button> })}</p>
+            {move || (total() > page.row_limit.get()).then(|| view! { <button type="button" class="link" data-testid="load-older" on:click=move |_| page.row_limit.update(|s| *s += PAGE_SIZE)>"Load older"</button> })}</p>
         </div>
     }
 }
 
 /// What stands in the place of a list that could not be read, or is not there yet.
-fn unread(page: View) -> Option<AnyView> {
-    let state = |lost: bool, failure: Option<&Failure>| lost.then(|| cell::missing(failure));
-    if page.filter.with(|f| f.tab) == Tab::Audit {
+fn loading_placeholder(page: EventsPageState) -> Option<AnyView> {
+    let state = |is_missing: bool, failure: Option<&RequestError>| {
+        is_missing.then(|| cell::placeholder(failure))
+    };
+    if page.filter.with(|f| f.tab) == ActivityLogTab::Audit {
         page.trail
             .newest
             .with(|a| state(a.value.is_none(), a.failure.as_ref()))
@@ -228,19 +234,19 @@ fn unread(page: View) -> Option<AnyView> {
     }
 }
 
-fn row(store: Store, page: View, row: &Row) -> impl IntoView + use<> {
+fn row(store: AppStore, page: EventsPageState, row: &ActivityLogRow) -> impl IntoView + use<> {
     let key = (row.index, row.position);
     let now = store.now_ms();
     let zone = store.zone();
-    let today = zone.day(row.at_ms, now) == zone.day(now, now);
+    let today = zone.format_day(row.at_ms, now) == zone.format_day(now, now);
     let time = if today {
         format!(
             "{}.{:03}",
-            zone.seconds(row.at_ms),
+            zone.format_hms(row.at_ms),
             row.at_ms.rem_euclid(1000)
         )
     } else {
-        zone.moment(row.at_ms, now)
+        zone.format_datetime(row.at_ms, now)
     };
     let toggle = move |_| {
         page.open
@@ -249,10 +255,10 @@ fn row(store: Store, page: View, row: &Row) -> impl IntoView + use<> {
     let audited = row.record.is_some();
     view! {
         <tr class:selected=move || page.open.get() == Some(key) data-testid="event-row">
-            <td class="c-time"><time title=clock::utc(row.at_ms)>{time}</time></td>
+            <td class="c-time"><time title=clock::format_utc(row.at_ms)>{time}</time></td>
             <td class="wide"><MarkIcon mark=row.mark /> <button type="button" class="row-link" aria-expanded=move || (page.open.get() == Some(key)).to_string() on:click=toggle>{row.text.clone()}</button></td>
             <td class="c-kind">{row.kind}</td>
-            <td class="c-by" class:strong=audited>{row.by.clone()}</td>
+            <td class="c-by" class:strong=audited>{row.actor.clone()}</td>
             <td class="number c-index">{format::integer(row.index)}</td>
         </tr>
     }

@@ -1,13 +1,13 @@
 //! Adding, removing, promoting, handing leadership over.
 
-use crate::data::api::{self, Failure};
+use crate::data::api::{self, RequestError};
 use crate::data::browser;
-use crate::data::store::{Act, Ask, Store};
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
 use crate::pure::{clock, format, route};
-use crate::ui::button::{Action, Download, act, ask};
-use crate::ui::command::Command;
-use crate::ui::dialog::Dialog;
-use crate::ui::icon::{Icon, IconView};
+use crate::ui::button::{ActionButton, DownloadLink, confirm, run_action};
+use crate::ui::command::CopyableCommand;
+use crate::ui::dialog::ModalDialog;
+use crate::ui::icon::{IconName, IconView};
 use gloo_net::http::Method;
 use krakend_api::{LeadershipTransfer, Manager, ManagerInvitation, ManagerRole, Role};
 use leptos::prelude::*;
@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 /// Take a snapshot, transfer leadership, add a manager.
 #[component]
-pub fn HeadActions(store: Store) -> impl IntoView {
+pub fn GroupActions(store: AppStore) -> impl IntoView {
     let adding = RwSignal::new(false);
-    let alone = Signal::derive(move || {
+    let single_voter_reason = Signal::derive(move || {
         let voters = store
             .status
             .with(|s| s.value.as_ref().map_or(0, |s| s.voters));
@@ -27,15 +27,15 @@ pub fn HeadActions(store: Store) -> impl IntoView {
     });
     let add = move || adding.set(true);
     view! {
-        <Download store label="Download backup" need=Role::Admin href="/v1/snapshot" testid="snapshot" />
-        <Action store label="Transfer leadership" need=Role::Admin class="hide-phone" blocked=alone testid="transfer" run=move || transfer(store, None) />
-        <Action store label="Add manager" need=Role::Admin class="primary add" testid="add-manager" run=add />
-        <AddManager store open=adding />
+        <DownloadLink store label="Download backup" need=Role::Admin href="/v1/snapshot" testid="snapshot" />
+        <ActionButton store label="Transfer leadership" need=Role::Admin class="hide-phone" blocked=single_voter_reason testid="transfer" run=move || confirm_transfer(store, None) />
+        <ActionButton store label="Add manager" need=Role::Admin class="primary add" testid="add-manager" run=add />
+        <AddManagerDialog store open=adding />
     }
 }
 
 /// Asks, then hands leadership to a voter: the one with the longest log unless one is named.
-fn transfer(store: Store, to: Option<String>) {
+fn confirm_transfer(store: AppStore, to: Option<String>) {
     let leader = store
         .status
         .with_untracked(|s| s.value.as_ref().and_then(|s| s.leader_name.clone()))
@@ -43,46 +43,46 @@ fn transfer(store: Store, to: Option<String>) {
     let target = to
         .clone()
         .unwrap_or_else(|| "the most up-to-date voter".to_owned());
-    let run: Act = Arc::new(move || {
+    let run: AsyncAction = Arc::new(move || {
         let body = match &to {
             Some(to) => json!({ "to": to }).to_string(),
             None => "{}".to_owned(),
         };
         Box::pin(async move {
-            let answer = api::write(Method::POST, "/v1/leadership", Some(&body), &[]).await?;
-            let now: LeadershipTransfer = api::parse(&answer)?;
-            Ok(format!("{} is the leader.", now.leader_name))
+            let response = api::write(Method::POST, "/v1/leadership", Some(&body), &[]).await?;
+            let result: LeadershipTransfer = api::parse(&response)?;
+            Ok(format!("{} is the leader.", result.leader_name))
         })
     });
-    ask(
+    confirm(
         store,
-        Ask {
+        ConfirmPrompt {
             title: format!("Transfer leadership to {target}?"),
-            consequence: vec![(
+            consequences: vec![(
                 "Writes pause briefly.".to_owned(),
                 format!("Reads and nodes are not affected. {leader} stays a voter."),
             )],
-            typed: None,
-            safe: format!("Keep {leader}"),
-            danger: "Transfer leadership".to_owned(),
+            required_input: None,
+            cancel_label: format!("Keep {leader}"),
+            confirm_label: "Transfer leadership".to_owned(),
             dangerous: false,
             run,
         },
     );
 }
 
-fn remove(store: Store, manager: &Manager) {
+fn confirm_remove(store: AppStore, manager: &Manager) {
     let name = manager.name.clone();
     let (voters, reachable) = store.status.with_untracked(|s| {
         s.value
             .as_ref()
             .map_or((0, 0), |s| (s.voters, s.reachable_voters))
     });
-    let left = voters.saturating_sub(u32::from(manager.voter));
+    let remaining = voters.saturating_sub(u32::from(manager.voter));
     let alive = reachable.saturating_sub(u32::from(
         manager.voter && manager.role != ManagerRole::Unreachable,
     ));
-    let can_lose = alive.saturating_sub(left / 2 + 1);
+    let can_lose = alive.saturating_sub(remaining / 2 + 1);
     let bold = match can_lose {
         0 => "Afterwards no manager can fail:".to_owned(),
         n => format!("Afterwards {} can fail:", format::managers(n)),
@@ -92,25 +92,25 @@ fn remove(store: Store, manager: &Manager) {
         _ => "if more do, changes are blocked until one is back. Nodes keep serving.",
     };
     let path = format!("/v1/managers/{}", route::encode(&manager.id));
-    let said = format!("{name} removed.");
-    let run: Act = Arc::new(move || {
-        let (path, said) = (path.clone(), said.clone());
+    let success_message = format!("{name} removed.");
+    let run: AsyncAction = Arc::new(move || {
+        let (path, success_message) = (path.clone(), success_message.clone());
         Box::pin(async move {
             api::write(Method::DELETE, &path, None, &[])
                 .await
-                .map(|_| said)
+                .map(|_| success_message)
         })
     });
-    ask(
+    confirm(
         store,
-        Ask {
+        ConfirmPrompt {
             title: format!("Remove {name} from the group?"),
-            consequence: vec![
+            consequences: vec![
                 (
                     String::new(),
                     format!(
-                        "{left} {} remain.",
-                        if left == 1 { "voter" } else { "voters" }
+                        "{remaining} {} remain.",
+                        if remaining == 1 { "voter" } else { "voters" }
                     ),
                 ),
                 (bold, rest.to_owned()),
@@ -119,9 +119,9 @@ fn remove(store: Store, manager: &Manager) {
                     format!("{name} keeps its files but cannot rejoin with its id."),
                 ),
             ],
-            typed: Some(name.clone()),
-            safe: format!("Keep {name}"),
-            danger: format!("Remove {name}"),
+            required_input: Some(name.clone()),
+            cancel_label: format!("Keep {name}"),
+            confirm_label: format!("Remove {name}"),
             dangerous: true,
             run,
         },
@@ -130,18 +130,22 @@ fn remove(store: Store, manager: &Manager) {
 
 /// What can be done with one manager. `opened` has the id of the one whose menu is open: its row is drawn anew with each figure.
 #[component]
-pub fn RowMenu(store: Store, manager: Manager, opened: RwSignal<Option<String>>) -> impl IntoView {
+pub fn ManagerMenu(
+    store: AppStore,
+    manager: Manager,
+    opened: RwSignal<Option<String>>,
+) -> impl IntoView {
     let manager = StoredValue::new(manager);
     let open = Memo::new(move |_| {
         opened.with(|id| manager.with_value(|m| id.as_deref() == Some(m.id.as_str())))
     });
     let close = move || opened.set(None);
     let toggle = move |_| {
-        let mine = manager.with_value(|m| m.id.clone());
-        opened.set((!open.get_untracked()).then_some(mine));
+        let id = manager.with_value(|m| m.id.clone());
+        opened.set((!open.get_untracked()).then_some(id));
     };
     let name = manager.with_value(|m| m.name.clone());
-    let close_soon = move |e: web_sys::FocusEvent| {
+    let close_on_blur = move |e: web_sys::FocusEvent| {
         use wasm_bindgen::JsCast;
         let inside = e
             .related_target()
@@ -151,47 +155,47 @@ pub fn RowMenu(store: Store, manager: Manager, opened: RwSignal<Option<String>>)
             close();
         }
     };
-    let lead = move || {
+    let make_leader = move || {
         close();
-        transfer(store, Some(manager.with_value(|m| m.id.clone())));
+        confirm_transfer(store, Some(manager.with_value(|m| m.id.clone())));
     };
     let promote = move || {
         close();
         let (id, name) = manager.with_value(|m| (m.id.clone(), m.name.clone()));
-        let run: Act = Arc::new(move || {
-            let (path, said) = (
+        let run: AsyncAction = Arc::new(move || {
+            let (path, success_message) = (
                 format!("/v1/managers/{}/promote", route::encode(&id)),
                 format!("{name} is a voter."),
             );
             Box::pin(async move {
                 api::write(Method::POST, &path, None, &[])
                     .await
-                    .map(|_| said)
+                    .map(|_| success_message)
             })
         });
-        act(store, &run);
+        run_action(store, &run);
     };
-    let (voter, leads) = manager.with_value(|m| (m.voter, m.role == ManagerRole::Leader));
-    let gone = move || {
+    let (voter, is_leader) = manager.with_value(|m| (m.voter, m.role == ManagerRole::Leader));
+    let remove = move || {
         close();
-        manager.with_value(|m| remove(store, m));
+        manager.with_value(|m| confirm_remove(store, m));
     };
     let copy = move |_| {
         close();
-        manager.with_value(|m| browser::copy(&m.id));
+        manager.with_value(|m| browser::copy_to_clipboard(&m.id));
     };
     let test_name = name.clone();
     view! {
-        <div class="menu-host" on:focusout=close_soon on:keydown=move |e: web_sys::KeyboardEvent| if e.key() == "Escape" { close() }>
+        <div class="menu-host" on:focusout=close_on_blur on:keydown=move |e: web_sys::KeyboardEvent| if e.key() == "Escape" { close() }>
             <button type="button" class="quiet-icon" aria-haspopup="menu" aria-expanded=move || open.get().to_string() aria-label=format!("Actions for {name}") data-testid=format!("menu-{test_name}") on:click=toggle>
-                <IconView icon=Icon::More />
+                <IconView icon=IconName::More />
             </button>
             {move || open.get().then(|| view! {
                 <div class="menu">
-                    {(voter && !leads).then(|| view! { <Action store label="Make leader" need=Role::Admin class="item" testid="menu-lead" run=lead /> })}
-                    {(!voter).then(|| view! { <Action store label="Make voter" need=Role::Admin class="item" testid="menu-promote" run=promote /> })}
+                    {(voter && !is_leader).then(|| view! { <ActionButton store label="Make leader" need=Role::Admin class="item" testid="menu-lead" run=make_leader /> })}
+                    {(!voter).then(|| view! { <ActionButton store label="Make voter" need=Role::Admin class="item" testid="menu-promote" run=promote /> })}
                     <button type="button" class="button item" on:click=copy>"Copy id"</button>
-                    <Action store label="Remove\u{2026}" need=Role::Admin class="item danger" testid="menu-remove" run=gone />
+                    <ActionButton store label="Remove\u{2026}" need=Role::Admin class="item danger" testid="menu-remove" run=remove />
                 </div>
             })}
         </div>
@@ -199,32 +203,32 @@ pub fn RowMenu(store: Store, manager: Manager, opened: RwSignal<Option<String>>)
 }
 
 #[component]
-fn AddManager(store: Store, open: RwSignal<bool>) -> impl IntoView {
-    let made = RwSignal::new(None::<ManagerInvitation>);
-    let wrong = RwSignal::new(None::<String>);
+fn AddManagerDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
+    let created = RwSignal::new(None::<ManagerInvitation>);
+    let error = RwSignal::new(None::<String>);
     let busy = RwSignal::new(false);
     Effect::new(move |_| {
         if !open.get() {
-            made.set(None);
-            wrong.set(None);
+            created.set(None);
+            error.set(None);
         }
     });
     let create = move |_| {
         busy.set(true);
         spawn_local(async move {
-            let answer = api::write(Method::POST, "/v1/managers", Some("{}"), &[]).await;
+            let response = api::write(Method::POST, "/v1/managers", Some("{}"), &[]).await;
             busy.set(false);
-            match answer.and_then(|text| api::parse::<ManagerInvitation>(&text)) {
-                Ok(invitation) => made.set(Some(invitation)),
-                Err(failure) => wrong.set(Some(Failure::text(&failure))),
+            match response.and_then(|text| api::parse::<ManagerInvitation>(&text)) {
+                Ok(invitation) => created.set(Some(invitation)),
+                Err(failure) => error.set(Some(RequestError::message(&failure))),
             }
         });
     };
     let voters = move || {
-        let now = store
+        let current = store
             .status
             .with(|s| s.value.as_ref().map_or(0, |s| s.voters));
-        let next = now + 1;
+        let next = current + 1;
         let can_lose = next.saturating_sub(next / 2 + 1);
         format!(
             "With {next} voters, {} can fail.",
@@ -232,28 +236,28 @@ fn AddManager(store: Store, open: RwSignal<bool>) -> impl IntoView {
         )
     };
     view! {
-        <Dialog open title="Add a manager" wide=true>
-            {move || match made.get() {
+        <ModalDialog open title="Add a manager" wide=true>
+            {move || match created.get() {
                 None => view! {
                     <p>"It joins as a learner, copies the log, and becomes a voter once it has caught up. " <strong>{voters}</strong></p>
                     <p>"The token works once, within an hour. It gives access to the group\u{2019}s secret, so keep it safe."</p>
-                    <p class="field-note" role="alert">{move || wrong.get()}</p>
+                    <p class="field-note" role="alert">{move || error.get()}</p>
                     <div class="dialog-foot">
                         <button type="button" class="button" on:click=move |_| open.set(false)>"Close"</button>
                         <button type="button" class="button primary" data-testid="create-invitation" prop:disabled=move || busy.get() on:click=create>"Create join token"</button>
                     </div>
                 }.into_any(),
                 Some(it) => {
-                    let until = clock::parse(&it.expires_at).map(|at| store.zone().moment(at, store.now_ms()));
+                    let until = clock::parse(&it.expires_at).map(|at| store.zone().format_datetime(at, store.now_ms()));
                     view! {
                         <p>"Save it as " <code>"/etc/krakend/manager-join-token"</code> " (mode 0600) on the new machine. " <strong>"Copy it now, it won\u{2019}t be shown again."</strong> {until.map(|u| format!(" Expires {u}."))}</p>
-                        <div data-testid="manager-token"><Command text=it.token.clone() /></div>
+                        <div data-testid="manager-token"><CopyableCommand text=it.token.clone() /></div>
                         <p>"Then add these lines to " <code>"/etc/krakend/cluster-manager.yml"</code> " and start krakend-cluster-manager:"</p>
-                        <div data-testid="manager-settings"><Command text=format!("advertise: <its name or address>\njoin: [{}]", it.join.join(", ")) /></div>
+                        <div data-testid="manager-settings"><CopyableCommand text=format!("advertise: <its name or address>\njoin: [{}]", it.join.join(", ")) /></div>
                         <div class="dialog-foot"><button type="button" class="button primary" on:click=move |_| open.set(false)>"Done"</button></div>
                     }.into_any()
                 }
             }}
-        </Dialog>
+        </ModalDialog>
     }
 }

@@ -1,33 +1,38 @@
 //! What an operator does to a node.
 
-use super::View;
+use super::NodePageState;
 use crate::data::api;
 use crate::data::navigation;
-use crate::data::store::{Act, Ask, Store};
-use crate::ui::button::{Action, act, ask};
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt};
+use crate::ui::button::{ActionButton, confirm, run_action};
 use gloo_net::http::Method;
 use krakend_api::{NodeState, Role};
 use leptos::prelude::*;
 use std::sync::Arc;
 
-fn order(method: Method, path: String, said: String) -> Act {
+fn request_action(method: Method, path: String, success_message: String) -> AsyncAction {
     Arc::new(move || {
-        let (method, path, said) = (method.clone(), path.clone(), said.clone());
-        Box::pin(async move { api::write(method, &path, None, &[]).await.map(|_| said) })
+        let (method, path, success_message) =
+            (method.clone(), path.clone(), success_message.clone());
+        Box::pin(async move {
+            api::write(method, &path, None, &[])
+                .await
+                .map(|_| success_message)
+        })
     })
 }
 
 /// Drain, restart, remove.
 #[component]
-pub fn Actions(store: Store, page: View) -> impl IntoView {
+pub fn NodeActions(store: AppStore, page: NodePageState) -> impl IntoView {
     let name = move || {
         page.node
             .with_untracked(|n| n.as_ref().map(|n| n.name.clone()).unwrap_or_default())
     };
-    let path = move |what: &str| page.id.with_value(|id| format!("/v1/nodes/{id}{what}"));
-    let draining = Memo::new(move |_| page.of(|n| n.draining_since.is_some()));
-    let there = Memo::new(move |_| page.of(|n| n.state != NodeState::Removed));
-    let silent = Signal::derive(move || {
+    let path = move |suffix: &str| page.id.with_value(|id| format!("/v1/nodes/{id}{suffix}"));
+    let draining = Memo::new(move |_| page.with_node(|n| n.draining_since.is_some()));
+    let is_member = Memo::new(move |_| page.with_node(|n| n.state != NodeState::Removed));
+    let inactive_reason = Signal::derive(move || {
         let active = page
             .node
             .with(|n| n.as_ref().is_some_and(|n| n.state == NodeState::Active));
@@ -36,9 +41,9 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
     let drain = move || {
         let name = name();
         if draining.get_untracked() {
-            act(
+            run_action(
                 store,
-                &order(
+                &request_action(
                     Method::POST,
                     path("/undrain"),
                     format!("{name} takes traffic again."),
@@ -46,34 +51,34 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
             );
             return;
         }
-        ask(store, Ask {
+        confirm(store, ConfirmPrompt {
             title: format!("Drain {name}?"),
-            consequence: vec![(
+            consequences: vec![(
                 "No new traffic:".to_owned(),
                 "its health check fails, so load balancers stop sending requests. Requests in flight finish. The node keeps its seat and its configuration.".to_owned(),
             )],
-            typed: None,
-            safe: format!("Keep {name} serving"),
-            danger: format!("Drain {name}"),
+            required_input: None,
+            cancel_label: format!("Keep {name} serving"),
+            confirm_label: format!("Drain {name}"),
             dangerous: true,
-            run: order(Method::POST, path("/drain"), format!("{name} is draining.")),
+            run: request_action(Method::POST, path("/drain"), format!("{name} is draining.")),
         });
     };
     let restart = move || {
         let name = name();
-        ask(
+        confirm(
             store,
-            Ask {
+            ConfirmPrompt {
                 title: format!("Restart the gateway on {name}?"),
-                consequence: vec![(
+                consequences: vec![(
                     "No requests are lost:".to_owned(),
                     "a new gateway starts and takes over before the old one stops.".to_owned(),
                 )],
-                typed: None,
-                safe: "Cancel".to_owned(),
-                danger: "Restart".to_owned(),
+                required_input: None,
+                cancel_label: "Cancel".to_owned(),
+                confirm_label: "Restart".to_owned(),
                 dangerous: false,
-                run: order(
+                run: request_action(
                     Method::POST,
                     path("/restart"),
                     format!("{name} is restarting its gateway."),
@@ -83,41 +88,41 @@ pub fn Actions(store: Store, page: View) -> impl IntoView {
     };
     let remove = move || {
         let name = name();
-        let run: Act = {
-            let delete = order(
+        let run: AsyncAction = {
+            let delete = request_action(
                 Method::DELETE,
                 path(""),
                 format!("{name} removed. Its statistics are kept until they expire."),
             );
             Arc::new(move || {
-                let doing = delete();
+                let future = delete();
                 Box::pin(async move {
-                    let said = doing.await?;
-                    navigation::go(store, "/nodes");
-                    Ok(said)
+                    let success_message = future.await?;
+                    navigation::navigate(store, "/nodes");
+                    Ok(success_message)
                 })
             })
         };
-        ask(store, Ask {
+        confirm(store, ConfirmPrompt {
             title: format!("Remove {name} from the fleet?"),
-            consequence: vec![
+            consequences: vec![
                 ("Its seat is free immediately.".to_owned(), "The node keeps serving its current configuration, without updates or statistics.".to_owned()),
                 (String::new(), "If krakend-node is still running there, it rejoins as soon as a seat is free: stop it first.".to_owned()),
             ],
-            typed: Some(name.clone()),
-            safe: format!("Keep {name}"),
-            danger: format!("Remove {name}"),
+            required_input: Some(name.clone()),
+            cancel_label: format!("Keep {name}"),
+            confirm_label: format!("Remove {name}"),
             dangerous: true,
             run,
         });
     };
     view! {
-        {move || there.get().then(|| {
+        {move || is_member.get().then(|| {
             let label = Signal::derive(move || if draining.get() { "Undrain" } else { "Drain" }.to_owned());
             view! {
-                <Action store label need=Role::Operator blocked=silent testid="node-drain" run=drain />
-                <Action store label="Restart gateway" need=Role::Operator blocked=silent testid="node-restart" run=restart />
-                <Action store label="Remove" need=Role::Operator class="danger" testid="node-remove" run=remove />
+                <ActionButton store label need=Role::Operator blocked=inactive_reason testid="node-drain" run=drain />
+                <ActionButton store label="Restart gateway" need=Role::Operator blocked=inactive_reason testid="node-restart" run=restart />
+                <ActionButton store label="Remove" need=Role::Operator class="danger" testid="node-remove" run=remove />
             }
         })}
     }

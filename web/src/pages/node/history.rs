@@ -1,48 +1,52 @@
 //! What the node was in the last days, by its events.
 
-use super::View;
-use crate::data::past;
-use crate::data::store::{Remote, Store};
-use crate::pure::timeline::{self, Stretch};
+use super::NodePageState;
+use crate::data::event_history;
+use crate::data::store::{AppStore, RemoteData};
+use crate::pure::timeline::{self, TimelineSegment};
 use crate::pure::{clock, format, label_layout};
 use crate::ui::cell;
-use crate::ui::chart::at_width;
+use crate::ui::chart::with_measured_width;
 use krakend_api::{Event, EventKind, EventList};
 use leptos::prelude::*;
 use std::sync::Arc;
 
-const DAYS: i64 = 14;
+const HISTORY_DAYS: i64 = 14;
 const DAY_MS: i64 = 86_400_000;
 /// The node's own events of these days.
-pub fn events(store: Store, id: String) -> RwSignal<Remote<EventList>> {
-    let own = move |e: &Event| e.subject_id.as_deref() == Some(id.as_str());
-    past::events(store, DAYS, Arc::new(own))
+pub fn events(store: AppStore, id: String) -> RwSignal<RemoteData<EventList>> {
+    let is_about_node = move |e: &Event| e.subject_id.as_deref() == Some(id.as_str());
+    event_history::events(store, HISTORY_DAYS, Arc::new(is_about_node))
 }
 
 /// One line of 14 days with the versions that were applied.
 #[component]
-pub fn HistoryCell(store: Store, page: View) -> impl IntoView {
+pub fn HistoryCell(store: AppStore, page: NodePageState) -> impl IntoView {
     view! {
         <section class="cell" aria-labelledby="history-title">
             <div class="cell-head"><h2 id="history-title">"History, 14 days"</h2> <span class="grow"></span> <span class="context">{move || page.events.with(|e| e.value.as_ref().map(|e| summary(store, page, e)))}</span></div>
-            {at_width(move |width| cell::remote(page.events, move |events: &EventList| line(store, page, events, width)).into_any())}
+            {with_measured_width(move |width| cell::remote(page.events, move |events: &EventList| render_timeline(store, page, events, width)).into_any())}
         </section>
     }
 }
 
-fn stretches(store: Store, page: View, events: &EventList) -> (Vec<Stretch>, (i64, i64)) {
+fn state_segments(
+    store: AppStore,
+    page: NodePageState,
+    events: &EventList,
+) -> (Vec<TimelineSegment>, (i64, i64)) {
     let now = store.now_ms();
-    let range = (now - DAYS * DAY_MS, now);
-    let joined = page.time(|n| Some(n.joined_at.clone()));
-    let found = page
+    let range = (now - HISTORY_DAYS * DAY_MS, now);
+    let joined = page.timestamp(|n| Some(n.joined_at.clone()));
+    let segments = page
         .id
-        .with_value(|id| timeline::history(&events.events, id, joined, range));
-    (found, range)
+        .with_value(|id| timeline::node_history(&events.events, id, joined, range));
+    (segments, range)
 }
 
-fn summary(store: Store, page: View, events: &EventList) -> String {
-    let (line, range) = stretches(store, page, events);
-    let totals = timeline::totals(&line, range);
+fn summary(store: AppStore, page: NodePageState, events: &EventList) -> String {
+    let (segments, range) = state_segments(store, page, events);
+    let totals = timeline::totals(&segments, range);
     let all: i64 = totals.iter().map(|t| t.1).sum();
     let parts = totals.iter().map(|(kind, ms)| match *kind {
         "active" => format!(
@@ -54,35 +58,41 @@ fn summary(store: Store, page: View, events: &EventList) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-fn line(store: Store, page: View, events: &EventList, w: f64) -> impl IntoView + use<> {
-    let (found, range) = stretches(store, page, events);
+fn render_timeline(
+    store: AppStore,
+    page: NodePageState,
+    events: &EventList,
+    w: f64,
+) -> impl IntoView + use<> {
+    let (segments, range) = state_segments(store, page, events);
     let zone = store.zone();
     let now = store.now_ms();
-    let rects = found
+    let rects = segments
         .iter()
         .map(|s| {
-            let title = format!("{} from {}", s.label, zone.moment(s.at_ms, now));
+            let title = format!("{} from {}", s.label, zone.format_datetime(s.at_ms, now));
             let width = ((s.to - s.from) * w).max(2.0);
             view! { <rect class=format!("state {}", s.kind) x=s.from * w y="20" width=width height="10"><title>{title}</title></rect> }
         })
         .collect_view();
-    let share = |at: i64| (at - range.0) as f64 / (range.1 - range.0) as f64 * w;
+    let to_x = |at: i64| (at - range.0) as f64 / (range.1 - range.0) as f64 * w;
     let mut applied: Vec<(f64, Vec<String>)> = page.id.with_value(|id| {
-        let own = events
+        let node_events = events
             .events
             .iter()
             .filter(|e| e.kind == EventKind::VersionApplied && e.subject_id.as_deref() == Some(id));
-        own.filter_map(|e| {
-            Some((
-                share(clock::parse(&e.time)?),
-                vec![format!("v{}", e.version?)],
-            ))
-        })
-        .filter(|(x, _)| *x >= 0.0)
-        .collect()
+        node_events
+            .filter_map(|e| {
+                Some((
+                    to_x(clock::parse(&e.time)?),
+                    vec![format!("v{}", e.version?)],
+                ))
+            })
+            .filter(|(x, _)| *x >= 0.0)
+            .collect()
     });
     applied.reverse();
-    let labels = label_layout::beside(&applied, w, None);
+    let labels = label_layout::arrange(&applied, w, None);
     let versions = applied
         .iter()
         .zip(labels)
@@ -94,12 +104,12 @@ fn line(store: Store, page: View, events: &EventList, w: f64) -> impl IntoView +
         })
         .collect_view();
     // Where there is room for a day's name every other day.
-    let every = if w < 500.0 { 4 } else { 2 };
-    let days = (1..DAYS)
-        .step_by(every)
+    let label_step_days = if w < 500.0 { 4 } else { 2 };
+    let days = (1..HISTORY_DAYS)
+        .step_by(label_step_days)
         .map(|day| {
             let at = range.0 + day * DAY_MS;
-            view! { <text class="axis axis-x" x=share(at) y="48">{zone.day(at, now)}</text> }
+            view! { <text class="axis axis-x" x=to_x(at) y="48">{zone.format_day(at, now)}</text> }
         })
         .collect_view();
     view! {

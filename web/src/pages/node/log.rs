@@ -1,11 +1,11 @@
 //! The newest lines of the node program and its gateway.
 
-use super::View;
-use crate::data::store::{Remote, Store};
+use super::NodePageState;
+use crate::data::store::{AppStore, RemoteData};
 use crate::pure::clock;
-use crate::pure::event::Mark;
+use crate::pure::event::StatusMark;
 use crate::ui::cell;
-use crate::ui::control::Choice;
+use crate::ui::control::Dropdown;
 use crate::ui::mark::MarkIcon;
 use krakend_api::{NodeLog, NodeLogLine};
 use leptos::html::Div;
@@ -15,22 +15,22 @@ const LEVELS: [&str; 4] = ["ERROR", "WARN", "INFO", "DEBUG"];
 
 /// Follows until it is paused.
 #[component]
-pub fn LogCell(store: Store, page: View) -> impl IntoView {
-    let follows = RwSignal::new(true);
+pub fn LogCell(store: AppStore, page: NodePageState) -> impl IntoView {
+    let is_following = RwSignal::new(true);
     let level = RwSignal::new("INFO".to_owned());
     // A pause keeps what is there.
-    let shown = RwSignal::new(Remote::<NodeLog>::default());
+    let displayed = RwSignal::new(RemoteData::<NodeLog>::default());
     Effect::new(move |_| {
         let new = page.log.get();
-        if follows.get() && (new.value.is_some() || new.failure.is_some()) {
-            shown.set(new);
+        if is_following.get() && (new.value.is_some() || new.failure.is_some()) {
+            displayed.set(new);
         }
     });
-    let host = NodeRef::<Div>::new();
+    let container = NodeRef::<Div>::new();
     Effect::new(move |_| {
-        shown.track();
-        if let Some(element) = host.get()
-            && follows.get()
+        displayed.track();
+        if let Some(element) = container.get()
+            && is_following.get()
         {
             element.set_scroll_top(element.scroll_height());
         }
@@ -47,37 +47,37 @@ pub fn LogCell(store: Store, page: View) -> impl IntoView {
         <section class="cell log-cell" aria-labelledby="log-title">
             <div class="cell-head">
                 <h2 id="log-title">"Gateway log"</h2>
-                {move || follows.get().then(|| view! { <span class="tag"><MarkIcon mark=Mark::Live /> "live"</span> })}
+                {move || is_following.get().then(|| view! { <span class="tag"><MarkIcon mark=StatusMark::Live /> "live"</span> })}
                 <span class="grow"></span>
-                <Choice label="Level" choices=Signal::stored(choices) chosen=level choose=move |l| level.set(l) />
-                <button type="button" class="link" on:click=move |_| follows.update(|f| *f = !*f)>{move || if follows.get() { "Pause" } else { "Resume" }}</button>
+                <Dropdown label="Level" choices=Signal::stored(choices) chosen=level choose=move |l| level.set(l) />
+                <button type="button" class="link" on:click=move |_| is_following.update(|f| *f = !*f)>{move || if is_following.get() { "Pause" } else { "Resume" }}</button>
             </div>
-            <div class="log" node_ref=host tabindex="0" role="log" aria-label="Log lines">
-                {cell::remote(shown, move |log: &NodeLog| lines(store, log, &level.get()))}
+            <div class="log" node_ref=container tabindex="0" role="log" aria-label="Log lines">
+                {cell::remote(displayed, move |log: &NodeLog| lines(store, log, &level.get()))}
             </div>
         </section>
     }
 }
 
-fn lines(store: Store, log: &NodeLog, level: &str) -> AnyView {
+fn lines(store: AppStore, log: &NodeLog, level: &str) -> AnyView {
     let rank = |l: &str| LEVELS.iter().position(|known| *known == l).unwrap_or(2);
-    let most = rank(level);
-    let found: Vec<&NodeLogLine> = log
+    let max_rank = rank(level);
+    let matching: Vec<&NodeLogLine> = log
         .lines
         .iter()
-        .filter(|l| rank(&l.level) <= most)
+        .filter(|l| rank(&l.level) <= max_rank)
         .collect();
-    if found.is_empty() {
+    if matching.is_empty() {
         return view! { <p class="calm">"No log lines at this level."</p> }.into_any();
     }
-    found
+    matching
         .into_iter()
         .map(|line| {
             let at = clock::parse(&line.time);
-            let time = at.map_or_else(|| line.time.clone(), |at| format!("{}.{:03}", store.zone().seconds(at), at.rem_euclid(1000)));
+            let time = at.map_or_else(|| line.time.clone(), |at| format!("{}.{:03}", store.zone().format_hms(at), at.rem_euclid(1000)));
             let class = format!("level {}", line.level.to_ascii_lowercase());
             view! {
-                <p class="log-line"><time title=at.map(clock::utc)>{time}</time> <b class=class>{line.level.clone()}</b> <span>{line.source.clone()} ": " {line.message.clone()}</span></p>
+                <p class="log-line"><time title=at.map(clock::format_utc)>{time}</time> <b class=class>{line.level.clone()}</b> <span>{line.source.clone()} ": " {line.message.clone()}</span></p>
             }
         })
         .collect_view()

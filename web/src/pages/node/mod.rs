@@ -1,56 +1,56 @@
 //! One node: what it is, what it serves, what it was told, and its log.
 
 mod actions;
-mod facts;
+mod desired_version;
 mod history;
 mod log;
-mod target;
+mod summary;
 mod traffic;
 
-use crate::data::api::Failure;
-use crate::data::store::{Remote, Store};
-use crate::data::{choices, navigation, resource};
+use crate::data::api::RequestError;
+use crate::data::store::{AppStore, RemoteData};
+use crate::data::{navigation, resource, selection};
 use crate::pure::clock;
-use crate::pure::route::{self, Page, Place};
+use crate::pure::route::{self, PageLocation, PageRoute};
 use crate::ui::cell;
-use crate::ui::control::Ranges;
-use crate::ui::frame::Head;
-use crate::ui::icon::{Icon, IconView};
+use crate::ui::control::TimeRangePicker;
+use crate::ui::icon::{IconName, IconView};
+use crate::ui::layout::PageHeader;
 use krakend_api::{EventList, Node, NodeLog, Statistics};
 use leptos::prelude::*;
 
 /// Lines of the log that are read.
-const LINES: u32 = 200;
+const LOG_LINES: u32 = 200;
 
 /// What the cells of the page share.
 #[derive(Clone, Copy)]
-pub struct View {
+pub struct NodePageState {
     pub id: StoredValue<String>,
     pub node: Memo<Option<Node>>,
-    pub statistics: RwSignal<Remote<Statistics>>,
-    pub events: RwSignal<Remote<EventList>>,
-    pub log: RwSignal<Remote<NodeLog>>,
+    pub statistics: RwSignal<RemoteData<Statistics>>,
+    pub events: RwSignal<RemoteData<EventList>>,
+    pub log: RwSignal<RemoteData<NodeLog>>,
     /// The node as it is read by itself: lists do not tell how gossip stands with it.
-    pub alone: RwSignal<Remote<Node>>,
+    pub detail: RwSignal<RemoteData<Node>>,
 }
 
-impl View {
+impl NodePageState {
     /// A value of the node.
-    pub fn of<T: Default>(&self, read: impl FnOnce(&Node) -> T) -> T {
+    pub fn with_node<T: Default>(&self, read: impl FnOnce(&Node) -> T) -> T {
         self.node.with(|n| n.as_ref().map(read).unwrap_or_default())
     }
 
     /// A time of the node.
-    pub fn time(&self, read: impl FnOnce(&Node) -> Option<String>) -> Option<i64> {
-        self.of(read).as_deref().and_then(clock::parse)
+    pub fn timestamp(&self, read: impl FnOnce(&Node) -> Option<String>) -> Option<i64> {
+        self.with_node(read).as_deref().and_then(clock::parse)
     }
 }
 
 /// The page.
 #[component]
-pub fn NodePage(store: Store, id: String) -> impl IntoView {
-    let wanted = id.clone();
-    let alone = resource::live::<Node>(store, {
+pub fn NodePage(store: AppStore, id: String) -> impl IntoView {
+    let target_id = id.clone();
+    let detail = resource::polled::<Node>(store, {
         let path = format!("/v1/nodes/{}?consistency=stale", route::encode(&id));
         move || path.clone()
     });
@@ -58,65 +58,66 @@ pub fn NodePage(store: Store, id: String) -> impl IntoView {
     let node = Memo::new(move |_| {
         let listed = store.nodes.with(|n| {
             let nodes = n.value.as_deref().unwrap_or_default();
-            nodes.iter().find(|n| n.id == wanted).cloned()
+            nodes.iter().find(|n| n.id == target_id).cloned()
         });
-        listed.or_else(|| alone.with(|n| n.value.clone()))
+        listed.or_else(|| detail.with(|n| n.value.clone()))
     });
     let node_id = id.clone();
-    let statistics = resource::live::<Statistics>(store, move || {
-        choices::statistics(&store.fleet_name.get(), &node_id, store.range_s.get())
+    let statistics = resource::polled::<Statistics>(store, move || {
+        selection::statistics_url(&store.fleet_name.get(), &node_id, store.range_s.get())
     });
     let events = history::events(store, id.clone());
-    let log_of = id.clone();
-    let log = resource::live::<NodeLog>(store, move || {
-        format!("/v1/nodes/{log_of}/log?lines={LINES}&consistency=stale")
+    let log_node_id = id.clone();
+    let log = resource::polled::<NodeLog>(store, move || {
+        format!("/v1/nodes/{log_node_id}/log?lines={LOG_LINES}&consistency=stale")
     });
-    let page = View {
+    let page = NodePageState {
         id: StoredValue::new(id),
         node,
         statistics,
         events,
         log,
-        alone,
+        detail,
     };
     // All on this page is of the node's fleet, whichever the address names.
     Effect::new(move |_| {
-        let fleet = page.of(|n| n.fleet.clone());
-        let is_shown = |place: &Place| {
+        let fleet = page.with_node(|n| n.fleet.clone());
+        let is_current_page = |location: &PageLocation| {
             page.id
-                .with_value(|id| place.page == Page::Node(id.clone()))
+                .with_value(|id| location.page == PageRoute::Node(id.clone()))
         };
-        let other = !fleet.is_empty() && fleet != store.fleet_name.get_untracked();
-        if other && store.place.with_untracked(is_shown) {
-            navigation::change(store, &[("fleet", &fleet)]);
+        let is_other_fleet = !fleet.is_empty() && fleet != store.fleet_name.get_untracked();
+        if is_other_fleet && store.location.with_untracked(is_current_page) {
+            navigation::update_query(store, &[("fleet", &fleet)]);
         }
     });
-    let there = Memo::new(move |_| node.with(Option::is_some));
+    let exists = Memo::new(move |_| node.with(Option::is_some));
     // The figures of a removed node outlive its record.
-    let left = move || {
-        let href = (page.id).with_value(|id| route::address("/traffic", &[("node", id)]));
-        let unknown = alone.with(|a| a.failure.as_ref().is_some_and(Failure::is_unknown));
+    let traffic_link = move || {
+        let href = (page.id).with_value(|id| route::build_url("/traffic", &[("node", id)]));
+        let unknown = detail.with(|a| a.failure.as_ref().is_some_and(RequestError::is_not_found));
         unknown.then(|| view! { <p><a href=href>"Its traffic"</a></p> })
     };
-    let title = Signal::derive(move || page.of(|n| n.name.clone()));
-    let full = page.id.with_value(|id| format!("krakend_{id}"));
-    let copy = full.clone();
+    let title = Signal::derive(move || page.with_node(|n| n.name.clone()));
+    let full_id = page.id.with_value(|id| format!("krakend_{id}"));
+    let copy = full_id.clone();
     let middle = view! {
-        <code class="head-id">{full}</code>
-        <button type="button" class="quiet-icon" aria-label="Copy the id" on:click=move |_| crate::data::browser::copy(&copy)><IconView icon=Icon::Copy /></button>
+        <code class="head-id">{full_id}</code>
+        <button type="button" class="quiet-icon" aria-label="Copy the id" on:click=move |_| crate::data::browser::copy_to_clipboard(&copy)><IconView icon=IconName::Copy /></button>
     }
     .into_any();
-    let buttons = view! { <Ranges store /> <actions::Actions store page /> }.into_any();
+    let buttons =
+        view! { <TimeRangePicker store /> <actions::NodeActions store page /> }.into_any();
     view! {
         <nav class="crumbs" aria-label="Path"><a href="/nodes">"Nodes"</a></nav>
-        <Head store title middle actions=buttons />
-        {move || if there.get() {
+        <PageHeader store title middle actions=buttons />
+        {move || if exists.get() {
             view! {
-                <facts::Facts store page />
+                <summary::NodeSummary store page />
                 <div class="row row-thirds">
                     <traffic::RequestsCell store page />
                     <traffic::LatencyCell store page />
-                    <target::TargetCell store page />
+                    <desired_version::DesiredVersionCell store page />
                 </div>
                 <div class="row row-detail">
                     <div class="stack">
@@ -130,7 +131,7 @@ pub fn NodePage(store: Store, id: String) -> impl IntoView {
                 </div>
             }.into_any()
         } else {
-            view! { <div class="cell">{move || alone.with(|a| cell::missing(a.failure.as_ref()))} {left}</div> }.into_any()
+            view! { <div class="cell">{move || detail.with(|a| cell::placeholder(a.failure.as_ref()))} {traffic_link}</div> }.into_any()
         }}
     }
 }

@@ -1,61 +1,69 @@
 //! Requests, latency, backends and process of one node.
 
-use super::View;
-use crate::data::store::Store;
-use crate::pages::node_parts::{backends_table, error_share, failed_share};
-use crate::pages::nodes::row::{bytes, latency, none, with_unit};
-use crate::pure::chart::{self, Chart};
-use crate::pure::event::Mark;
+use super::NodePageState;
+use crate::data::store::AppStore;
+use crate::pages::nodes::row::{bytes, latency, no_data, with_unit};
+use crate::pages::traffic_widgets::{backends_table, error_percent, error_rate};
+use crate::pure::chart::{self, ChartSpec};
+use crate::pure::event::StatusMark;
 use crate::pure::format;
 use crate::pure::nodes::error_ratio;
 use crate::pure::route;
-use crate::pure::series::{self, Input};
+use crate::pure::series::{self, ChartInputs};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
 use crate::ui::mark::MarkIcon;
 use krakend_api::{BackendTotals, Node, NodeState, ProcessPoint, Statistics};
 use leptos::prelude::*;
 
-fn line(store: Store, page: View, make: fn(&Input<'_>) -> Chart) -> Memo<Chart> {
+fn chart_memo(
+    store: AppStore,
+    page: NodePageState,
+    build: fn(&ChartInputs<'_>) -> ChartSpec,
+) -> Memo<ChartSpec> {
     Memo::new(move |_| {
-        let moments = store.moments();
+        let annotations = store.chart_annotations();
         page.statistics.with(|statistics| {
-            make(&Input {
+            build(&ChartInputs {
                 statistics: statistics.value.as_ref(),
-                now: None,
+                live: None,
                 now_ms: store.clock_ms.get(),
                 range_s: store.range_s.get(),
                 zone: store.zone(),
-                moments: &moments,
+                annotations: &annotations,
             })
         })
     })
 }
 
 /// The traffic of this node, in an order.
-fn traffic(page: View, order: &str) -> String {
+fn traffic_url(page: NodePageState, order: &str) -> String {
     page.id
-        .with_value(|id| route::address("/traffic", &[("node", id), ("order", order)]))
+        .with_value(|id| route::build_url("/traffic", &[("node", id), ("order", order)]))
 }
 
-fn now(page: View, read: fn(&Node) -> Option<f64>) -> Option<f64> {
-    page.of(|n| (n.state == NodeState::Active).then(|| read(n)).flatten())
+fn live_metric(page: NodePageState, read: fn(&Node) -> Option<f64>) -> Option<f64> {
+    page.with_node(|n| (n.state == NodeState::Active).then(|| read(n)).flatten())
 }
 
 /// Requests per second.
 #[component]
-pub fn RequestsCell(store: Store, page: View) -> impl IntoView {
-    let chart = line(store, page, |input| input.requests());
-    let rate = move || now(page, |n| n.requests_per_s);
+pub fn RequestsCell(store: AppStore, page: NodePageState) -> impl IntoView {
+    let chart = chart_memo(store, page, |input| input.requests());
+    let rate = move || live_metric(page, |n| n.requests_per_s);
     let share = move || {
-        let all = store.now.get().requests_per_s.filter(|r| *r > 0.0)?;
+        let all = store
+            .live_metrics
+            .get()
+            .requests_per_s
+            .filter(|r| *r > 0.0)?;
         let share = format::percent((rate()? / all).min(1.0));
         Some(view! { <a class="context title-link" href="/traffic">{share} " % of the fleet"</a> })
     };
     let failed = move || {
-        let share = now(page, error_ratio)?;
+        let share = live_metric(page, error_ratio)?;
         Some(
-            view! { <a class="failed-share title-link" data-testid="node-failed" href=traffic(page, "errors")>{failed_share(share)} " failed"</a> },
+            view! { <a class="failed-share title-link" data-testid="node-failed" href=traffic_url(page, "errors")>{error_percent(share)} " failed"</a> },
         )
     };
     let sentence = Signal::derive(move || {
@@ -68,19 +76,19 @@ pub fn RequestsCell(store: Store, page: View) -> impl IntoView {
         <section class="cell" aria-labelledby="requests-title">
             <div class="cell-head"><h2 id="requests-title">"Requests"</h2> <span class="grow"></span> {failed} {share}</div>
             <p class="leading">
-                <strong class:none=move || rate().is_none()><a class="title-link" href=traffic(page, "")>{move || rate().map_or_else(|| format::NO_DATA.to_owned(), format::rate)}</a></strong>
+                <strong class:none=move || rate().is_none()><a class="title-link" href=traffic_url(page, "")>{move || rate().map_or_else(|| format::NO_DATA.to_owned(), format::rate)}</a></strong>
                 <span class="unit">{move || rate().map(|_| "req/s")}</span>
             </p>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::lost(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
         </section>
     }
 }
 
 /// Percentiles.
 #[component]
-pub fn LatencyCell(store: Store, page: View) -> impl IntoView {
-    let chart = line(store, page, |input| input.latency());
-    let p99 = move || now(page, |n| n.latency_p99_ms);
+pub fn LatencyCell(store: AppStore, page: NodePageState) -> impl IntoView {
+    let chart = chart_memo(store, page, |input| input.latency());
+    let p99 = move || live_metric(page, |n| n.latency_p99_ms);
     let number = move || p99().map_or_else(|| (format::NO_DATA.to_owned(), ""), format::latency);
     let median = move || {
         let p50 = page
@@ -98,22 +106,22 @@ pub fn LatencyCell(store: Store, page: View) -> impl IntoView {
         <section class="cell" aria-labelledby="latency-title">
             <div class="cell-head"><h2 id="latency-title">"Latency"</h2> <span class="grow"></span> <span class="context">{median}</span></div>
             <p class="leading">
-                <strong class:none=move || p99().is_none()><a class="title-link" href=traffic(page, "p99")>{move || number().0}</a></strong>
+                <strong class:none=move || p99().is_none()><a class="title-link" href=traffic_url(page, "p99")>{move || number().0}</a></strong>
                 <span class="unit">{move || p99().map(|_| format!("{}, p99", number().1))}</span>
             </p>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::lost(page.statistics) />
+            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
         </section>
     }
 }
 
 /// Backends as this node sees them.
 #[component]
-pub fn BackendsCell(store: Store, page: View) -> impl IntoView {
+pub fn BackendsCell(store: AppStore, page: NodePageState) -> impl IntoView {
     view! {
         <section class="cell flush backends" aria-labelledby="backends-title">
             <div class="cell-head"><h2 id="backends-title">"Backends seen from this node"</h2></div>
             {move || page.node.with(|node| node.as_ref().and_then(ejected_hosts))}
-            {cell::remote(page.statistics, move |s: &Statistics| backends(s, page, series::counted_s(s, store.now_ms())))}
+            {cell::remote(page.statistics, move |s: &Statistics| backends(s, page, series::covered_seconds(s, store.now_ms())))}
         </section>
     }
 }
@@ -127,7 +135,7 @@ fn ejected_hosts(node: &Node) -> Option<AnyView> {
     (!lines.is_empty()).then(|| {
         view! {
             <div class="ejected-hosts">
-                <p class="story"><MarkIcon mark=Mark::Refused /> <strong>"Ejected hosts"</strong> <span>"They get no requests until they recover"</span></p>
+                <p class="story"><MarkIcon mark=StatusMark::Refused /> <strong>"Ejected hosts"</strong> <span>"They get no requests until they recover"</span></p>
                 <pre class="quote" data-testid="ejected-hosts">{lines.join("\n")}</pre>
             </div>
         }
@@ -136,7 +144,7 @@ fn ejected_hosts(node: &Node) -> Option<AnyView> {
 }
 
 /// The node's own, or those of the whole answer where it does not tell nodes apart.
-fn backends(statistics: &Statistics, page: View, seconds: f64) -> AnyView {
+fn backends(statistics: &Statistics, page: NodePageState, seconds: f64) -> AnyView {
     let list: &[BackendTotals] = match statistics.nodes.first() {
         Some(node) if statistics.nodes.len() == 1 && !node.backends.is_empty() => &node.backends,
         _ => &statistics.backends,
@@ -147,8 +155,8 @@ fn backends(statistics: &Statistics, page: View, seconds: f64) -> AnyView {
     backends_table(list, &heads, &query, &|_| None, &|b| {
         vec![
             per_s(b.calls),
-            error_share(b.errors, b.calls),
-            b.timeouts.map_or_else(none, per_s),
+            error_rate(b.errors, b.calls),
+            b.timeouts.map_or_else(no_data, per_s),
             latency(b.latency.p50_ms),
             latency(b.latency.p99_ms),
         ]
@@ -157,7 +165,7 @@ fn backends(statistics: &Statistics, page: View, seconds: f64) -> AnyView {
 
 /// CPU, memory, connections, bytes of answers, restarts.
 #[component]
-pub fn ProcessCell(store: Store, page: View) -> impl IntoView {
+pub fn ProcessCell(store: AppStore, page: NodePageState) -> impl IntoView {
     let points = Memo::new(move |_| {
         page.statistics.with(|s| {
             s.value
@@ -187,11 +195,11 @@ pub fn ProcessCell(store: Store, page: View) -> impl IntoView {
         <section class="cell" aria-labelledby="process-title">
             <div class="cell-head"><h2 id="process-title">"Process"</h2> <span class="grow"></span> <span class="context">"in this range, now"</span></div>
             <dl class="pairs process">
-                <div><dt>"CPU"</dt>{line(|p| p.cpu_percent)}<dd>{move || page.of(|n| n.cpu_percent).map_or_else(none, |c| with_unit(format!("{c:.0}"), "%"))}</dd></div>
-                <div><dt>"Memory"</dt>{line(|p| p.memory_bytes.map(|b| b as f64))}<dd>{move || page.of(|n| n.memory_bytes).map_or_else(none, bytes)}</dd></div>
-                <div><dt>"Connections"</dt>{line(|p| p.connections.map(|c| c as f64))}<dd>{move || page.of(|n| n.connections).map_or_else(none, |c| format::integer(c).into_any())}</dd></div>
-                <div><dt>"Sent"</dt><svg class="spark-cell" width="150" height="20" viewBox="0 0 150 20" aria-hidden="true"><path class="line s-all" d=move || sent.with(|s| chart::sparkline(s, 150.0, 20.0)) /></svg><dd data-testid="node-sent">{move || sent_now().map_or_else(none, |b| format::byte_rate(b).into_any())}</dd></div>
-                <div><dt>"Restarts"</dt><dd>{move || restarts().map_or_else(none, |n| format!("{n} in this range").into_any())}</dd></div>
+                <div><dt>"CPU"</dt>{line(|p| p.cpu_percent)}<dd>{move || page.with_node(|n| n.cpu_percent).map_or_else(no_data, |c| with_unit(format!("{c:.0}"), "%"))}</dd></div>
+                <div><dt>"Memory"</dt>{line(|p| p.memory_bytes.map(|b| b as f64))}<dd>{move || page.with_node(|n| n.memory_bytes).map_or_else(no_data, bytes)}</dd></div>
+                <div><dt>"Connections"</dt>{line(|p| p.connections.map(|c| c as f64))}<dd>{move || page.with_node(|n| n.connections).map_or_else(no_data, |c| format::integer(c).into_any())}</dd></div>
+                <div><dt>"Sent"</dt><svg class="spark-cell" width="150" height="20" viewBox="0 0 150 20" aria-hidden="true"><path class="line s-all" d=move || sent.with(|s| chart::sparkline(s, 150.0, 20.0)) /></svg><dd data-testid="node-sent">{move || sent_now().map_or_else(no_data, |b| format::byte_rate(b).into_any())}</dd></div>
+                <div><dt>"Restarts"</dt><dd>{move || restarts().map_or_else(no_data, |n| format!("{n} in this range").into_any())}</dd></div>
             </dl>
         </section>
     }

@@ -1,43 +1,45 @@
 //! Which columns the table has; this browser remembers it.
 
 use crate::data::browser;
-use crate::pure::columns::{self, Column};
-use crate::ui::dialog::Dialog;
-use crate::ui::icon::{Icon, IconView};
+use crate::pure::columns::{self, NodeColumn};
+use crate::ui::dialog::ModalDialog;
+use crate::ui::icon::{IconName, IconView};
 use leptos::prelude::*;
 
-const KEPT: &str = "columns";
+const STORAGE_KEY: &str = "columns";
 
 /// The columns as they were the last time. Whoever never chose any gets the labels in the place of the generation, once nodes have some.
-pub fn remembered(label_keys: Memo<Vec<String>>) -> RwSignal<Vec<Column>> {
-    let shown = RwSignal::new(columns::chosen(browser::recall(KEPT).as_deref()));
+pub fn load(label_keys: Memo<Vec<String>>) -> RwSignal<Vec<NodeColumn>> {
+    let visible = RwSignal::new(columns::from_saved(
+        browser::storage_get(STORAGE_KEY).as_deref(),
+    ));
     Effect::new(move |_| {
-        if !label_keys.with(Vec::is_empty) && browser::recall(KEPT).is_none() {
-            let fewer = columns::toggled(&columns::chosen(None), Column::Generation);
-            shown.set(columns::toggled(&fewer, Column::Labels));
+        if !label_keys.with(Vec::is_empty) && browser::storage_get(STORAGE_KEY).is_none() {
+            let fewer = columns::toggled(&columns::from_saved(None), NodeColumn::Generation);
+            visible.set(columns::toggled(&fewer, NodeColumn::Labels));
         }
     });
-    shown
+    visible
 }
 
 /// Button and dialog.
 #[component]
-pub fn Chooser(columns: RwSignal<Vec<Column>>) -> impl IntoView {
+pub fn ColumnChooser(columns: RwSignal<Vec<NodeColumn>>) -> impl IntoView {
     let open = RwSignal::new(false);
     let count = move || {
         format!(
             "Columns {} of {}",
             columns.with(Vec::len),
-            Column::ALL.len()
+            NodeColumn::ALL.len()
         )
     };
-    let set = move |now: Vec<Column>| {
-        browser::remember(KEPT, &columns::kept(&now));
-        columns.set(now);
+    let set = move |selected: Vec<NodeColumn>| {
+        browser::storage_set(STORAGE_KEY, &columns::to_saved(&selected));
+        columns.set(selected);
     };
     let boxes = move || {
-        let free = Column::ALL.into_iter().skip(Column::FIXED);
-        free.map(|column| {
+        let optional = NodeColumn::ALL.into_iter().skip(NodeColumn::FIXED_COUNT);
+        optional.map(|column| {
             let testid = format!("column-{}", column.key());
             view! {
                 <label class="check">
@@ -51,16 +53,16 @@ pub fn Chooser(columns: RwSignal<Vec<Column>>) -> impl IntoView {
     };
     view! {
         <button type="button" class="button quiet hide-phone" data-testid="columns" aria-haspopup="dialog" on:click=move |_| open.set(true)>
-            <IconView icon=Icon::Columns /> {count}
+            <IconView icon=IconName::Columns /> {count}
         </button>
-        <Dialog open title="Columns">
+        <ModalDialog open title="Columns">
             <p>"State, node and host are always shown."</p>
             <div class="checks">{boxes}</div>
             <div class="dialog-foot">
-                <button type="button" class="button" on:click=move |_| set(columns::chosen(None))>"Reset"</button>
+                <button type="button" class="button" on:click=move |_| set(columns::from_saved(None))>"Reset"</button>
                 <span class="grow"></span>
                 <button type="button" class="button primary" data-testid="columns-done" on:click=move |_| open.set(false)>"Done"</button>
             </div>
-        </Dialog>
+        </ModalDialog>
     }
 }

@@ -6,32 +6,32 @@ pub mod row;
 mod table;
 
 use crate::data::navigation;
-use crate::data::store::Store;
-use crate::pure::columns::Column;
-use crate::pure::event::Mark;
-use crate::pure::nodes::{self, Configuration, Filter, Order};
-use crate::pure::state;
+use crate::data::store::AppStore;
+use crate::pure::columns::NodeColumn;
+use crate::pure::event::StatusMark;
+use crate::pure::nodes::{self, NodeFilter, NodeSortOrder, VersionStatusFilter};
+use crate::pure::status_label;
 use crate::pure::{format, route};
-use crate::ui::button::Action;
+use crate::ui::button::ActionButton;
 use crate::ui::cell;
-use crate::ui::control::{Choice, Ranges, SearchField};
-use crate::ui::empty::Empty;
-use crate::ui::frame::Head;
+use crate::ui::control::{Dropdown, SearchField, TimeRangePicker};
+use crate::ui::empty::EmptyState;
+use crate::ui::interaction::HoverFocusTracker;
+use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
-use crate::ui::reader::Reader;
 use krakend_api::{NodeState, Role};
 use leptos::prelude::*;
 
 /// Filter and order of the page. The filter is in the address, so it can be sent to somebody.
 #[derive(Clone, Copy)]
-pub struct View {
-    pub filter: Memo<Filter>,
-    pub order: RwSignal<Order>,
-    pub columns: RwSignal<Vec<Column>>,
+pub struct NodesPageState {
+    pub filter: Memo<NodeFilter>,
+    pub order: RwSignal<NodeSortOrder>,
+    pub columns: RwSignal<Vec<NodeColumn>>,
     /// Ids of the nodes that are shown, in order.
     pub rows: Memo<Vec<String>>,
     pub label_keys: Memo<Vec<String>>,
-    pub reader: Reader,
+    pub interaction: HoverFocusTracker,
 }
 
 const STATES: [NodeState; 4] = [
@@ -43,41 +43,46 @@ const STATES: [NodeState; 4] = [
 
 /// The page.
 #[component]
-pub fn Nodes(store: Store) -> impl IntoView {
-    let filter = Memo::new(move |_| store.place.with(read_filter));
+pub fn NodesPage(store: AppStore) -> impl IntoView {
+    let filter = Memo::new(move |_| store.location.with(read_filter));
     let order = RwSignal::new(nodes::default_order());
-    let reader = Reader::new();
-    let held = Memo::new(move |before: Option<&nodes::Rows>| {
+    let interaction = HoverFocusTracker::new();
+    let stable = Memo::new(move |previous: Option<&nodes::NodeRowOrder>| {
         store.nodes.with(|n| {
             let nodes = n.value.as_deref().unwrap_or_default();
-            nodes::held(before, nodes, (filter.get(), order.get()), reader.is_busy())
+            nodes::stable_rows(
+                previous,
+                nodes,
+                (filter.get(), order.get()),
+                interaction.is_active(),
+            )
         })
     });
-    let rows = Memo::new(move |_| held.with(|held| held.rows.clone()));
+    let rows = Memo::new(move |_| stable.with(|stable| stable.rows.clone()));
     let label_keys = Memo::new(move |_| {
         store
             .nodes
             .with(|n| nodes::label_keys(n.value.as_deref().unwrap_or_default()))
     });
-    let page = View {
+    let page = NodesPageState {
         filter,
         order,
-        columns: columns::remembered(label_keys),
+        columns: columns::load(label_keys),
         label_keys,
         rows,
-        reader,
+        interaction,
     };
     let adding = RwSignal::new(false);
     let seats = Signal::derive(move || {
         store.license.with(|l| {
             l.value.as_ref().map_or_else(String::new, |l| {
-                format::of(l.seats_used.into(), l.max_nodes.into()) + " seats in use"
+                format::n_of_m(l.seats_used.into(), l.max_nodes.into()) + " seats in use"
             })
         })
     });
     let actions = view! {
-        <Ranges store />
-        <Action store label="Add node" need=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
+        <TimeRangePicker store />
+        <ActionButton store label="Add node" need=Role::Admin class="primary add" testid="add-node" run=move || adding.set(true) />
     }
     .into_any();
     let state = Memo::new(move |_| {
@@ -87,93 +92,99 @@ pub fn Nodes(store: Store) -> impl IntoView {
         })
     });
     view! {
-        <Head store title="Nodes" context=seats actions />
+        <PageHeader store title="Nodes" context=seats actions />
         {move || match state.get() {
-            Err(failure) => view! { <div class="cell">{cell::missing(failure.as_ref())}</div> }.into_any(),
-            Ok(true) => nothing(store).into_any(),
-            Ok(false) => view! { <div class="page-fill"><Toolbar store page /> <table::Table store page /></div> }.into_any(),
+            Err(failure) => view! { <div class="cell">{cell::placeholder(failure.as_ref())}</div> }.into_any(),
+            Ok(true) => empty_state(store).into_any(),
+            Ok(false) => view! { <div class="page-fill"><NodesToolbar store page /> <table::NodeTable store page /></div> }.into_any(),
         }}
-        <add::AddNode store open=adding />
+        <add::AddNodeDialog store open=adding />
     }
 }
 
-fn read_filter(place: &route::Place) -> Filter {
-    let configuration = place.get("configuration").unwrap_or_default();
-    Filter {
-        text: place.get("q").unwrap_or_default().to_lowercase(),
+fn read_filter(location: &route::PageLocation) -> NodeFilter {
+    let configuration = location.get("configuration").unwrap_or_default();
+    NodeFilter {
+        text: location.get("q").unwrap_or_default().to_lowercase(),
         state: STATES
             .into_iter()
-            .find(|s| place.get("state") == Some(state::of_node(*s).1)),
-        configuration: Configuration::ALL
+            .find(|s| location.get("state") == Some(status_label::for_node_state(*s).1)),
+        configuration: VersionStatusFilter::ALL
             .into_iter()
-            .find(|(_, word)| *word == configuration)
-            .map_or(Configuration::Any, |(value, _)| value),
-        group: place.get("group").unwrap_or_default().to_owned(),
+            .find(|(_, name)| *name == configuration)
+            .map_or(VersionStatusFilter::Any, |(value, _)| value),
+        group: location.get("group").unwrap_or_default().to_owned(),
     }
 }
 
 /// Puts the filter into the address.
-fn filtered(store: Store, filter: &Filter) {
+fn write_filter(store: AppStore, filter: &NodeFilter) {
     let configuration = filter.configuration;
-    let word = Configuration::ALL
+    let name = VersionStatusFilter::ALL
         .into_iter()
-        .find(|(value, _)| *value == configuration && configuration != Configuration::Any)
-        .map_or("", |(_, word)| word);
-    let state = filter.state.map_or("", |s| state::of_node(s).1);
+        .find(|(value, _)| *value == configuration && configuration != VersionStatusFilter::Any)
+        .map_or("", |(_, name)| name);
+    let state = filter
+        .state
+        .map_or("", |s| status_label::for_node_state(s).1);
     let pairs = [
         ("q", filter.text.as_str()),
         ("state", state),
-        ("configuration", word),
+        ("configuration", name),
         ("group", &filter.group),
     ];
-    navigation::replace(store, &route::address("/nodes", &pairs));
+    navigation::replace(store, &route::build_url("/nodes", &pairs));
 }
 
 #[component]
-fn Toolbar(store: Store, page: View) -> impl IntoView {
-    let set = move |change: &dyn Fn(&mut Filter)| {
+fn NodesToolbar(store: AppStore, page: NodesPageState) -> impl IntoView {
+    let set = move |change: &dyn Fn(&mut NodeFilter)| {
         let mut filter = page.filter.get_untracked();
         change(&mut filter);
-        filtered(store, &filter);
+        write_filter(store, &filter);
     };
     let count = move |state: Option<NodeState>| {
         store.nodes.with(|n| {
             let nodes = n.value.as_deref().unwrap_or_default();
             match state {
                 Some(state) => nodes.iter().filter(|n| n.state == state).count(),
-                None => nodes::living(nodes),
+                None => nodes::count_members(nodes),
             }
         })
     };
     let state_button = move |state: Option<NodeState>| {
-        let (mark, word) = match state {
+        let (mark, name) = match state {
             Some(state) => {
-                let (mark, word) = state::of_node(state);
-                (Some(mark), word)
+                let (mark, name) = status_label::for_node_state(state);
+                (Some(mark), name)
             }
             None => (None, "all"),
         };
         view! {
             <button type="button" aria-pressed=move || (page.filter.get().state == state).to_string() on:click=move |_| set(&|f| f.state = state)>
                 {mark.map(|mark| view! { <MarkIcon mark /> })}
-                <span class="capital">{word} " " {move || format::integer(count(state) as u64)}</span>
+                <span class="capital">{name} " " {move || format::integer(count(state) as u64)}</span>
             </button>
         }
     };
     let text = Signal::derive(move || page.filter.with(|f| f.text.clone()));
     let configuration = Signal::derive(move || {
         let chosen = page.filter.with(|f| f.configuration);
-        let found = Configuration::ALL.into_iter().find(|(v, _)| *v == chosen);
-        found.map_or_else(String::new, |(_, word)| word.to_owned())
+        let found = VersionStatusFilter::ALL
+            .into_iter()
+            .find(|(v, _)| *v == chosen);
+        found.map_or_else(String::new, |(_, name)| name.to_owned())
     });
-    let choices: Vec<(String, String)> = Configuration::ALL
+    let choices: Vec<(String, String)> = VersionStatusFilter::ALL
         .iter()
         // During a rollout what a node is to serve need not be the newest version.
-        .map(|(_, word)| ((*word).to_owned(), word.replace("newest", "as desired")))
+        .map(|(_, name)| ((*name).to_owned(), name.replace("newest", "as desired")))
         .collect();
-    let choose = move |word: String| {
-        let found = Configuration::ALL.into_iter().find(|(_, w)| *w == word);
-        set(&|f| f.configuration = found.map_or(Configuration::Any, |(v, _)| v));
+    let choose = move |name: String| {
+        let found = VersionStatusFilter::ALL
+            .into_iter()
+            .find(|(_, w)| *w == name);
+        set(&|f| f.configuration = found.map_or(VersionStatusFilter::Any, |(v, _)| v));
     };
     let grouping = move || {
         let keys = page.label_keys.get();
@@ -183,7 +194,7 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
         let choose = move |key: String| set(&|f| f.group.clone_from(&key));
         match keys.is_empty() {
             true => ().into_any(),
-            false => view! { <Choice label="Group" choices=Signal::stored(choices) chosen choose testid="group" /> }.into_any(),
+            false => view! { <Dropdown label="Group" choices=Signal::stored(choices) chosen choose testid="group" /> }.into_any(),
         }
     };
     view! {
@@ -193,19 +204,19 @@ fn Toolbar(store: Store, page: View) -> impl IntoView {
                 {state_button(None)}
                 {STATES.into_iter().map(|s| state_button(Some(s))).collect_view()}
             </div>
-            <Choice label="Configuration" choices=Signal::stored(choices) chosen=configuration choose />
+            <Dropdown label="Configuration" choices=Signal::stored(choices) chosen=configuration choose />
             {grouping}
             <span class="grow"></span>
             <span class="context" role="status">{move || {
-                let (shown, all) = (page.rows.with(Vec::len), store.nodes.with(|n| n.value.as_ref().map_or(0, Vec::len)));
-                (shown < all).then(|| format::of(shown as u64, all as u64) + " shown")
+                let (visible, all) = (page.rows.with(Vec::len), store.nodes.with(|n| n.value.as_ref().map_or(0, Vec::len)));
+                (visible < all).then(|| format::n_of_m(visible as u64, all as u64) + " shown")
             }}</span>
-            <columns::Chooser columns=page.columns />
+            <columns::ColumnChooser columns=page.columns />
         </div>
     }
 }
 
-fn nothing(store: Store) -> impl IntoView {
+fn empty_state(store: AppStore) -> impl IntoView {
     let listening = move || {
         store.managers.with(|m| {
             let names: Vec<String> = m.value.iter().flatten().map(|m| m.name.clone()).collect();
@@ -217,14 +228,14 @@ fn nothing(store: Store) -> impl IntoView {
         .with_untracked(|m| nodes::join_command(m.value.as_deref()));
     let publish = view! { "If none is published yet, it keeps using its own file. " <a href="/configuration">"Configuration"</a> };
     view! {
-        <Empty title="No nodes yet" text="Create a join token with Add node, then run this on the machine with krakend-node. It sets the address of one manager; the node finds the others."
+        <EmptyState title="No nodes yet" text="Create a join token with Add node, then run this on the machine with krakend-node. It sets the address of one manager; the node finds the others."
             command
             steps=vec![
                 ("The node joins and takes a seat", "It gets an id, such as krakend_3f20a44d, and a lease of 7 days.".into_any()),
                 ("It applies the fleet\u{2019}s configuration", publish.into_any()),
                 ("It serves with or without managers", "If all managers fail, it keeps running until its lease expires.".into_any()),
             ]>
-            <p class="waiting-line"><MarkIcon mark=Mark::Applying /> <strong>"Waiting for the first node"</strong> <span>{listening}</span></p>
-        </Empty>
+            <p class="waiting-line"><MarkIcon mark=StatusMark::Applying /> <strong>"Waiting for the first node"</strong> <span>{listening}</span></p>
+        </EmptyState>
     }
 }

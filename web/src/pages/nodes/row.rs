@@ -1,25 +1,25 @@
 //! One row of the table.
 
-use crate::data::choices::RANGES;
-use crate::data::store::Store;
-use crate::pages::node_parts::failed_share;
-use crate::pure::columns::Column;
-use crate::pure::event::Mark;
-use crate::pure::nodes::{error_ratio, labels, reasoned, trouble};
-use crate::pure::order::Ordered;
-use crate::pure::rollout::{self, Step};
-use crate::pure::state;
+use crate::data::selection::TIME_RANGES;
+use crate::data::store::AppStore;
+use crate::pages::traffic_widgets::error_percent;
+use crate::pure::columns::NodeColumn;
+use crate::pure::event::StatusMark;
+use crate::pure::nodes::{error_ratio, labels, severity, with_removal_reason};
+use crate::pure::rollout::{self, ApplyStatus};
+use crate::pure::sort::SortExt;
+use crate::pure::status_label;
 use crate::pure::{chart, clock, format};
 use crate::ui::mark::MarkIcon;
 use krakend_api::{GatewayKind, Node, NodeState};
 use leptos::prelude::*;
 
 /// An outlier is above this multiple of its peers' median.
-const OUTLIER: f64 = 1.3;
+const OUTLIER_FACTOR: f64 = 1.3;
 const BAR_PX: f64 = 48.0;
 
 /// Median p99 of those that report, when there are enough to speak of peers.
-pub fn median(nodes: &[Node]) -> Option<f64> {
+pub fn median_p99(nodes: &[Node]) -> Option<f64> {
     let mut values: Vec<f64> = nodes.iter().filter_map(|n| n.latency_p99_ms).collect();
     values.order_by(f64::total_cmp);
     (values.len() >= 3).then(|| values[values.len() / 2])
@@ -34,13 +34,13 @@ pub fn with_unit(value: String, unit: &'static str) -> AnyView {
 }
 
 /// What stands where a value is missing.
-pub fn none() -> AnyView {
+pub fn no_data() -> AnyView {
     view! { <span class="none">{format::NO_DATA}</span> }.into_any()
 }
 
 /// A latency, or that there is none.
 pub fn latency(ms: Option<f64>) -> AnyView {
-    ms.map_or_else(none, |ms| {
+    ms.map_or_else(no_data, |ms| {
         let (value, unit) = format::latency(ms);
         with_unit(value, unit)
     })
@@ -50,28 +50,33 @@ pub fn latency(ms: Option<f64>) -> AnyView {
 pub fn bytes(value: u64) -> AnyView {
     let text = format::bytes(value);
     match text.split_once(' ') {
-        Some((number, "MiB")) => with_unit(number.to_owned(), "MiB"),
-        Some((number, "GiB")) => with_unit(number.to_owned(), "GiB"),
+        Some((number_cell, "MiB")) => with_unit(number_cell.to_owned(), "MiB"),
+        Some((number_cell, "GiB")) => with_unit(number_cell.to_owned(), "GiB"),
         _ => text.into_any(),
     }
 }
 
 /// Mark and words of what a node does about its version.
-pub fn configuration(node: &Node) -> (Mark, String) {
+pub fn version_status(node: &Node) -> (StatusMark, String) {
     if node.drift.is_some() {
         return (
-            Mark::Drift,
+            StatusMark::Drift,
             format!("{}, drifted", rollout::version_text(node)),
         );
     }
     let applied = node.applied_version.map(|v| format!("v{v}"));
-    match (rollout::step(node), applied, node.desired_version) {
-        (Step::None, _, _) => (Mark::Pending, "no version".to_owned()),
-        (Step::Applied, Some(v), _) => (Mark::Applied, v),
-        (Step::Applying, Some(v), Some(to)) => (Mark::Applying, format!("{v} to v{to}")),
-        (Step::Refused, _, Some(to)) => (Mark::Refused, format!("refused v{to}")),
-        (Step::Pending, Some(v), _) => (Mark::Held, format!("{v}, pending")),
-        (step, _, _) => (state::of_step(step), rollout::version_text(node)),
+    match (rollout::apply_status(node), applied, node.desired_version) {
+        (ApplyStatus::None, _, _) => (StatusMark::Pending, "no version".to_owned()),
+        (ApplyStatus::Applied, Some(v), _) => (StatusMark::Applied, v),
+        (ApplyStatus::Applying, Some(v), Some(to)) => {
+            (StatusMark::Applying, format!("{v} to v{to}"))
+        }
+        (ApplyStatus::Refused, _, Some(to)) => (StatusMark::Refused, format!("refused v{to}")),
+        (ApplyStatus::Pending, Some(v), _) => (StatusMark::Held, format!("{v}, pending")),
+        (step, _, _) => (
+            status_label::apply_status_mark(step),
+            rollout::version_text(node),
+        ),
     }
 }
 
@@ -88,34 +93,34 @@ pub fn runtime(node: &Node) -> String {
 
 /// What a row is drawn with.
 #[derive(Clone, PartialEq)]
-pub struct Peers {
-    pub columns: Vec<Column>,
+pub struct NodeRowContext {
+    pub columns: Vec<NodeColumn>,
     /// Key of the label that rows are grouped by: it is the one that is shown then.
     pub group: String,
     /// Of those that report, when there are enough to speak of peers.
-    pub median: Option<f64>,
+    pub median_p99: Option<f64>,
     /// The largest p99, for the bars.
-    pub most: f64,
+    pub max_p99: f64,
 }
 
 /// One row. What changes is written over what is there, so focus stays.
 #[component]
-pub fn Row(store: Store, id: String, peers: Memo<Peers>) -> impl IntoView {
+pub fn NodeRow(store: AppStore, id: String, peers: Memo<NodeRowContext>) -> impl IntoView {
     let node = Memo::new(move |_| {
-        let mine = |n: &&Node| n.id == id;
+        let is_this_node = |n: &&Node| n.id == id;
         store
             .nodes
-            .with(|n| n.value.iter().flatten().find(mine).cloned())
+            .with(|n| n.value.iter().flatten().find(is_this_node).cloned())
     });
     move || {
-        let drawn = |n: &Node| peers.with(|peers| cells(store, n, peers));
-        node.with(|n| n.as_ref().map(drawn))
+        let render = |n: &Node| peers.with(|peers| cells(store, n, peers));
+        node.with(|n| n.as_ref().map(render))
     }
 }
 
-fn cells(store: Store, node: &Node, peers: &Peers) -> AnyView {
-    let (mark, word) = state::of(node);
-    let class = match (node.state, trouble(node)) {
+fn cells(store: AppStore, node: &Node, peers: &NodeRowContext) -> AnyView {
+    let (mark, label) = status_label::for_node(node);
+    let class = match (node.state, severity(node)) {
         (NodeState::Removed, _) => "gone",
         (NodeState::Down, _) => "trouble",
         (_, 2..) => "attention",
@@ -123,52 +128,52 @@ fn cells(store: Store, node: &Node, peers: &Peers) -> AnyView {
     };
     let id = format!("krakend_{}", node.id);
     let first = view! {
-        <td class="c-state"><MarkIcon mark /> <span class="word">{word}</span></td>
+        <td class="c-state"><MarkIcon mark /> <span class="word">{label}</span></td>
         <td class="c-node"><code title=id>"krakend_" <b>{format::short_id(&node.id).to_owned()}</b></code></td>
         <td class="c-host"><a class="row-link" href=format!("/nodes/{}", node.id)>{node.name.clone()}</a></td>
     };
     let rest = match node.state {
-        NodeState::Removed => removed(store, node, peers.columns.len()).into_any(),
+        NodeState::Removed => removed_cell(store, node, peers.columns.len()).into_any(),
         _ => peers
             .columns
             .iter()
-            .skip(Column::FIXED)
-            .map(|column| figure(store, node, *column, peers))
+            .skip(NodeColumn::FIXED_COUNT)
+            .map(|column| column_cell(store, node, *column, peers))
             .collect_view()
             .into_any(),
     };
-    view! { <tr class=class data-testid="node-row" data-name=node.name.clone() data-state=state::of_node(node.state).1>{first} {rest}</tr> }.into_any()
+    view! { <tr class=class data-testid="node-row" data-name=node.name.clone() data-state=status_label::for_node_state(node.state).1>{first} {rest}</tr> }.into_any()
 }
 
-fn removed(store: Store, node: &Node, columns: usize) -> AnyView {
+fn removed_cell(store: AppStore, node: &Node, columns: usize) -> AnyView {
     let at = clock::parse(&node.state_since);
-    let when = at.map(|at| store.zone().moment(at, store.now_ms()));
+    let when = at.map(|at| store.zone().format_datetime(at, store.now_ms()));
     let text = format!(
         "removed {}; its statistics are kept until they expire",
-        reasoned(node, when.unwrap_or_default())
+        with_removal_reason(node, when.unwrap_or_default())
     );
     // The line beside the rate is a column of its own.
-    let span = columns.saturating_sub(Column::FIXED) + 1;
-    view! { <td class="c-rest" colspan=span title=at.map(clock::utc)>{text}</td> }.into_any()
+    let span = columns.saturating_sub(NodeColumn::FIXED_COUNT) + 1;
+    view! { <td class="c-rest" colspan=span title=at.map(clock::format_utc)>{text}</td> }.into_any()
 }
 
 /// Requests over the range of the charts, up to where the node fell silent. The newest samples tell the shortest one more closely.
-pub fn spark(store: Store, node: &Node, (width, height): (f64, f64)) -> AnyView {
-    let told = store.statistics.with(|s| {
+pub fn sparkline(store: AppStore, node: &Node, (width, height): (f64, f64)) -> AnyView {
+    let history = store.statistics.with(|s| {
         let mut all = s.value.iter().flat_map(|s| &s.nodes);
         all.find(|n| n.node_id == node.id)?
             .requests_over_time
             .clone()
     });
-    let told = told.filter(|_| store.range_s.get() > RANGES[0].0);
-    let values = told.as_ref().unwrap_or(&node.recent_requests_per_s);
-    let silent = matches!(node.state, NodeState::Unreachable | NodeState::Down);
-    let end = chart::falls_silent(values).filter(|_| silent);
+    let history = history.filter(|_| store.range_s.get() > TIME_RANGES[0].0);
+    let values = history.as_ref().unwrap_or(&node.recent_requests_per_s);
+    let is_inactive = matches!(node.state, NodeState::Unreachable | NodeState::Down);
+    let end = chart::trailing_gap_start(values).filter(|_| is_inactive);
     let end = end.map(|share| view! { <g class="moment t-warn"><line x1=share * width x2=share * width y1="0" y2=height /></g> });
     view! { <path class="line s-all" d=chart::sparkline(values, width, height) /> {end} }.into_any()
 }
 
-fn number(class: &'static str, content: AnyView) -> AnyView {
+fn number_cell(class: &'static str, content: AnyView) -> AnyView {
     view! { <td class=class>{content}</td> }.into_any()
 }
 
@@ -177,39 +182,44 @@ fn text(class: &'static str, text: String) -> AnyView {
     view! { <td class=class title=title>{text}</td> }.into_any()
 }
 
-fn figure(store: Store, node: &Node, column: Column, peers: &Peers) -> AnyView {
-    let silent = node.state != NodeState::Active;
-    let known = |value: Option<f64>| value.filter(|_| !silent);
+fn column_cell(
+    store: AppStore,
+    node: &Node,
+    column: NodeColumn,
+    peers: &NodeRowContext,
+) -> AnyView {
+    let is_inactive = node.state != NodeState::Active;
+    let if_active = |value: Option<f64>| value.filter(|_| !is_inactive);
     match column {
-        Column::State | Column::Node | Column::Host => ().into_any(),
-        Column::Configuration => {
-            let (mark, words) = configuration(node);
-            view! { <td class="c-configuration"><MarkIcon mark /> <span class="words" title=node.refusal.clone()>{words}</span></td> }.into_any()
+        NodeColumn::State | NodeColumn::Node | NodeColumn::Host => ().into_any(),
+        NodeColumn::Configuration => {
+            let (mark, label) = version_status(node);
+            view! { <td class="c-configuration"><MarkIcon mark /> <span class="words" title=node.refusal.clone()>{label}</span></td> }.into_any()
         }
-        Column::Generation => number(
+        NodeColumn::Generation => number_cell(
             "c-generation number",
             node.applied_generation
-                .map_or_else(none, |g| format::integer(g).into_any()),
+                .map_or_else(no_data, |g| format::integer(g).into_any()),
         ),
-        Column::Requests => {
-            let spark = spark(store, node, (60.0, 16.0));
-            let rate =
-                known(node.requests_per_s).map_or_else(none, |r| format::tenths(r).into_any());
+        NodeColumn::Requests => {
+            let sparkline = sparkline(store, node, (60.0, 16.0));
+            let rate = if_active(node.requests_per_s)
+                .map_or_else(no_data, |r| format::tenths(r).into_any());
             view! {
-                <td class="c-spark"><svg class="spark-cell" width="60" height="16" viewBox="0 0 60 16" aria-hidden="true">{spark}</svg></td>
+                <td class="c-spark"><svg class="spark-cell" width="60" height="16" viewBox="0 0 60 16" aria-hidden="true">{sparkline}</svg></td>
                 <td class="c-requests number">{rate} <span class="unit phone">" req/s"</span></td>
             }.into_any()
         }
-        Column::Errors => number(
+        NodeColumn::Errors => number_cell(
             "c-errors number",
-            known(error_ratio(node)).map_or_else(none, failed_share),
+            if_active(error_ratio(node)).map_or_else(no_data, error_percent),
         ),
-        Column::P99 => {
-            let p99 = known(node.latency_p99_ms);
+        NodeColumn::P99 => {
+            let p99 = if_active(node.latency_p99_ms);
             let outlier = p99
-                .zip(peers.median)
-                .is_some_and(|(p99, m)| p99 > OUTLIER * m);
-            let bar = p99.map(|ms| (ms / peers.most.max(1.0) * BAR_PX).max(1.0));
+                .zip(peers.median_p99)
+                .is_some_and(|(p99, m)| p99 > OUTLIER_FACTOR * m);
+            let bar = p99.map(|ms| (ms / peers.max_p99.max(1.0) * BAR_PX).max(1.0));
             view! {
                 <td class="c-p99 number" class:outlier=outlier>
                     <span class="p99">
@@ -219,44 +229,44 @@ fn figure(store: Store, node: &Node, column: Column, peers: &Peers) -> AnyView {
                 </td>
             }.into_any()
         }
-        Column::Cpu => number(
+        NodeColumn::Cpu => number_cell(
             "c-cpu number",
-            known(node.cpu_percent).map_or_else(none, |c| with_unit(format!("{c:.0}"), "%")),
+            if_active(node.cpu_percent).map_or_else(no_data, |c| with_unit(format!("{c:.0}"), "%")),
         ),
-        Column::Memory => number(
+        NodeColumn::Memory => number_cell(
             "c-memory number",
             node.memory_bytes
-                .filter(|_| !silent)
-                .map_or_else(none, bytes),
+                .filter(|_| !is_inactive)
+                .map_or_else(no_data, bytes),
         ),
-        Column::Connections => number(
+        NodeColumn::Connections => number_cell(
             "c-connections number",
             node.connections
-                .filter(|_| !silent)
-                .map_or_else(none, |c| format::integer(c).into_any()),
+                .filter(|_| !is_inactive)
+                .map_or_else(no_data, |c| format::integer(c).into_any()),
         ),
-        Column::Runtime => text("c-runtime", runtime(node)),
-        Column::Address => text("c-address", node.gateway_address.clone()),
-        Column::Labels => text(
+        NodeColumn::Runtime => text("c-runtime", runtime(node)),
+        NodeColumn::Address => text("c-address", node.gateway_address.clone()),
+        NodeColumn::Labels => text(
             "c-labels",
             match node.labels.get(&peers.group) {
                 Some(value) => format!("{}={value}", peers.group),
                 None => labels(node).join(", "),
             },
         ),
-        Column::Program => text("c-program", node.version.clone()),
-        Column::Manager => text(
+        NodeColumn::NodeVersion => text("c-program", node.version.clone()),
+        NodeColumn::Manager => text(
             "c-manager",
             node.session_manager
                 .clone()
                 .unwrap_or_else(|| "none".to_owned()),
         ),
-        Column::Joined => {
+        NodeColumn::Joined => {
             let at = clock::parse(&node.joined_at);
-            let when = at.map(|at| store.zone().moment(at, store.now_ms()));
-            view! { <td class="c-joined" title=at.map(clock::utc)>{when}</td> }.into_any()
+            let when = at.map(|at| store.zone().format_datetime(at, store.now_ms()));
+            view! { <td class="c-joined" title=at.map(clock::format_utc)>{when}</td> }.into_any()
         }
-        Column::Lease => {
+        NodeColumn::Lease => {
             let lease = node.lease_expires_at.as_deref().and_then(clock::parse);
             let left = lease.map(|at| format::duration(at - store.clock_ms.get_untracked()));
             view! { <td class="c-lease number">{left}</td> }.into_any()

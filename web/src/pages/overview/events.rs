@@ -1,6 +1,6 @@
 //! What just happened, newest first.
 
-use crate::data::store::Store;
+use crate::data::store::AppStore;
 use crate::pure::{clock, event};
 use crate::ui::cell;
 use crate::ui::mark::MarkIcon;
@@ -8,11 +8,11 @@ use krakend_api::Event;
 use leptos::prelude::*;
 
 /// Fills a tall screen; where there is less room fewer are seen.
-const SHOWN: usize = 24;
+const MAX_EVENTS: usize = 24;
 
 /// The newest events.
 #[component]
-pub fn EventsCell(store: Store) -> impl IntoView {
+pub fn EventsCell(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell events" aria-labelledby="events-title">
             <div class="cell-head"><h2 id="events-title">"Events"</h2> <span class="grow"></span> <a href="/events">"All events"</a></div>
@@ -21,26 +21,26 @@ pub fn EventsCell(store: Store) -> impl IntoView {
     }
 }
 
-fn list(store: Store, events: &[Event]) -> AnyView {
+fn list(store: AppStore, events: &[Event]) -> AnyView {
     if events.is_empty() {
         return view! { <p class="calm">"No events yet."</p> }.into_any();
     }
     let rows = events
         .iter()
-        .take(SHOWN)
+        .take(MAX_EVENTS)
         .map(|e| row(store, e))
         .collect_view();
     view! { <ul class="rows event-rows" tabindex="0" aria-labelledby="events-title">{rows}</ul> }
         .into_any()
 }
 
-fn row(store: Store, event: &Event) -> impl IntoView + use<> {
+fn row(store: AppStore, event: &Event) -> impl IntoView + use<> {
     let at = clock::parse(&event.time);
-    let time = move || at.map(|at| store.zone().event(at, store.now_ms()));
+    let time = move || at.map(|at| store.zone().format_event_time(at, store.now_ms()));
     let message = event.message.clone();
     view! {
         <li>
-            <time title=at.map(clock::utc)>{time}</time>
+            <time title=at.map(clock::format_utc)>{time}</time>
             <MarkIcon mark=event::mark(event.kind) />
             <span title=message.clone()>{message.clone()}</span>
         </li>

@@ -2,24 +2,24 @@
 
 mod configuration;
 mod events;
-mod licence;
+mod license;
 mod nodes;
 pub mod traffic;
 mod verdict;
 
 use crate::data::api;
 use crate::data::navigation;
-use crate::data::store::{Remote, Store};
+use crate::data::store::{AppStore, RemoteData};
 use crate::pure::{endpoints, route};
-use crate::ui::control::{Ranges, SearchField};
-use crate::ui::frame::Head;
+use crate::ui::control::{SearchField, TimeRangePicker};
+use crate::ui::layout::PageHeader;
 use krakend_api::{Node, Version};
 use leptos::prelude::*;
 use leptos::task::spawn_local;
 
 /// The page.
 #[component]
-pub fn Overview(store: Store) -> impl IntoView {
+pub fn OverviewPage(store: AppStore) -> impl IntoView {
     let text = RwSignal::new(String::new());
     let open = Callback::new(move |text: String| {
         let version = text
@@ -27,33 +27,35 @@ pub fn Overview(store: Store) -> impl IntoView {
             .strip_prefix('v')
             .and_then(|n| n.parse::<u64>().ok());
         if let Some(number) = version {
-            return navigation::go(store, &format!("/configuration/{number}"));
+            return navigation::navigate(store, &format!("/configuration/{number}"));
         }
-        let nodes = || route::address("/nodes", &[("q", text.trim())]);
-        let listed = |n: &Remote<Vec<Node>>| {
-            endpoints::means_nodes(n.value.as_deref().unwrap_or_default(), &text)
+        let nodes = || route::build_url("/nodes", &[("q", text.trim())]);
+        let matches_node = |n: &RemoteData<Vec<Node>>| {
+            endpoints::matches_any_node(n.value.as_deref().unwrap_or_default(), &text)
         };
-        let newest = untrack(|| store.newest_version());
-        if newest.is_empty() || store.nodes.with_untracked(listed) {
-            return navigation::go(store, &nodes());
+        let newest = untrack(|| store.newest_version_url());
+        if newest.is_empty() || store.nodes.with_untracked(matches_node) {
+            return navigation::navigate(store, &nodes());
         }
         spawn_local(async move {
             let document = api::get::<Version>(&newest).await.map(|it| it.document);
-            let endpoints = document.as_ref().map_or_else(|_| Vec::new(), endpoints::of);
-            let nodes = || route::address("/nodes", &[("q", text.trim())]);
-            navigation::go(
+            let endpoints = document
+                .as_ref()
+                .map_or_else(|_| Vec::new(), endpoints::from_document);
+            let nodes = || route::build_url("/nodes", &[("q", text.trim())]);
+            navigation::navigate(
                 store,
-                &endpoints::found(&endpoints, &text).unwrap_or_else(nodes),
+                &endpoints::search_url(&endpoints, &text).unwrap_or_else(nodes),
             );
         });
     });
     let actions = view! {
         <SearchField placeholder="Search nodes, endpoints, versions" text change=move |t| text.set(t) enter=open />
-        <Ranges store />
+        <TimeRangePicker store />
     }
     .into_any();
     view! {
-        <Head store title="Overview" actions />
+        <PageHeader store title="Overview" actions />
         <div class="overview">
             <div class="row row-verdict">
                 <verdict::VerdictCell store />
@@ -68,7 +70,7 @@ pub fn Overview(store: Store) -> impl IntoView {
                 <nodes::NodesCell store />
                 <div class="stack">
                     <configuration::ConfigurationCell store />
-                    <licence::LicenceCell store />
+                    <license::LicenseCell store />
                 </div>
                 <events::EventsCell store />
             </div>

@@ -1,39 +1,39 @@
 //! The nodes in a grid, trouble first.
 
-use super::traffic::told_at;
-use crate::data::store::Store;
+use super::traffic::stale_label;
+use crate::data::store::AppStore;
 use crate::pages::nodes::row;
-use crate::pure::event::Mark;
-use crate::pure::rollout::{self, Step};
-use crate::pure::state;
+use crate::pure::event::StatusMark;
+use crate::pure::rollout::{self, ApplyStatus};
+use crate::pure::status_label;
 use crate::pure::{clock, format};
 use crate::ui::cell;
-use crate::ui::command::Command;
+use crate::ui::command::CopyableCommand;
 use crate::ui::mark::MarkIcon;
 use krakend_api::{Node, NodeState};
 use leptos::prelude::*;
 
 /// Nodes in the grid. The rest is counted.
-const SHOWN: usize = 60;
+const MAX_TILES: usize = 60;
 /// An outlier is above this multiple of its peers' median.
-const OUTLIER: f64 = 1.3;
+const OUTLIER_FACTOR: f64 = 1.3;
 
 /// All nodes of the fleet but those that left it.
 #[component]
-pub fn NodesCell(store: Store) -> impl IntoView {
+pub fn NodesCell(store: AppStore) -> impl IntoView {
     view! {
         <section class="cell nodes" aria-labelledby="nodes-title">
             <div class="cell-head">
                 <h2 id="nodes-title"><a class="title-link" href="/nodes">"Nodes"</a></h2>
                 <span class="context">{move || store.nodes.with(|n| n.value.as_deref().map(summary))}</span>
                 <span class="grow"></span>
-                <span class="context">{move || format!("rate and p99, {}", told_at(store).unwrap_or_else(|| "now".to_owned()))}</span>
+                <span class="context">{move || format!("rate and p99, {}", stale_label(store).unwrap_or_else(|| "now".to_owned()))}</span>
             </div>
             {cell::remote(store.nodes, move |nodes: &Vec<Node>| grid(store, nodes))}
             <div class="key-row">
-                {[(Mark::Active, "active"), (Mark::Unreachable, "unreachable"), (Mark::Down, "down"), (Mark::Applied, "applied"), (Mark::Applying, "applying"), (Mark::Held, "pending")]
+                {[(StatusMark::Active, "active"), (StatusMark::Unreachable, "unreachable"), (StatusMark::Down, "down"), (StatusMark::Applied, "applied"), (StatusMark::Applying, "applying"), (StatusMark::Held, "pending")]
                     .into_iter()
-                    .map(|(mark, word)| view! { <span><MarkIcon mark /> {word}</span> })
+                    .map(|(mark, label)| view! { <span><MarkIcon mark /> {label}</span> })
                     .collect_view()}
             </div>
         </section>
@@ -45,11 +45,11 @@ fn summary(nodes: &[Node]) -> AnyView {
     let states = [NodeState::Active, NodeState::Unreachable, NodeState::Down];
     let mut parts = Vec::new();
     for state in states {
-        let word = state::of_node(state).1;
+        let label = status_label::for_node_state(state).1;
         let count = nodes.iter().filter(|n| n.state == state).count();
         if count > 0 {
-            let before = if parts.is_empty() { "" } else { ", " };
-            parts.push(view! { {before} <a class="title-link" href=format!("/nodes?state={word}")>{format::integer(count as u64)} " " {word}</a> });
+            let separator = if parts.is_empty() { "" } else { ", " };
+            parts.push(view! { {separator} <a class="title-link" href=format!("/nodes?state={label}")>{format::integer(count as u64)} " " {label}</a> });
         }
     }
     if parts.is_empty() {
@@ -58,25 +58,25 @@ fn summary(nodes: &[Node]) -> AnyView {
     parts.into_iter().collect_view().into_any()
 }
 
-fn grid(store: Store, nodes: &[Node]) -> AnyView {
-    let median = row::median(nodes);
-    let living = |n: &&Node| n.state != NodeState::Removed;
-    let nodes: Vec<&Node> = nodes.iter().filter(living).collect();
+fn grid(store: AppStore, nodes: &[Node]) -> AnyView {
+    let median = row::median_p99(nodes);
+    let is_member = |n: &&Node| n.state != NodeState::Removed;
+    let nodes: Vec<&Node> = nodes.iter().filter(is_member).collect();
     if nodes.is_empty() {
         return view! {
             <div class="empty">
                 <p>"To add a node, give it a join token and the address of one manager."</p>
-                <Command text="echo 'seed: <manager>:7000' | sudo tee -a /etc/krakend/service.yml" />
+                <CopyableCommand text="echo 'seed: <manager>:7000' | sudo tee -a /etc/krakend/service.yml" />
             </div>
         }
         .into_any();
     }
     let tiles = nodes
         .iter()
-        .take(SHOWN)
+        .take(MAX_TILES)
         .map(|node| tile(store, node, median))
         .collect_view();
-    let more = nodes.len().saturating_sub(SHOWN);
+    let more = nodes.len().saturating_sub(MAX_TILES);
     // Few nodes get wide tiles: the cell is as tall as its neighbours anyway.
     let class = match nodes.len() {
         0..=4 => "grid-nodes few",
@@ -90,67 +90,67 @@ fn grid(store: Store, nodes: &[Node]) -> AnyView {
     .into_any()
 }
 
-fn tile(store: Store, node: &Node, median: Option<f64>) -> impl IntoView + use<> {
-    let (state_mark, state_word) = state::of(node);
-    let step = rollout::step(node);
+fn tile(store: AppStore, node: &Node, median: Option<f64>) -> impl IntoView + use<> {
+    let (state_mark, state_label) = status_label::for_node(node);
+    let step = rollout::apply_status(node);
     let class = match node.state {
         NodeState::Unreachable => "tile attention",
         NodeState::Down => "tile trouble",
         _ => "tile",
     };
-    let state = state::of_node(node.state).1;
+    let state = status_label::for_node_state(node.state).1;
     let version = node
         .applied_version
         .map_or_else(String::new, |v| v.to_string());
     let outlier = node
         .latency_p99_ms
         .zip(median)
-        .is_some_and(|(p99, median)| p99 > OUTLIER * median);
-    let spark = row::spark(store, node, (120.0, 18.0));
+        .is_some_and(|(p99, median)| p99 > OUTLIER_FACTOR * median);
+    let spark = row::sparkline(store, node, (120.0, 18.0));
     let title = format!(
         "krakend_{}, {}, serves on {}",
         node.id, node.gateway_version, node.gateway_address
     );
-    let step_words = format!(" {}", step.word());
+    let status_label = format!(" {}", step.label());
     view! {
         <li class=class data-testid="node" data-name=node.name.clone() data-state=state data-version=version title=title>
             <div class="tile-head">
                 <MarkIcon mark=state_mark />
-                <span class="reader">{state_word} " "</span>
+                <span class="reader">{state_label} " "</span>
                 <a class="tile-link row-link" href=format!("/nodes/{}", node.id)>{node.name.clone()}</a>
                 <span class="tile-version">{rollout::version_text(node)}</span>
-                {(step != Step::None).then(|| view! { <MarkIcon mark=row::configuration(node).0 /> <span class="reader">{step_words}</span> })}
+                {(step != ApplyStatus::None).then(|| view! { <MarkIcon mark=row::version_status(node).0 /> <span class="reader">{status_label}</span> })}
             </div>
             <svg class="spark" viewBox="0 0 120 18" preserveAspectRatio="none" role="img" aria-label="Requests per second over time">
                 {spark}
             </svg>
-            {foot(store, node, outlier)}
+            {tile_footer(store, node, outlier)}
         </li>
     }
 }
 
-fn foot(store: Store, node: &Node, outlier: bool) -> AnyView {
-    let silent = matches!(
+fn tile_footer(store: AppStore, node: &Node, outlier: bool) -> AnyView {
+    let is_inactive = matches!(
         node.state,
         NodeState::Unreachable | NodeState::Down | NodeState::Removed
     );
-    if silent {
+    if is_inactive {
         let since = clock::parse(&node.state_since);
-        let word = state::of_node(node.state).1;
+        let label = status_label::for_node_state(node.state).1;
         return view! {
             <div class="tile-foot">
-                <span class="word">{word}</span>
+                <span class="word">{label}</span>
                 <span>{move || since.map(|at| format::duration_short(store.clock_ms.get() - at))}</span>
             </div>
         }
         .into_any();
     }
-    if rollout::step(node) == Step::Refused {
+    if rollout::apply_status(node) == ApplyStatus::Refused {
         return view! { <div class="tile-foot"><span class="word bad" title=node.refusal.clone()>"refused"</span> <span>{format::rate_text(node.requests_per_s)}</span></div> }.into_any();
     }
-    let (mark, word) = state::of(node);
-    if mark != Mark::Active {
-        return view! { <div class="tile-foot"><span class="word">{word}</span> <span>{format::rate_text(node.requests_per_s)}</span></div> }.into_any();
+    let (mark, label) = status_label::for_node(node);
+    if mark != StatusMark::Active {
+        return view! { <div class="tile-foot"><span class="word">{label}</span> <span>{format::rate_text(node.requests_per_s)}</span></div> }.into_any();
     }
     view! {
         <div class="tile-foot">

@@ -1,12 +1,12 @@
 //! Requests, errors, latency: a leading number each, and its hour.
 
 use crate::data::resource;
-use crate::data::store::{Connection, Store};
-use crate::pure::chart::Chart;
+use crate::data::store::{AppStore, EventStreamState};
+use crate::pure::chart::ChartSpec;
 use crate::pure::clock;
 use crate::pure::format;
 use crate::pure::route;
-use crate::pure::series::{self, Input};
+use crate::pure::series::{self, ChartInputs};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
 use krakend_api::Statistics;
@@ -16,18 +16,18 @@ const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 1_440 * MINUTE_MS;
 
 /// A chart that follows the store.
-fn chart(store: Store, make: fn(&Input<'_>) -> Chart) -> Memo<Chart> {
-    let moments = Memo::new(move |_| store.moments());
+fn chart_memo(store: AppStore, build: fn(&ChartInputs<'_>) -> ChartSpec) -> Memo<ChartSpec> {
+    let annotations = Memo::new(move |_| store.chart_annotations());
     Memo::new(move |_| {
         store.statistics.with(|statistics| {
-            moments.with(|moments| {
-                make(&Input {
+            annotations.with(|annotations| {
+                build(&ChartInputs {
                     statistics: statistics.value.as_ref(),
-                    now: (!store.is_stale()).then(|| store.now.get()),
+                    live: (!store.is_stale()).then(|| store.live_metrics.get()),
                     now_ms: store.clock_ms.get(),
                     range_s: store.range_s.get(),
                     zone: store.zone(),
-                    moments,
+                    annotations,
                 })
             })
         })
@@ -35,16 +35,16 @@ fn chart(store: Store, make: fn(&Input<'_>) -> Chart) -> Memo<Chart> {
 }
 
 /// The value under the cross-hair with its time, or what stands beside the number otherwise.
-fn beside(
-    store: Store,
-    chart: Memo<Chart>,
+fn hover_value_or(
+    store: AppStore,
+    chart: Memo<ChartSpec>,
     series: usize,
     unit: &'static str,
-    otherwise: impl Fn() -> String + Send + 'static,
+    fallback: impl Fn() -> String + Send + 'static,
 ) -> impl IntoView {
     move || {
         let Some(at) = store.hover.get() else {
-            return otherwise();
+            return fallback();
         };
         let value = chart.with(|c| c.series.get(series).and_then(|s| s.value_at(at)));
         let value = match (value, unit) {
@@ -55,40 +55,40 @@ fn beside(
         };
         format!(
             "{value} at {}, {}",
-            store.zone().minutes(at),
-            clock::utc(at)
+            store.zone().format_hm(at),
+            clock::format_utc(at)
         )
     }
 }
 
 /// From when numbers are that cannot be read anew.
-pub(super) fn told_at(store: Store) -> Option<String> {
+pub(super) fn stale_label(store: AppStore) -> Option<String> {
     match store.connection.get() {
-        Connection::Reconnecting { heard_ms } => {
-            Some(format!("at {}", store.zone().seconds(heard_ms)))
+        EventStreamState::Reconnecting { last_message_ms } => {
+            Some(format!("at {}", store.zone().format_hms(last_message_ms)))
         }
         _ => None,
     }
 }
 
 /// Text that needs a figure of this moment.
-fn old_or(store: Store, text: impl Fn() -> String) -> String {
-    told_at(store).unwrap_or_else(text)
+fn stale_label_or(store: AppStore, text: impl Fn() -> String) -> String {
+    stale_label(store).unwrap_or_else(text)
 }
 
 /// What stands for a leading number that is missing: nothing until an answer could have brought it.
-fn none(store: Store) -> String {
-    let loads = store
+fn placeholder(store: AppStore) -> String {
+    let is_loading = store
         .statistics
         .with(|s| s.value.is_none() && s.failure.is_none());
-    if loads { "" } else { format::NO_DATA }.to_owned()
+    if is_loading { "" } else { format::NO_DATA }.to_owned()
 }
 
 /// How this moment compares with the same five minutes of yesterday.
-fn on_yesterday(store: Store) -> impl Fn() -> Option<String> {
+fn change_since_yesterday(store: AppStore) -> impl Fn() -> Option<String> {
     let from = move || store.clock_ms.get() / MINUTE_MS * MINUTE_MS - DAY_MS;
-    let before = resource::live::<Statistics>(store, move || {
-        route::address(
+    let yesterday = resource::polled::<Statistics>(store, move || {
+        route::build_url(
             "/v1/statistics",
             &[
                 ("fleet", &store.fleet_name.get()),
@@ -100,22 +100,22 @@ fn on_yesterday(store: Store) -> impl Fn() -> Option<String> {
         )
     });
     move || {
-        let now = store.now.get().requests_per_s?;
-        let change = before.with(|b| series::change(now, b.value.as_ref()?))?;
-        let time = store.zone().minutes(from());
+        let current = store.live_metrics.get().requests_per_s?;
+        let change = yesterday.with(|b| series::rate_change(current, b.value.as_ref()?))?;
+        let time = store.zone().format_hm(from());
         Some(format!("{change} vs yesterday, {time}"))
     }
 }
 
 /// Requests per second.
 #[component]
-pub fn RequestsCell(store: Store) -> impl IntoView {
-    let chart = chart(store, |input| input.requests());
-    let now = move || store.now.get().requests_per_s;
+pub fn RequestsCell(store: AppStore) -> impl IntoView {
+    let chart = chart_memo(store, |input| input.requests());
+    let current_rate = move || store.live_metrics.get().requests_per_s;
     let sentence = Signal::derive(move || {
         format!(
             "Requests per second over time; now {}.",
-            format::rate_text(now())
+            format::rate_text(current_rate())
         )
     });
     let total = move || {
@@ -131,8 +131,8 @@ pub fn RequestsCell(store: Store) -> impl IntoView {
             })
         })
     };
-    let yesterday = on_yesterday(store);
-    let compared = move || old_or(store, || yesterday().unwrap_or_else(total));
+    let yesterday = change_since_yesterday(store);
+    let compared = move || stale_label_or(store, || yesterday().unwrap_or_else(total));
     view! {
         <section class="cell" aria-labelledby="requests-title">
             <div class="cell-head">
@@ -142,27 +142,27 @@ pub fn RequestsCell(store: Store) -> impl IntoView {
                 <span class="legend"><i class="key s-4xx"></i> "4xx and 5xx"</span>
             </div>
             <p class="leading">
-                {move || match now() {
+                {move || match current_rate() {
                     Some(rate) => view! { <strong data-testid="requests-per-s"><a class="title-link" href="/traffic">{format::rate(rate)}</a></strong> <span class="unit">"req/s"</span> }.into_any(),
-                    None => view! { <strong class="none" data-testid="requests-per-s">{none(store)}</strong> }.into_any(),
+                    None => view! { <strong class="none" data-testid="requests-per-s">{placeholder(store)}</strong> }.into_any(),
                 }}
-                <span class="beside">{beside(store, chart, 0, "req/s", compared)}</span>
+                <span class="beside">{hover_value_or(store, chart, 0, "req/s", compared)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::lost(store.statistics) />
+            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
         </section>
     }
 }
 
 /// Share of failed requests.
 #[component]
-pub fn ErrorsCell(store: Store) -> impl IntoView {
-    let chart = chart(store, |input| input.errors());
-    let ratio = move || store.now.get().error_ratio();
-    let text = move || ratio().map_or_else(|| none(store), format::percent);
+pub fn ErrorsCell(store: AppStore) -> impl IntoView {
+    let chart = chart_memo(store, |input| input.errors());
+    let ratio = move || store.live_metrics.get().error_ratio();
+    let text = move || ratio().map_or_else(|| placeholder(store), format::percent);
     let sentence =
         Signal::derive(move || format!("Percentage of failed requests over time; now {}.", text()));
     let rate = move || {
-        old_or(store, || match store.now.get().errors_per_s {
+        stale_label_or(store, || match store.live_metrics.get().errors_per_s {
             Some(0.0) => "no errors right now".to_owned(),
             Some(rate) => format!("{} req/s answered 5xx", format::rate(rate)),
             None => String::new(),
@@ -174,19 +174,19 @@ pub fn ErrorsCell(store: Store) -> impl IntoView {
             <p class="leading">
                 <strong class:none=move || ratio().is_none()><a class="title-link" href="/traffic?order=errors" data-testid="errors-share">{text}</a></strong>
                 <span class="unit">{move || ratio().map(|_| "% of requests")}</span>
-                <span class="beside">{beside(store, chart, 0, "%", rate)}</span>
+                <span class="beside">{hover_value_or(store, chart, 0, "%", rate)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::lost(store.statistics) />
+            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
         </section>
     }
 }
 
 /// Percentiles of the fleet.
 #[component]
-pub fn LatencyCell(store: Store) -> impl IntoView {
-    let chart = chart(store, |input| input.latency());
-    let p99 = move || store.now.get().latency.p99_ms;
-    let number = move || p99().map_or_else(|| (none(store), ""), format::latency);
+pub fn LatencyCell(store: AppStore) -> impl IntoView {
+    let chart = chart_memo(store, |input| input.latency());
+    let p99 = move || store.live_metrics.get().latency.p99_ms;
+    let number = move || p99().map_or_else(|| (placeholder(store), ""), format::latency);
     let sentence = Signal::derive(move || {
         format!(
             "Latency percentiles over time; p99 now {}.",
@@ -194,8 +194,8 @@ pub fn LatencyCell(store: Store) -> impl IntoView {
         )
     });
     let median = move || {
-        old_or(store, || {
-            let p50 = store.now.get().latency.p50_ms;
+        stale_label_or(store, || {
+            let p50 = store.live_metrics.get().latency.p50_ms;
             p50.map_or_else(String::new, |_| {
                 format!("p50 {}", format::latency_text(p50))
             })
@@ -207,9 +207,9 @@ pub fn LatencyCell(store: Store) -> impl IntoView {
             <p class="leading">
                 <strong class:none=move || p99().is_none()><a class="title-link" href="/traffic?order=p99">{move || number().0}</a></strong>
                 <span class="unit">{move || p99().map(|_| format!("{}, p99 of the fleet", number().1))}</span>
-                <span class="beside">{beside(store, chart, 2, "ms", median)}</span>
+                <span class="beside">{hover_value_or(store, chart, 2, "ms", median)}</span>
             </p>
-            <LineChart chart sentence hover=store.hover lost=cell::lost(store.statistics) />
+            <LineChart chart sentence hover=store.hover lost=cell::missing_state(store.statistics) />
         </section>
     }
 }

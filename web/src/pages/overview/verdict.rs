@@ -1,28 +1,28 @@
 //! The sentence, and what wants an operator.
 
-use crate::data::api::Failure;
-use crate::data::store::{Remote, Store};
+use crate::data::api::RequestError;
+use crate::data::store::{AppStore, RemoteData};
 use crate::pure::attention;
 use crate::pure::format;
-use crate::pure::verdict::{Facts, Tone, Verdict};
+use crate::pure::verdict::{HealthVerdict, VerdictInputs, VerdictSeverity};
 use crate::ui::cell;
-use crate::ui::icon::{Icon, IconView};
+use crate::ui::icon::{IconName, IconView};
 use crate::ui::mark::MarkIcon;
 use leptos::prelude::*;
 
 /// As many as there is room for beside the sentence: a new alarm pushes nothing down.
-const SHOWN: usize = 3;
+const MAX_COLLAPSED_ITEMS: usize = 3;
 
 /// State and consequence.
 #[component]
-pub fn VerdictCell(store: Store) -> impl IntoView {
-    let verdict = Memo::new(move |_| judge(store));
+pub fn VerdictCell(store: AppStore) -> impl IntoView {
+    let verdict = Memo::new(move |_| current_verdict(store));
     view! {
-        <section class="cell verdict-cell" class:bad=move || verdict.get().is_some_and(|v| v.tone == Tone::Bad) aria-live="polite">
+        <section class="cell verdict-cell" class:bad=move || verdict.get().is_some_and(|v| v.severity == VerdictSeverity::Bad) aria-live="polite">
             {move || match verdict.get() {
-                None => cell::missing(absent(store.status).or(absent(store.nodes)).flatten().as_ref()),
+                None => cell::placeholder(missing_state(store.status).or(missing_state(store.nodes)).flatten().as_ref()),
                 Some(verdict) => {
-                    let lines = verdict.lines.into_iter().map(|line| view! { <p>{linked(store, &line)}</p> }).collect_view();
+                    let lines = verdict.lines.into_iter().map(|line| view! { <p>{link_node_names(store, &line)}</p> }).collect_view();
                     view! {
                         <MarkIcon mark=verdict.mark />
                         <div>
@@ -38,12 +38,12 @@ pub fn VerdictCell(store: Store) -> impl IntoView {
 }
 
 /// Without the figures behind it, for which there is no room.
-fn short(detail: &str) -> String {
+fn strip_parenthetical(detail: &str) -> String {
     detail.split(" (").next().unwrap_or_default().to_owned()
 }
 
 /// The sentence, with each node that it names as a link.
-fn linked(store: Store, line: &str) -> AnyView {
+fn link_node_names(store: AppStore, line: &str) -> AnyView {
     store.nodes.with_untracked(|nodes| {
         let nodes = nodes.value.as_deref().unwrap_or_default();
         let words = line.split_inclusive(' ').map(|word| {
@@ -59,18 +59,18 @@ fn linked(store: Store, line: &str) -> AnyView {
     })
 }
 
-fn judge(store: Store) -> Option<Verdict> {
-    let standing = store.standing();
-    let requests_per_s = store.now.get().requests_per_s;
+fn current_verdict(store: AppStore) -> Option<HealthVerdict> {
+    let config_status = store.config_status();
+    let requests_per_s = store.live_metrics.get().requests_per_s;
     let fleet = store.fleet_name.get();
     store.status.with(|status| {
         store.nodes.with(|nodes| {
-            Some(Verdict::of(&Facts {
+            Some(HealthVerdict::evaluate(&VerdictInputs {
                 fleet: &fleet,
                 status: status.value.as_ref()?,
                 nodes: nodes.value.as_ref()?,
                 requests_per_s,
-                standing,
+                config_status,
                 now_ms: store.clock_ms.get(),
                 zone: store.zone(),
             }))
@@ -80,16 +80,16 @@ fn judge(store: Store) -> Option<Verdict> {
 
 /// What wants an operator.
 #[component]
-pub fn AttentionCell(store: Store) -> impl IntoView {
-    let items = Memo::new(move |_| collect(store));
-    let all = RwSignal::new(false);
+pub fn AttentionCell(store: AppStore) -> impl IntoView {
+    let items = Memo::new(move |_| attention_items(store));
+    let is_expanded = RwSignal::new(false);
     let more = move || {
-        let more = items.with(Vec::len).saturating_sub(SHOWN);
-        let word = match all.get() {
+        let more = items.with(Vec::len).saturating_sub(MAX_COLLAPSED_ITEMS);
+        let label = match is_expanded.get() {
             true => "Show less".to_owned(),
             false => format!("Show {} more", format::integer(more as u64)),
         };
-        (more > 0).then(|| view! { <button type="button" class="link" data-testid="more-attention" on:click=move |_| all.update(|a| *a = !*a)>{word}</button> })
+        (more > 0).then(|| view! { <button type="button" class="link" data-testid="more-attention" on:click=move |_| is_expanded.update(|a| *a = !*a)>{label}</button> })
     };
     view! {
         <section class="cell attention" aria-labelledby="attention-title">
@@ -101,21 +101,21 @@ pub fn AttentionCell(store: Store) -> impl IntoView {
             {move || {
                 let mut list = items.get();
                 if list.is_empty() {
-                    return match unread(store) {
-                        Some(failure) => cell::missing(failure.as_ref()),
+                    return match missing_inputs(store) {
+                        Some(failure) => cell::placeholder(failure.as_ref()),
                         None => view! { <p class="calm">"All clear"</p> }.into_any(),
                     };
                 }
-                if !all.get() {
-                    list.truncate(SHOWN);
+                if !is_expanded.get() {
+                    list.truncate(MAX_COLLAPSED_ITEMS);
                 }
                 let rows = list.into_iter().map(|item| view! {
                     <li>
                         <a href=item.href>
                             <MarkIcon mark=item.mark />
                             <strong>{item.title}</strong>
-                            <span title=item.detail.clone()>{short(&item.detail)}</span>
-                            <IconView icon=Icon::Right />
+                            <span title=item.detail.clone()>{strip_parenthetical(&item.detail)}</span>
+                            <IconView icon=IconName::Right />
                         </a>
                     </li>
                 }).collect_view();
@@ -126,30 +126,32 @@ pub fn AttentionCell(store: Store) -> impl IntoView {
 }
 
 /// Whether something that could want an operator was never read, and why.
-fn unread(store: Store) -> Option<Option<Failure>> {
+fn missing_inputs(store: AppStore) -> Option<Option<RequestError>> {
     let parts = [
-        absent(store.status),
-        absent(store.managers),
-        absent(store.nodes),
-        absent(store.newest),
-        absent(store.license),
+        missing_state(store.status),
+        missing_state(store.managers),
+        missing_state(store.nodes),
+        missing_state(store.newest),
+        missing_state(store.license),
     ];
     parts.into_iter().flatten().reduce(Option::or)
 }
 
-fn absent<T: Send + Sync + 'static>(part: RwSignal<Remote<T>>) -> Option<Option<Failure>> {
+fn missing_state<T: Send + Sync + 'static>(
+    part: RwSignal<RemoteData<T>>,
+) -> Option<Option<RequestError>> {
     part.with(|p| p.value.is_none().then(|| p.failure.clone()))
 }
 
-fn collect(store: Store) -> Vec<attention::Item> {
+fn attention_items(store: AppStore) -> Vec<attention::AttentionItem> {
     let (status, managers, nodes) = (store.status.get(), store.managers.get(), store.nodes.get());
-    let (standing, license) = (store.standing(), store.license.get());
-    attention::items(&attention::Facts {
+    let (config_status, license) = (store.config_status(), store.license.get());
+    attention::items(&attention::AttentionInputs {
         fleet: &store.fleet_name.get(),
         status: status.value.as_ref(),
         managers: managers.value.as_deref().unwrap_or_default(),
         nodes: nodes.value.as_deref().unwrap_or_default(),
-        standing: standing.as_ref(),
+        config_status: config_status.as_ref(),
         license: license.value.as_ref(),
         now_ms: store.clock_ms.get(),
         zone: store.zone(),

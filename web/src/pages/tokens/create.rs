@@ -1,12 +1,12 @@
 //! A new access token: who uses it, what for, until when, and how much of it.
 
-use super::{Token, may};
-use crate::data::api::{self, Failure};
-use crate::data::store::Store;
+use super::{AccessToken, role_description};
+use crate::data::api::{self, RequestError};
+use crate::data::store::AppStore;
 use crate::pure::{format, token};
-use crate::ui::command::Command;
-use crate::ui::control::Segments;
-use crate::ui::dialog::Dialog;
+use crate::ui::command::CopyableCommand;
+use crate::ui::control::SegmentedControl;
+use crate::ui::dialog::ModalDialog;
 use gloo_net::http::Method;
 use krakend_api::Role;
 use leptos::html::Input;
@@ -15,7 +15,7 @@ use leptos::task::spawn_local;
 use serde_json::json;
 
 const DAY_S: u64 = 86_400;
-const LIVES: [(u64, &str); 4] = [
+const TTL_OPTIONS: [(u64, &str); 4] = [
     (DAY_S, "1 day"),
     (30 * DAY_S, "30 days"),
     (365 * DAY_S, "1 year"),
@@ -24,21 +24,21 @@ const LIVES: [(u64, &str); 4] = [
 
 /// What is typed and chosen.
 #[derive(Clone, Copy)]
-struct Form {
+struct TokenForm {
     name: NodeRef<Input>,
     role: RwSignal<Role>,
-    life: RwSignal<u64>,
+    ttl_s: RwSignal<u64>,
     fleets: RwSignal<Vec<String>>,
     rate: NodeRef<Input>,
     concurrent: NodeRef<Input>,
 }
 
-impl Form {
+impl TokenForm {
     fn new() -> Self {
         Self {
             name: NodeRef::new(),
             role: RwSignal::new(Role::Viewer),
-            life: RwSignal::new(30 * DAY_S),
+            ttl_s: RwSignal::new(30 * DAY_S),
             fleets: RwSignal::new(Vec::new()),
             rate: NodeRef::new(),
             concurrent: NodeRef::new(),
@@ -56,12 +56,12 @@ impl Form {
             return Err("Enter a name: who or what uses the token.");
         }
         let fleets = self.fleets.get_untracked();
-        let life = Some(self.life.get_untracked()).filter(|life| *life > 0);
+        let ttl_s = Some(self.ttl_s.get_untracked()).filter(|ttl_s| *ttl_s > 0);
         let body = json!({
             "name": name,
             "role": self.role.get_untracked(),
             "fleets": fleets,
-            "ttl_s": life,
+            "ttl_s": ttl_s,
             "requests_per_s": token::limit(&text(self.rate))?,
             "concurrent": token::limit(&text(self.concurrent))?,
         });
@@ -71,15 +71,15 @@ impl Form {
 
 /// The dialog. The text of the token is shown this once.
 #[component]
-pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
-    let form = Form::new();
-    let made = RwSignal::new(None::<Token>);
-    let wrong = RwSignal::new(None::<String>);
+pub fn CreateTokenDialog(store: AppStore, open: RwSignal<bool>) -> impl IntoView {
+    let form = TokenForm::new();
+    let created = RwSignal::new(None::<AccessToken>);
+    let error = RwSignal::new(None::<String>);
     let busy = RwSignal::new(false);
     Effect::new(move |_| {
         if !open.get() {
-            made.set(None);
-            wrong.set(None);
+            created.set(None);
+            error.set(None);
             busy.set(false);
             form.fleets.set(Vec::new());
         }
@@ -87,38 +87,38 @@ pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
     let create = move |_| {
         let body = match form.body() {
             Ok(body) => body,
-            Err(problem) => return wrong.set(Some(problem.to_owned())),
+            Err(problem) => return error.set(Some(problem.to_owned())),
         };
         busy.set(true);
         spawn_local(async move {
-            let answer = api::write(Method::POST, "/v1/tokens", Some(&body), &[]).await;
+            let response = api::write(Method::POST, "/v1/tokens", Some(&body), &[]).await;
             busy.set(false);
-            match answer.and_then(|text| api::parse::<Token>(&text)) {
+            match response.and_then(|text| api::parse::<AccessToken>(&text)) {
                 Ok(token) => {
-                    made.set(Some(token));
+                    created.set(Some(token));
                     store.refresh_soon();
                 }
-                Err(failure) => wrong.set(Some(Failure::text(&failure))),
+                Err(failure) => error.set(Some(RequestError::message(&failure))),
             }
         });
     };
     view! {
-        <Dialog open title="Create a token" wide=true>
-            {move || match made.get() {
+        <ModalDialog open title="Create a token" wide=true>
+            {move || match created.get() {
                 None => view! {
                     <label for="token-name">"Name"</label>
-                    <div class="field"><input id="token-name" data-testid="token-name" node_ref=form.name autocomplete="off" maxlength="100" required autofocus on:input=move |_| wrong.set(None) /></div>
+                    <div class="field"><input id="token-name" data-testid="token-name" node_ref=form.name autocomplete="off" maxlength="100" required autofocus on:input=move |_| error.set(None) /></div>
                     <p class="label">"Role"</p>
-                    <Segments label="Role" choices=vec![(Role::Viewer, "Viewer"), (Role::Operator, "Operator"), (Role::Admin, "Admin")] chosen=form.role choose=move |r| form.role.set(r) />
-                    <p class="note">{move || may(form.role.get())}</p>
+                    <SegmentedControl label="Role" choices=vec![(Role::Viewer, "Viewer"), (Role::Operator, "Operator"), (Role::Admin, "Admin")] chosen=form.role choose=move |r| form.role.set(r) />
+                    <p class="note">{move || role_description(form.role.get())}</p>
                     <p class="label">"Expires after"</p>
-                    <Segments label="Expires after" choices=LIVES.to_vec() chosen=form.life choose=move |l| form.life.set(l) />
-                    <Fleets store chosen=form.fleets />
+                    <SegmentedControl label="Expires after" choices=TTL_OPTIONS.to_vec() chosen=form.ttl_s choose=move |l| form.ttl_s.set(l) />
+                    <FleetCheckboxes store chosen=form.fleets />
                     <div class="pair-of-fields">
-                        <label>"Requests per second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
-                        <label>"Concurrent requests" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| wrong.set(None) /></span></label>
+                        <label>"Requests per second" <span class="field"><input data-testid="token-rate" node_ref=form.rate inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
+                        <label>"Concurrent requests" <span class="field"><input data-testid="token-concurrent" node_ref=form.concurrent inputmode="numeric" pattern="0*[1-9][0-9]*" autocomplete="off" placeholder="no limit" on:input=move |_| error.set(None) /></span></label>
                     </div>
-                    <p class="field-note" role="alert">{move || wrong.get()}</p>
+                    <p class="field-note" role="alert">{move || error.get()}</p>
                     <div class="dialog-foot">
                         <button type="button" class="button" on:click=move |_| open.set(false)>"Cancel"</button>
                         <button type="button" class="button primary" data-testid="token-submit" prop:disabled=move || busy.get() on:click=create>"Create token"</button>
@@ -126,20 +126,20 @@ pub fn Create(store: Store, open: RwSignal<bool>) -> impl IntoView {
                 }.into_any(),
                 Some(t) => view! {
                     <p>"Token " <strong>{t.name.clone()}</strong> ", " {format::role(t.role)} ". " <strong>"Copy it now, it won\u{2019}t be shown again."</strong></p>
-                    <div data-testid="token-text"><Command text=t.token.clone().unwrap_or_default() /></div>
+                    <div data-testid="token-text"><CopyableCommand text=t.token.clone().unwrap_or_default() /></div>
                     <div class="dialog-foot"><button type="button" class="button primary" data-testid="token-done" on:click=move |_| open.set(false)>"Done"</button></div>
                 }.into_any(),
             }}
-        </Dialog>
+        </ModalDialog>
     }
 }
 
 /// The fleets that it may change; with none chosen, all.
 #[component]
-fn Fleets(store: Store, chosen: RwSignal<Vec<String>>) -> impl IntoView {
+fn FleetCheckboxes(store: AppStore, chosen: RwSignal<Vec<String>>) -> impl IntoView {
     let toggle = move |name: &str| {
         chosen.update(|chosen| match chosen.iter().position(|c| c == name) {
-            Some(at) => drop(chosen.remove(at)),
+            Some(index) => drop(chosen.remove(index)),
             None => chosen.push(name.to_owned()),
         });
     };
@@ -149,8 +149,8 @@ fn Fleets(store: Store, chosen: RwSignal<Vec<String>>) -> impl IntoView {
             .into_iter()
             .map(|fleet| {
                 let testid = format!("token-fleet-{}", fleet.name);
-                let (name, mine) = (fleet.name.clone(), fleet.name.clone());
-                let checked = move || chosen.with(|c| c.contains(&mine));
+                let (name, fleet_name) = (fleet.name.clone(), fleet.name.clone());
+                let checked = move || chosen.with(|c| c.contains(&fleet_name));
                 view! { <label class="check"><input type="checkbox" data-testid=testid prop:checked=checked on:change=move |_| toggle(&name) /> {fleet.name}</label> }
             })
             .collect_view()

@@ -1,19 +1,19 @@
 //! What nodes and managers join by.
 
-use super::{end, revoking};
+use super::{expiry, revoke_action};
 use crate::data::resource;
-use crate::data::store::{Ask, Store};
+use crate::data::store::{AppStore, ConfirmPrompt};
 use crate::pure::format;
-use crate::pure::order::Ordered;
-use crate::ui::button::{Action, ask};
+use crate::pure::sort::SortExt;
+use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
 use krakend_api::{JoinRole, JoinToken, JoinTokenList, Role};
 use leptos::prelude::*;
 
 /// The list, those that still let somebody in first.
 #[component]
-pub fn JoinTokens(store: Store) -> impl IntoView {
-    let list = resource::live(store, || "/v1/join-tokens?consistency=stale".to_owned());
+pub fn JoinTokens(store: AppStore) -> impl IntoView {
+    let list = resource::polled(store, || "/v1/join-tokens?consistency=stale".to_owned());
     view! {
         <section class="cell flush" aria-labelledby="join-title">
             <div class="cell-head"><h2 id="join-title">"Join tokens"</h2> <span class="context">"for new nodes and managers"</span></div>
@@ -22,7 +22,7 @@ pub fn JoinTokens(store: Store) -> impl IntoView {
     }
 }
 
-fn table(store: Store, list: &JoinTokenList) -> AnyView {
+fn table(store: AppStore, list: &JoinTokenList) -> AnyView {
     if list.join_tokens.is_empty() {
         return view! { <p class="calm">"None. Create one with " <a href="/nodes">"Add node"</a> " or " <a href="/managers">"Add manager"</a> "."</p> }.into_any();
     }
@@ -41,40 +41,40 @@ fn table(store: Store, list: &JoinTokenList) -> AnyView {
     .into_any()
 }
 
-fn row(store: Store, t: &JoinToken) -> impl IntoView + use<> {
-    let lets_in = match (t.role, &t.fleet) {
+fn row(store: AppStore, t: &JoinToken) -> impl IntoView + use<> {
+    let admits = match (t.role, &t.fleet) {
         (JoinRole::Manager, _) => "a manager".to_owned(),
         (JoinRole::Node, fleet) => format!("nodes of {}", fleet.as_deref().unwrap_or("any fleet")),
     };
     let used = t.max_uses.saturating_sub(t.uses_left);
-    let used = format::of(used.into(), t.max_uses.into());
+    let used = format::n_of_m(used.into(), t.max_uses.into());
     let (id, short) = (t.id.clone(), format::short_id(&t.id).to_owned());
     let (name, gone) = (format!("join token {short}"), !t.usable);
     let revoke = move || {
-        ask(
+        confirm(
             store,
-            Ask {
+            ConfirmPrompt {
                 title: format!("Revoke {name}?"),
-                consequence: vec![(
+                consequences: vec![(
                     "It can no longer be used to join.".to_owned(),
                     "Nodes and managers that have already joined are not affected.".to_owned(),
                 )],
-                typed: None,
-                safe: "Keep it".to_owned(),
-                danger: "Revoke".to_owned(),
+                required_input: None,
+                cancel_label: "Keep it".to_owned(),
+                confirm_label: "Revoke".to_owned(),
                 dangerous: true,
-                run: revoking(&id, format!("{} revoked.", format::sentence(&name))),
+                run: revoke_action(&id, format!("{} revoked.", format::capitalize(&name))),
             },
         );
     };
     view! {
         <tr class:gone=gone data-testid="join-row" data-id=t.id.clone()>
-            <td class="wide">{lets_in}</td>
+            <td class="wide">{admits}</td>
             <td class="number hide-phone">{used}</td>
             <td class="hide-phone">{t.created_by.clone()}</td>
-            <td>{end(store, Some(&t.expires_at), 0)}</td>
+            <td>{expiry(store, Some(&t.expires_at), 0)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{short}</code></td>
-            <td class="c-menu"><Action store label="Revoke" need=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" need=Role::Admin class="danger small" testid="revoke-join" run=revoke /></td>
         </tr>
     }
 }

@@ -5,14 +5,14 @@ mod join;
 
 use crate::data::api;
 use crate::data::resource;
-use crate::data::store::{Act, Ask, Login, Store};
-use crate::pure::event::Mark;
-use crate::pure::order::Ordered;
+use crate::data::store::{AppStore, AsyncAction, ConfirmPrompt, LoginState};
+use crate::pure::event::StatusMark;
+use crate::pure::sort::SortExt;
 use crate::pure::{clock, format, route, token};
-use crate::ui::button::{Action, ask};
+use crate::ui::button::{ActionButton, confirm};
 use crate::ui::cell;
-use crate::ui::command::Command;
-use crate::ui::frame::Head;
+use crate::ui::command::CopyableCommand;
+use crate::ui::layout::PageHeader;
 use crate::ui::mark::MarkIcon;
 use gloo_net::http::Method;
 use krakend_api::Role;
@@ -21,11 +21,11 @@ use serde::Deserialize;
 use std::sync::Arc;
 
 /// So long before its end an access token has a mark.
-const SOON_MS: i64 = 7 * 86_400_000;
+const EXPIRY_WARNING_MS: i64 = 7 * 86_400_000;
 
 /// A token as the list tells it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct Token {
+struct AccessToken {
     id: String,
     name: String,
     role: Role,
@@ -40,10 +40,10 @@ struct Token {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct TokenList {
-    tokens: Vec<Token>,
+    tokens: Vec<AccessToken>,
 }
 
-fn may(role: Role) -> &'static str {
+fn role_description(role: Role) -> &'static str {
     match role {
         Role::Viewer => "read everything except secrets",
         Role::Operator => "publish, roll back, drain and remove nodes",
@@ -53,8 +53,8 @@ fn may(role: Role) -> &'static str {
 
 /// The page.
 #[component]
-pub fn Tokens(store: Store) -> impl IntoView {
-    let list = resource::live::<TokenList>(store, || "/v1/tokens?consistency=stale".to_owned());
+pub fn TokensPage(store: AppStore) -> impl IntoView {
+    let list = resource::polled::<TokenList>(store, || "/v1/tokens?consistency=stale".to_owned());
     let creating = RwSignal::new(false);
     let count = Signal::derive(move || {
         list.with(|l| {
@@ -67,9 +67,9 @@ pub fn Tokens(store: Store) -> impl IntoView {
             })
         })
     });
-    let actions = view! { <Action store label="Create token" need=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
+    let actions = view! { <ActionButton store label="Create token" need=Role::Admin class="primary" testid="create-token" run=move || creating.set(true) /> }.into_any();
     view! {
-        <Head store title="Tokens" context=count actions />
+        <PageHeader store title="Tokens" context=count actions />
         <div class="page-text cell"><p class="text">"Tokens are stored as hashes and shown only once. Revoking a token ends its sessions immediately. Every change made with it is in the " <a href="/events?tab=audit">"audit trail"</a> "."</p></div>
         <div class="row row-tokens">
             <div class="stack">
@@ -79,17 +79,17 @@ pub fn Tokens(store: Store) -> impl IntoView {
             <section class="cell" aria-labelledby="roles-title">
                 <h2 id="roles-title">"Roles"</h2>
                 <ul class="rows states-list">
-                    {[Role::Viewer, Role::Operator, Role::Admin].map(|r| view! { <li><b>{format::role(r)}</b> <span>{may(r)}</span></li> }).into_iter().collect_view()}
+                    {[Role::Viewer, Role::Operator, Role::Admin].map(|r| view! { <li><b>{format::role(r)}</b> <span>{role_description(r)}</span></li> }).into_iter().collect_view()}
                 </ul>
                 <p class="note">"Each role includes the ones above it. Give every machine its own token with an expiry date."</p>
-                <Command text="krakend-cluster-manager token create ci --role operator --ttl 90d" />
+                <CopyableCommand text="krakend-cluster-manager token create ci --role operator --ttl 90d" />
             </section>
         </div>
-        <create::Create store open=creating />
+        <create::CreateTokenDialog store open=creating />
     }
 }
 
-fn table(store: Store, list: &TokenList) -> impl IntoView + use<> {
+fn table(store: AppStore, list: &TokenList) -> impl IntoView + use<> {
     let mut sorted = list.tokens.clone();
     sorted.order_by(|a, b| b.role.cmp(&a.role).then_with(|| a.name.cmp(&b.name)));
     let rows = sorted.into_iter().map(|t| row(store, t)).collect_view();
@@ -101,72 +101,72 @@ fn table(store: Store, list: &TokenList) -> impl IntoView + use<> {
     }
 }
 
-fn row(store: Store, t: Token) -> impl IntoView {
-    let mine = store
+fn row(store: AppStore, t: AccessToken) -> impl IntoView {
+    let is_own_token = store
         .login
-        .with_untracked(|l| matches!(l, Login::In(s) if s.name == t.name));
-    let limits = token::limits(t.requests_per_s, t.concurrent);
+        .with_untracked(|l| matches!(l, LoginState::SignedIn(s) if s.name == t.name));
+    let limits = token::format_limits(t.requests_per_s, t.concurrent);
     let (id, name) = (t.id.clone(), t.name.clone());
     let revoke = move || {
-        let mut consequence = vec![(
+        let mut consequences = vec![(
             "Access ends immediately.".to_owned(),
             "Programs that use it fail on their next request.".to_owned(),
         )];
-        if mine {
-            consequence.push((
+        if is_own_token {
+            consequences.push((
                 "You are signed in with a token of this name.".to_owned(),
                 "If it is this one, you will be signed out.".to_owned(),
             ));
         }
-        ask(
+        confirm(
             store,
-            Ask {
+            ConfirmPrompt {
                 title: format!("Revoke {name}?"),
-                consequence,
-                typed: Some(name.clone()),
-                safe: format!("Keep {name}"),
-                danger: format!("Revoke {name}"),
+                consequences,
+                required_input: Some(name.clone()),
+                cancel_label: format!("Keep {name}"),
+                confirm_label: format!("Revoke {name}"),
                 dangerous: true,
-                run: revoking(&id, format!("{name} revoked.")),
+                run: revoke_action(&id, format!("{name} revoked.")),
             },
         );
     };
     view! {
         <tr data-testid="token-row" data-name=t.name.clone()>
-            <td class="wide"><strong title=t.name.clone()>{t.name.clone()}</strong> {mine.then(|| view! { <span class="tag">"yours"</span> })}</td>
+            <td class="wide"><strong title=t.name.clone()>{t.name.clone()}</strong> {is_own_token.then(|| view! { <span class="tag">"yours"</span> })}</td>
             <td>{format::role(t.role)}</td>
-            <td class="hide-phone" title=t.fleets.join(", ")>{token::fleets(&t.fleets)}</td>
+            <td class="hide-phone" title=t.fleets.join(", ")>{token::format_fleets(&t.fleets)}</td>
             <td class="hide-phone">{limits.unwrap_or_else(|| "none".to_owned())}</td>
             <td class="hide-phone">{t.created_by.clone()}</td>
-            <td>{end(store, t.expires_at.as_deref(), SOON_MS)}</td>
+            <td>{expiry(store, t.expires_at.as_deref(), EXPIRY_WARNING_MS)}</td>
             <td class="hide-phone"><code title=t.id.clone()>{format::short_id(&t.id).to_owned()}</code></td>
-            <td class="c-menu"><Action store label="Revoke" need=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
+            <td class="c-menu"><ActionButton store label="Revoke" need=Role::Admin class="danger small" testid="revoke" run=revoke /></td>
         </tr>
     }
 }
 
 /// When a token ends, with a mark when less than `soon_ms` is left.
-fn end(store: Store, expires_at: Option<&str>, soon_ms: i64) -> AnyView {
+fn expiry(store: AppStore, expires_at: Option<&str>, warning_ms: i64) -> AnyView {
     let now = store.now_ms();
-    let end = expires_at.and_then(clock::parse);
-    let words = match end {
+    let expiry = expires_at.and_then(clock::parse);
+    let label = match expiry {
         None => "never".to_owned(),
         Some(at) if at <= now => "expired".to_owned(),
         Some(at) => format!("in {}", format::duration(at - now)),
     };
-    let soon = end.is_some_and(|at| at - now < soon_ms);
-    view! { <time title=end.map(clock::utc)>{soon.then(|| view! { <MarkIcon mark=Mark::Expiring /> " " })} {words}</time> }.into_any()
+    let soon = expiry.is_some_and(|at| at - now < warning_ms);
+    view! { <time title=expiry.map(clock::format_utc)>{soon.then(|| view! { <MarkIcon mark=StatusMark::Expiring /> " " })} {label}</time> }.into_any()
 }
 
 /// Revokes a token of either kind; `said` is what is told then.
-fn revoking(id: &str, said: String) -> Act {
+fn revoke_action(id: &str, success_message: String) -> AsyncAction {
     let path = format!("/v1/tokens/{}", route::encode(id));
     Arc::new(move || {
-        let (path, said) = (path.clone(), said.clone());
+        let (path, success_message) = (path.clone(), success_message.clone());
         Box::pin(async move {
             api::write(Method::DELETE, &path, None, &[])
                 .await
-                .map(|_| said)
+                .map(|_| success_message)
         })
     })
 }

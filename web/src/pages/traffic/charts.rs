@@ -1,35 +1,39 @@
 //! Requests or calls, and latency, over time.
 
-use super::{View, range};
-use crate::data::store::Store;
-use crate::pure::chart::Chart;
-use crate::pure::series::{self, Input};
+use super::{TrafficPageState, range};
+use crate::data::store::AppStore;
+use crate::pure::chart::ChartSpec;
+use crate::pure::series::{self, ChartInputs};
 use crate::pure::{clock, format};
 use crate::ui::cell;
 use crate::ui::chart::LineChart;
-use crate::ui::control::Segments;
+use crate::ui::control::SegmentedControl;
 use leptos::prelude::*;
 
-fn made(store: Store, page: View, make: fn(&Input<'_>) -> Chart) -> Chart {
-    let moments = store.moments();
-    let (now_ms, range_s) = range::shown(store, page.named.get());
-    page.charted.with(|s| {
-        make(&Input {
+fn build_chart(
+    store: AppStore,
+    page: TrafficPageState,
+    build: fn(&ChartInputs<'_>) -> ChartSpec,
+) -> ChartSpec {
+    let annotations = store.chart_annotations();
+    let (now_ms, range_s) = range::effective_range(store, page.custom_range.get());
+    page.chart_statistics.with(|s| {
+        build(&ChartInputs {
             statistics: s.as_ref(),
-            now: None,
+            live: None,
             now_ms,
             range_s,
             zone: store.zone(),
-            moments: &moments,
+            annotations: &annotations,
         })
     })
 }
 
 /// Values under the cross-hair, with their time here and in UTC.
 #[component]
-fn Readout(
-    store: Store,
-    chart: Memo<Chart>,
+fn ChartTooltip(
+    store: AppStore,
+    chart: Memo<ChartSpec>,
     names: &'static [&'static str],
     write: fn(f64) -> String,
 ) -> impl IntoView {
@@ -46,23 +50,23 @@ fn Readout(
                 .collect_view()
         });
         // Away from the cross-hair, so that it never lies over what it tells.
-        let late = chart.with(|c| at - c.from > c.to - at);
+        let is_right_half = chart.with(|c| at - c.from > c.to - at);
         Some(
-            view! { <div class="readout" class:left=late><p><strong>{store.zone().minutes(at)}</strong> " " {clock::utc(at)}</p><ul>{rows}</ul></div> },
+            view! { <div class="readout" class:left=is_right_half><p><strong>{store.zone().format_hm(at)}</strong> " " {clock::format_utc(at)}</p><ul>{rows}</ul></div> },
         )
     }
 }
 
 /// What the first chart counts.
 #[derive(Clone, Copy, PartialEq)]
-enum Counted {
+enum ThroughputMetric {
     Requests,
     Bytes,
     /// Of the backend that the address names.
     Calls,
 }
 
-impl Counted {
+impl ThroughputMetric {
     fn title(self) -> &'static str {
         match self {
             Self::Requests => "Requests per second",
@@ -72,7 +76,7 @@ impl Counted {
     }
 
     /// What its lines are.
-    fn lines(self) -> &'static [&'static str] {
+    fn series_names(self) -> &'static [&'static str] {
         match self {
             Self::Requests => &["all", "4xx", "5xx"],
             Self::Bytes => &["sent"],
@@ -82,30 +86,30 @@ impl Counted {
 }
 
 #[component]
-pub(super) fn RequestsCell(store: Store, page: View) -> impl IntoView {
-    let chosen = RwSignal::new(Counted::Requests);
-    let counted = Memo::new(move |_| {
+pub(super) fn RequestsCell(store: AppStore, page: TrafficPageState) -> impl IntoView {
+    let chosen = RwSignal::new(ThroughputMetric::Requests);
+    let metric = Memo::new(move |_| {
         if page.backend.with(String::is_empty) {
             chosen.get()
         } else {
-            Counted::Calls
+            ThroughputMetric::Calls
         }
     });
     let chart = Memo::new(move |_| {
-        made(
+        build_chart(
             store,
             page,
-            match counted.get() {
-                Counted::Requests => |input| input.by_status(),
-                Counted::Bytes => |input| input.bytes(),
-                Counted::Calls => |input| input.requests(),
+            match metric.get() {
+                ThroughputMetric::Requests => |input| input.by_status(),
+                ThroughputMetric::Bytes => |input| input.bytes(),
+                ThroughputMetric::Calls => |input| input.requests(),
             },
         )
     });
     let total = move || {
-        page.charted.with(|s| {
+        page.chart_statistics.with(|s| {
             let s = s.as_ref()?;
-            let text = if counted.get() == Counted::Bytes {
+            let text = if metric.get() == ThroughputMetric::Bytes {
                 series::bytes_sent(s).map_or_else(|| format::NO_DATA.to_owned(), format::bytes)
             } else {
                 format::integer(s.totals.requests)
@@ -113,37 +117,40 @@ pub(super) fn RequestsCell(store: Store, page: View) -> impl IntoView {
             Some(format!("{text} in this range"))
         })
     };
-    let title = move || counted.get().title();
+    let title = move || metric.get().title();
     let sentence = Signal::derive(move || {
         format!(
             "{} over time, {}; {}.",
             title(),
-            counted.get().lines().join(", "),
+            metric.get().series_names().join(", "),
             total().unwrap_or_else(|| format::NO_DATA.to_owned())
         )
     });
     let legend = move || {
-        let lines = counted.get().lines();
+        let lines = metric.get().series_names();
         let keys = ["key s-all", "key s-4xx", "key s-5xx"];
         (lines.len() > 1).then(|| {
             let lines = keys.into_iter().zip(lines);
             lines
-                .map(|(class, word)| view! { <span class="legend"><i class=class></i> {*word}</span> })
+                .map(|(class, label)| view! { <span class="legend"><i class=class></i> {*label}</span> })
                 .collect_view()
         })
     };
     let segments = move || {
-        let choices = vec![(Counted::Requests, "Requests"), (Counted::Bytes, "Bytes")];
-        (counted.get() != Counted::Calls).then(|| view! { <Segments label="Chart shows" choices chosen choose=move |c| chosen.set(c) /> })
+        let choices = vec![
+            (ThroughputMetric::Requests, "Requests"),
+            (ThroughputMetric::Bytes, "Bytes"),
+        ];
+        (metric.get() != ThroughputMetric::Calls).then(|| view! { <SegmentedControl label="Chart shows" choices chosen choose=move |c| chosen.set(c) /> })
     };
-    let readout = move || {
-        let names = counted.get().lines();
-        let write: fn(f64) -> String = match counted.get() {
-            Counted::Requests => |v| format!("{} req/s", format::rate(v)),
-            Counted::Bytes => format::byte_rate,
-            Counted::Calls => |v| format!("{} calls/s", format::rate(v)),
+    let tooltip = move || {
+        let names = metric.get().series_names();
+        let write: fn(f64) -> String = match metric.get() {
+            ThroughputMetric::Requests => |v| format!("{} req/s", format::rate(v)),
+            ThroughputMetric::Bytes => format::byte_rate,
+            ThroughputMetric::Calls => |v| format!("{} calls/s", format::rate(v)),
         };
-        view! { <Readout store chart names write /> }
+        view! { <ChartTooltip store chart names write /> }
     };
     view! {
         <section class="cell with-readout" aria-labelledby="requests-title">
@@ -154,17 +161,17 @@ pub(super) fn RequestsCell(store: Store, page: View) -> impl IntoView {
                 {legend}
                 {segments}
             </div>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::lost(page.statistics) />
-            {readout}
+            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            {tooltip}
         </section>
     }
 }
 
 #[component]
-pub(super) fn LatencyCell(store: Store, page: View) -> impl IntoView {
-    let chart = Memo::new(move |_| made(store, page, |input| input.latency()));
+pub(super) fn LatencyCell(store: AppStore, page: TrafficPageState) -> impl IntoView {
+    let chart = Memo::new(move |_| build_chart(store, page, |input| input.latency()));
     let step = move || {
-        page.charted.with(|s| {
+        page.chart_statistics.with(|s| {
             let ms = s.as_ref()?.step_ms;
             Some(format!(
                 "step {}",
@@ -174,7 +181,7 @@ pub(super) fn LatencyCell(store: Store, page: View) -> impl IntoView {
     };
     let sentence = Signal::derive(move || {
         let p99 = page
-            .charted
+            .chart_statistics
             .with(|s| s.as_ref().and_then(|s| s.latency.p99_ms));
         format!(
             "Latency percentiles over time; p99 of the range {}.",
@@ -184,8 +191,8 @@ pub(super) fn LatencyCell(store: Store, page: View) -> impl IntoView {
     view! {
         <section class="cell with-readout" aria-labelledby="latency-title">
             <div class="cell-head"><h2 id="latency-title">"Latency, ms"</h2> <span class="context">"logarithmic"</span> <span class="grow"></span> <span class="context">{step}</span></div>
-            <LineChart chart sentence hover=store.hover tall=true lost=cell::lost(page.statistics) />
-            <Readout store chart names=&["p50", "p90", "p99", "p99.9"] write=|v| format::latency_text(Some(v)) />
+            <LineChart chart sentence hover=store.hover tall=true lost=cell::missing_state(page.statistics) />
+            <ChartTooltip store chart names=&["p50", "p90", "p99", "p99.9"] write=|v| format::latency_text(Some(v)) />
         </section>
     }
 }

@@ -2,30 +2,30 @@
 
 use std::cmp::Reverse;
 
-use super::{FEW, View, more, span, strip};
+use super::{COLLAPSED_ENDPOINTS, TrafficPageState, heat_strip, show_more, time_range};
 use crate::data::navigation;
-use crate::data::store::Store;
-use crate::pages::node_parts::{error_share, row_link};
-use crate::pages::nodes::row::{none, with_unit};
-use crate::pure::heat::Measure;
-use crate::pure::order::Ordered;
+use crate::data::store::AppStore;
+use crate::pages::nodes::row::{no_data, with_unit};
+use crate::pages::traffic_widgets::{error_rate, row_link};
+use crate::pure::heat::HeatmapMetric;
+use crate::pure::sort::SortExt;
 use crate::pure::{format, series};
 use crate::ui::cell;
-use crate::ui::control::Segments;
-use crate::ui::heat::Key;
+use crate::ui::control::SegmentedControl;
+use crate::ui::heat::HeatLegend;
 use krakend_api::{EndpointTotals, Statistics, Totals};
 use leptos::prelude::*;
 
 #[component]
-pub(super) fn EndpointsCell(store: Store, page: View) -> impl IntoView {
-    let about = move || {
+pub(super) fn EndpointsCell(store: AppStore, page: TrafficPageState) -> impl IntoView {
+    let description = move || {
         page.statistics.with(|s| {
             s.value.as_ref().map(|s| {
-                let all = count(s);
-                let shown = if page.all_endpoints.get() {
+                let all = endpoint_count(s);
+                let visible = if page.all_endpoints.get() {
                     all
                 } else {
-                    all.min(FEW)
+                    all.min(COLLAPSED_ENDPOINTS)
                 };
                 let by = match page.order.get() {
                     "errors" => "errors",
@@ -33,38 +33,38 @@ pub(super) fn EndpointsCell(store: Store, page: View) -> impl IntoView {
                     "bytes" => "bytes sent",
                     _ => "rate",
                 };
-                let shown = format::of(shown as u64, all as u64);
-                format!("{shown} by {by}, latency in ms")
+                let visible = format::n_of_m(visible as u64, all as u64);
+                format!("{visible} by {by}, latency in ms")
             })
         })
     };
     let choices = vec![
-        (Measure::P99, "p99"),
-        (Measure::Errors, "Errors"),
-        (Measure::Rate, "Rate"),
+        (HeatmapMetric::P99, "p99"),
+        (HeatmapMetric::Errors, "Errors"),
+        (HeatmapMetric::Rate, "Rate"),
     ];
     view! {
         <section class="cell flush endpoints" aria-labelledby="endpoints-title">
             <div class="cell-head">
                 <h2 id="endpoints-title">"Endpoints"</h2>
-                <span class="context">{about}</span>
+                <span class="context">{description}</span>
                 <span class="grow"></span>
-                <Key measure=page.measure />
-                <Segments label="Colour by" choices chosen=page.measure choose=move |m| page.measure.set(m) />
+                <HeatLegend measure=page.measure />
+                <SegmentedControl label="Colour by" choices chosen=page.measure choose=move |m| page.measure.set(m) />
             </div>
-            {cell::remote(page.statistics, move |s: &Statistics| endpoints(store, page, s))}
+            {cell::remote(page.statistics, move |s: &Statistics| endpoint_table(store, page, s))}
         </section>
     }
 }
 
-fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
+fn endpoint_table(store: AppStore, page: TrafficPageState, s: &Statistics) -> AnyView {
     if s.endpoints.is_empty() {
         return view! { <p class="cell calm">"No requests in this range."</p> }.into_any();
     }
     let mut list: Vec<&EndpointTotals> = s.endpoints.iter().collect();
     // As everywhere: what clients did wrong is among the top errors, and no failure of the fleet.
     let errors = |e: &EndpointTotals| e.totals.status_5xx;
-    let counted = series::bytes_sent(s).is_some();
+    let has_byte_counts = series::bytes_sent(s).is_some();
     match page.order.get() {
         "errors" => list.order_by_key(|e| Reverse(errors(e))),
         "p99" => list.order_by(|a, b| {
@@ -80,12 +80,14 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
     page.endpoints
         .arrange(&mut list, key, page.order.get(), &s.to);
     if !page.all_endpoints.get() {
-        list.truncate(FEW);
+        list.truncate(COLLAPSED_ENDPOINTS);
     }
     let now = store.now_ms();
-    let range = span(store, s);
-    let query = store.place.with_untracked(|place| place.query.clone());
-    let seconds = series::counted_s(s, now);
+    let range = time_range(store, s);
+    let query = store
+        .location
+        .with_untracked(|location| location.query.clone());
+    let seconds = series::covered_seconds(s, now);
     let mut p99: Vec<f64> = s
         .endpoints
         .iter()
@@ -99,17 +101,17 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
             let series = s.endpoint_series.iter().find(|it| it.endpoint == e.endpoint && it.method == e.method);
             let points = series.map_or(&[][..], |it| &it.points);
             let name = view! { <code title=e.endpoint.clone()>{e.endpoint.clone()}</code> }.into_any();
-            let parts = [("endpoint", e.endpoint.as_str()), ("method", e.method.as_str()), ("backend", "")];
+            let params = [("endpoint", e.endpoint.as_str()), ("method", e.method.as_str()), ("backend", "")];
             let outlier = e.latency.p99_ms.is_some_and(|ms| p99.len() >= 3 && ms > 1.3 * median && ms > 50.0);
             let ms = |value: Option<f64>| value.map_or_else(|| view! { <span class="none">{format::NO_DATA}</span> }.into_any(), |v| format::latency_ms(v).into_any());
             view! {
                 <tr data-testid="endpoint" data-endpoint=e.endpoint.clone()>
                     <td class="method"><code>{e.method.clone()}</code></td>
-                    <td class="wide">{row_link(&query, &parts, name)}</td>
-                    <td class="c-heat">{strip(store, page, s, points, &e.endpoint).unwrap_or_else(|| view! { <span class="none">"no series"</span> }.into_any())}</td>
+                    <td class="wide">{row_link(&query, &params, name)}</td>
+                    <td class="c-heat">{heat_strip(store, page, s, points, &e.endpoint).unwrap_or_else(|| view! { <span class="none">"no series"</span> }.into_any())}</td>
                     <td class="number">{format::tenths(e.totals.requests as f64 / seconds)}</td>
-                    <td class="number hide-phone" data-testid="endpoint-sent">{sent(&e.totals, seconds, counted)}</td>
-                    <td class="number">{error_share(errors(e), e.totals.requests)}</td>
+                    <td class="number hide-phone" data-testid="endpoint-sent">{sent_rate(&e.totals, seconds, has_byte_counts)}</td>
+                    <td class="number">{error_rate(errors(e), e.totals.requests)}</td>
                     <td class="number">{ms(e.latency.p50_ms)}</td>
                     <td class="number hide-phone">{ms(e.latency.p90_ms)}</td>
                     <td class="number" class:outlier=outlier>{ms(e.latency.p99_ms)}</td>
@@ -118,35 +120,35 @@ fn endpoints(store: Store, page: View, s: &Statistics) -> AnyView {
             }
         })
         .collect_view();
-    let head = |order: &'static str, word: &'static str| {
-        view! { <button type="button" class="head-sort" aria-pressed=move || (page.order.get() == order).to_string() on:click=move |_| navigation::change(store, &[("order", order)])>{word} {move || (page.order.get() == order).then(|| view! { <crate::ui::icon::IconView icon=crate::ui::icon::Icon::Sorted /> })}</button> }
+    let head = |order: &'static str, label: &'static str| {
+        view! { <button type="button" class="head-sort" aria-pressed=move || (page.order.get() == order).to_string() on:click=move |_| navigation::update_query(store, &[("order", order)])>{label} {move || (page.order.get() == order).then(|| view! { <crate::ui::icon::IconView icon=crate::ui::icon::IconName::SortedDown /> })}</button> }
     };
     view! {
         <table class="table dense endpoints-table" data-testid="endpoints"
-            on:pointerenter=move |_| page.endpoints.reader.points(true) on:pointerleave=move |_| page.endpoints.reader.points(false)
-            on:focusin=move |_| page.endpoints.reader.focuses(true) on:focusout=move |_| page.endpoints.reader.focuses(false)>
+            on:pointerenter=move |_| page.endpoints.interaction.set_hovered(true) on:pointerleave=move |_| page.endpoints.interaction.set_hovered(false)
+            on:focusin=move |_| page.endpoints.interaction.set_focused(true) on:focusout=move |_| page.endpoints.interaction.set_focused(false)>
             <thead><tr>
                 <th scope="col" colspan="2">"Endpoint"</th>
-                <th class="c-heat" scope="col"><span class="ends"><span>{store.zone().moment(range.0, now)}</span><span>{store.zone().moment(range.1, now)}</span></span></th>
+                <th class="c-heat" scope="col"><span class="ends"><span>{store.zone().format_datetime(range.0, now)}</span><span>{store.zone().format_datetime(range.1, now)}</span></span></th>
                 <th class="number" scope="col">{head("requests", "Requests/s")}</th><th class="number hide-phone" scope="col">{head("bytes", "Sent/s")}</th><th class="number" scope="col">{head("errors", "Errors")}</th>
                 <th class="number" scope="col">"p50"</th><th class="number hide-phone" scope="col">"p90"</th><th class="number" scope="col">{head("p99", "p99")}</th><th class="number hide-phone" scope="col">"p99.9"</th>
             </tr></thead>
             <tbody>{rows}</tbody>
         </table>
-        {more(page.all_endpoints, count(s).saturating_sub(FEW), "endpoint")}
+        {show_more(page.all_endpoints, endpoint_count(s).saturating_sub(COLLAPSED_ENDPOINTS), "endpoint")}
     }
     .into_any()
 }
 
 /// How many there are, those that are summed included.
-fn count(s: &Statistics) -> usize {
+fn endpoint_count(s: &Statistics) -> usize {
     s.endpoints.len().max(s.detail.endpoints as usize)
 }
 
 /// Bytes of answers per second, where somebody counts them.
-fn sent(totals: &Totals, seconds: f64, counted: bool) -> AnyView {
-    if !counted {
-        return none();
+fn sent_rate(totals: &Totals, seconds: f64, has_byte_counts: bool) -> AnyView {
+    if !has_byte_counts {
+        return no_data();
     }
     let (value, unit) = format::byte_parts(totals.bytes_sent as f64 / seconds);
     with_unit(value, unit)

@@ -2,19 +2,19 @@ use super::*;
 
 #[test]
 fn the_table_has_every_step_of_every_series_once() {
-    let sample = |from, value| Sample {
+    let sample = |from, value| ChartSample {
         from,
         to: from + 10,
         value,
     };
-    let series = |class, label: &'static str, samples| Series {
+    let series = |class, label: &'static str, samples| ChartSeries {
         class,
         label: label.into(),
         area: false,
         steps: false,
         samples,
     };
-    let chart = Chart {
+    let chart = ChartSpec {
         from: 10,
         to: 40,
         logarithmic: false,
@@ -35,8 +35,8 @@ fn the_table_has_every_step_of_every_series_once() {
                 vec![sample(10, Some(5.0)), sample(30, Some(7.0))],
             ),
         ],
-        moments: Vec::new(),
-        zone: Zone::Utc,
+        annotations: Vec::new(),
+        zone: TimeZone::Utc,
         limit: None,
     };
     let rows = chart.rows();
@@ -51,29 +51,29 @@ fn the_table_has_every_step_of_every_series_once() {
     assert_eq!(chart.series[0].name(), "all");
     assert_eq!(chart.series[1].name(), "p99");
     // An arrow key goes from step to step, whatever their length, and stays at both ends.
-    let moved = [
+    let cases = [
         (None, false),
         (Some(30), false),
         (Some(25), false),
         (Some(10), false),
     ];
     assert_eq!(
-        moved.map(|(at, later)| chart.beside(at, later)),
+        cases.map(|(at, later)| chart.adjacent_step(at, later)),
         [30, 20, 10, 10].map(Some)
     );
-    let moved = [None, Some(10), Some(25), Some(30)];
+    let cases = [None, Some(10), Some(25), Some(30)];
     assert_eq!(
-        moved.map(|at| chart.beside(at, true)),
+        cases.map(|at| chart.adjacent_step(at, true)),
         [30, 20, 30, 30].map(Some)
     );
 }
 
 const MINUTE: i64 = 60_000;
 
-fn samples(values: &[Option<f64>]) -> Vec<Sample> {
+fn samples(values: &[Option<f64>]) -> Vec<ChartSample> {
     (0i64..)
         .zip(values)
-        .map(|(i, value)| Sample {
+        .map(|(i, value)| ChartSample {
             from: i * MINUTE,
             to: (i + 1) * MINUTE,
             value: *value,
@@ -81,39 +81,39 @@ fn samples(values: &[Option<f64>]) -> Vec<Sample> {
         .collect()
 }
 
-fn chart(values: &[Option<f64>]) -> Chart {
-    Chart {
+fn chart(values: &[Option<f64>]) -> ChartSpec {
+    ChartSpec {
         from: 0,
         to: i64::try_from(values.len()).expect("short") * MINUTE,
         logarithmic: false,
         bytes: false,
-        series: vec![Series {
+        series: vec![ChartSeries {
             class: "s",
             label: "".into(),
             area: true,
             steps: false,
             samples: samples(values),
         }],
-        moments: Vec::new(),
-        zone: Zone::Utc,
+        annotations: Vec::new(),
+        zone: TimeZone::Utc,
         limit: None,
     }
 }
 
 #[test]
 fn one_window_is_a_flat_stretch_not_a_dot() {
-    let drawing = chart(&[Some(4.0)]).draw(300.0, 150.0);
-    assert_eq!(drawing.series[0].line.matches('L').count(), 2);
-    assert!(drawing.hatches.is_empty());
+    let layout = chart(&[Some(4.0)]).layout(300.0, 150.0);
+    assert_eq!(layout.series[0].line.matches('L').count(), 2);
+    assert!(layout.gaps.is_empty());
 }
 
 #[test]
 fn a_gap_breaks_the_line_and_is_hatched() {
-    let drawing = chart(&[Some(4.0), Some(5.0), None, Some(4.0)]).draw(300.0, 150.0);
-    assert_eq!(drawing.series[0].line.matches('M').count(), 2);
-    assert_eq!(drawing.hatches.len(), 1);
-    let (_, width) = drawing.hatches[0];
-    assert!((width - (drawing.right - drawing.left) / 4.0).abs() < 0.5);
+    let layout = chart(&[Some(4.0), Some(5.0), None, Some(4.0)]).layout(300.0, 150.0);
+    assert_eq!(layout.series[0].line.matches('M').count(), 2);
+    assert_eq!(layout.gaps.len(), 1);
+    let (_, width) = layout.gaps[0];
+    assert!((width - (layout.right - layout.left) / 4.0).abs() < 0.5);
 }
 
 #[test]
@@ -121,16 +121,16 @@ fn the_time_after_the_last_window_is_hatched_and_the_time_before_the_first_is_no
     let mut late = chart(&[Some(1.0), Some(1.0)]);
     late.from = -2 * MINUTE;
     late.to = 4 * MINUTE;
-    let drawing = late.draw(300.0, 150.0);
-    assert_eq!(drawing.hatches.len(), 1);
-    assert!(drawing.hatches[0].0 > (drawing.left + drawing.right) / 2.0);
+    let layout = late.layout(300.0, 150.0);
+    assert_eq!(layout.gaps.len(), 1);
+    assert!(layout.gaps[0].0 > (layout.left + layout.right) / 2.0);
 }
 
 #[test]
 fn no_data_draws_axes_and_nothing_else() {
-    let drawing = chart(&[]).draw(300.0, 150.0);
-    assert!(drawing.series[0].line.is_empty());
-    assert!(drawing.y_ticks.len() >= 2);
+    let layout = chart(&[]).layout(300.0, 150.0);
+    assert!(layout.series[0].line.is_empty());
+    assert!(layout.y_ticks.len() >= 2);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn labels_at_the_ends_do_not_overlap() {
     many.logarithmic = true;
     many.series = ["p99.9", "p99", "p90", "p50"]
         .into_iter()
-        .map(|label| Series {
+        .map(|label| ChartSeries {
             class: "s",
             label: label.into(),
             area: false,
@@ -148,10 +148,10 @@ fn labels_at_the_ends_do_not_overlap() {
         })
         .collect();
     let mut heights: Vec<f64> = many
-        .draw(300.0, 150.0)
+        .layout(300.0, 150.0)
         .series
         .iter()
-        .filter_map(|s| s.end.as_ref().map(|e| e.1))
+        .filter_map(|s| s.end_label.as_ref().map(|e| e.1))
         .collect();
     heights.sort_by(f64::total_cmp);
     assert!(
@@ -163,7 +163,7 @@ fn labels_at_the_ends_do_not_overlap() {
 #[test]
 fn failed_requests_have_an_axis_of_their_own_below_all() {
     let mut all = chart(&[Some(4_800.0), Some(4_900.0)]);
-    let few = |class| Series {
+    let few = |class| ChartSeries {
         class,
         area: false,
         samples: samples(&[Some(30.0), Some(90.0)]),
@@ -171,7 +171,7 @@ fn failed_requests_have_an_axis_of_their_own_below_all() {
     };
     let (clients, servers) = (few("s-4xx"), few("s-5xx"));
     all.series.extend([clients, servers]);
-    let drawn = all.draw(500.0, 190.0);
+    let drawn = all.layout(500.0, 190.0);
     let heights = |line: &str| -> Vec<f64> {
         let points = line[1..].split('L');
         let y = points.filter_map(|p| p.split(' ').next_back());
@@ -198,12 +198,12 @@ fn failed_requests_have_an_axis_of_their_own_below_all() {
 
 #[test]
 fn pixels_and_times_convert_both_ways() {
-    let drawing = chart(&[Some(1.0), Some(1.0)]).draw(300.0, 150.0);
-    let x = drawing.x_of(MINUTE).expect("inside");
-    let t = drawing.time_at(x).expect("inside");
+    let layout = chart(&[Some(1.0), Some(1.0)]).layout(300.0, 150.0);
+    let x = layout.x_of(MINUTE).expect("inside");
+    let t = layout.time_at(x).expect("inside");
     assert!((t - MINUTE).abs() < 1000);
-    assert_eq!(drawing.time_at(0.0), None);
-    assert_eq!(drawing.x_of(-1), None);
+    assert_eq!(layout.time_at(0.0), None);
+    assert_eq!(layout.x_of(-1), None);
 }
 
 #[test]
@@ -217,23 +217,26 @@ fn a_sparkline_keeps_gaps_and_a_steady_rate_looks_flat() {
 #[test]
 fn a_dot_lies_on_its_line() {
     let chart = chart(&[Some(1.0), None, Some(3.0)]);
-    let drawing = chart.draw(600.0, 154.0);
-    let dots = chart.dots(&drawing, 2 * MINUTE + 1);
+    let layout = chart.layout(600.0, 154.0);
+    let dots = chart.dots(&layout, 2 * MINUTE + 1);
     let point = format!("L{:.1} {:.1}", dots[0].1, dots[0].2);
-    assert!(drawing.series[0].line.contains(&point), "{point}");
-    assert!(chart.dots(&drawing, MINUTE + 1).is_empty());
+    assert!(layout.series[0].line.contains(&point), "{point}");
+    assert!(chart.dots(&layout, MINUTE + 1).is_empty());
 }
 
 #[test]
 fn a_sparkline_ends_where_its_node_fell_silent() {
     let rate = Some(10.0);
-    assert_eq!(falls_silent(&[rate, None, rate, None, None]), Some(0.75));
-    assert_eq!(falls_silent(&[None, rate]), None);
-    assert_eq!(falls_silent(&[None, None]), None);
+    assert_eq!(
+        trailing_gap_start(&[rate, None, rate, None, None]),
+        Some(0.75)
+    );
+    assert_eq!(trailing_gap_start(&[None, rate]), None);
+    assert_eq!(trailing_gap_start(&[None, None]), None);
 }
 
-fn moment(at: i64, kind: MomentKind, title: &str) -> Moment {
-    Moment {
+fn annotation(at: i64, kind: AnnotationKind, title: &str) -> ChartAnnotation {
+    ChartAnnotation {
         at,
         kind,
         title: title.to_owned(),
@@ -244,28 +247,35 @@ fn moment(at: i64, kind: MomentKind, title: &str) -> Moment {
 fn marks_that_would_lie_over_each_other_become_one_with_all_their_titles() {
     let mut chart = chart(&[Some(1.0); 60]);
     // Newest first, as events come.
-    chart.moments = vec![
-        moment(31 * MINUTE, MomentKind::Published, "v42"),
-        moment(30 * MINUTE, MomentKind::Trouble, "gw-par-3"),
-        moment(5 * MINUTE, MomentKind::Published, "v41"),
-        moment(-MINUTE, MomentKind::Published, "v40"),
+    chart.annotations = vec![
+        annotation(31 * MINUTE, AnnotationKind::Published, "v42"),
+        annotation(30 * MINUTE, AnnotationKind::Warning, "gw-par-3"),
+        annotation(5 * MINUTE, AnnotationKind::Published, "v41"),
+        annotation(-MINUTE, AnnotationKind::Published, "v40"),
     ];
     for width in [180.0, 390.0, 900.0] {
-        let drawn = chart.draw(width, 154.0).moments;
+        let drawn = chart.layout(width, 154.0).annotations;
         assert_eq!(drawn.len(), 3, "a line for each inside");
-        let own: Vec<_> = drawn.iter().filter(|m| m.2 != Marked::With).collect();
-        for pair in own.windows(2) {
+        let with_icon: Vec<_> = drawn
+            .iter()
+            .filter(|m| m.2 != AnnotationIcon::Merged)
+            .collect();
+        for pair in with_icon.windows(2) {
             assert!(pair[1].0 - pair[0].0 >= 12.0, "{width}: {pair:?}");
         }
-        let all: Vec<&str> = own.iter().map(|m| m.1.title.as_str()).collect();
+        let all: Vec<&str> = with_icon.iter().map(|m| m.1.title.as_str()).collect();
         let text = all.join(" ");
         assert!(["v41", "v42", "gw-par-3"].iter().all(|t| text.contains(t)));
     }
-    let narrow = chart.draw(390.0, 154.0).moments;
+    let narrow = chart.layout(390.0, 154.0).annotations;
     let last = narrow.last().expect("three");
-    let trouble = Marked::Own(MomentKind::Trouble);
-    assert_eq!(last.2, trouble, "trouble is not hidden");
-    assert_eq!(last.1.kind, MomentKind::Published, "its line is its own");
+    let warning = AnnotationIcon::Visible(AnnotationKind::Warning);
+    assert_eq!(last.2, warning, "trouble is not hidden");
+    assert_eq!(
+        last.1.kind,
+        AnnotationKind::Published,
+        "its line is its own"
+    );
     assert_eq!(last.1.title, "gw-par-3; v42");
 }
 
@@ -285,14 +295,14 @@ fn times_below_a_chart_never_lie_over_each_other() {
             let mut chart = chart(&[]);
             chart.from = 1_795_000_123_000;
             chart.to = chart.from + span;
-            let drawing = chart.draw(width, 154.0);
-            assert!(!drawing.x_ticks.is_empty(), "{span} {width}");
-            for pair in drawing.x_ticks.windows(2) {
+            let layout = chart.layout(width, 154.0);
+            assert!(!layout.x_ticks.is_empty(), "{span} {width}");
+            for pair in layout.x_ticks.windows(2) {
                 let half = |label: &str| label_layout::width(label) / 2.0;
                 let between = pair[1].0 - half(&pair[1].1) - pair[0].0 - half(&pair[0].1);
                 assert!(between >= 4.0, "{span} {width}: {pair:?}");
             }
-            let last = drawing.x_ticks.last().expect("not empty");
+            let last = layout.x_ticks.last().expect("not empty");
             assert!(
                 last.0 + label_layout::width(&last.1) / 2.0 <= width + 4.0,
                 "{span} {width}"
@@ -305,12 +315,12 @@ fn times_below_a_chart_never_lie_over_each_other() {
 fn a_limit_is_drawn_where_the_axis_reaches_it() {
     let mut near = chart(&[Some(9.0), Some(12.0)]);
     near.limit = Some((15.0, "15 seats".to_owned()));
-    let drawing = near.draw(600.0, 154.0);
-    let (y, _) = drawing.limit.expect("12 of 15 is near");
-    assert!(y >= drawing.top && y < drawing.bottom, "{y}");
+    let layout = near.layout(600.0, 154.0);
+    let (y, _) = layout.limit.expect("12 of 15 is near");
+    assert!(y >= layout.top && y < layout.bottom, "{y}");
     near.limit = Some((1000.0, "1,000 seats".to_owned()));
     assert_eq!(
-        near.draw(600.0, 154.0).limit,
+        near.layout(600.0, 154.0).limit,
         None,
         "12 of 1,000 would be flat"
     );
@@ -320,7 +330,7 @@ fn a_limit_is_drawn_where_the_axis_reaches_it() {
 fn a_count_is_drawn_as_steps() {
     let mut chart = chart(&[Some(1.0), Some(3.0)]);
     chart.series[0].steps = true;
-    let line = &chart.draw(600.0, 154.0).series[0].line;
+    let line = &chart.layout(600.0, 154.0).series[0].line;
     let points: Vec<Vec<&str>> = line[1..]
         .split('L')
         .map(|p| p.split(' ').collect())

@@ -1,6 +1,6 @@
 use super::*;
+use crate::pure::config_status::tests::{fleet_status, nodes, summary};
 use crate::pure::rollout::tests::node;
-use crate::pure::standing::tests::{nodes, standing, summary};
 use krakend_api::{RolloutPhase, RolloutProgress};
 
 /// Three managers with a leader, all reachable.
@@ -30,34 +30,34 @@ pub(crate) fn status() -> GroupStatus {
     }
 }
 
-fn judge(status: &GroupStatus, nodes: &[Node]) -> Verdict {
-    Verdict::of(&Facts {
+fn evaluate(status: &GroupStatus, nodes: &[Node]) -> HealthVerdict {
+    HealthVerdict::evaluate(&VerdictInputs {
         fleet: "default",
         status,
         nodes,
         requests_per_s: Some(4_812.0),
-        standing: Some(Standing::of(
+        config_status: Some(FleetConfigStatus::new(
             1,
             &RolloutProgress::default(),
             None,
             Some(nodes),
         )),
         now_ms: clock::parse("2026-11-17T13:03:12Z").expect("valid"),
-        zone: Zone::East(60),
+        zone: TimeZone::FixedOffset(60),
     })
 }
 
 #[test]
 fn a_healthy_fleet_is_said_in_one_sentence() {
-    let verdict = judge(&status(), &[node("a"), node("b"), node("c")]);
+    let verdict = evaluate(&status(), &[node("a"), node("b"), node("c")]);
     assert_eq!(verdict.title, "Serving traffic. All 3 nodes are up.");
-    assert_eq!(verdict.tone, Tone::Good);
+    assert_eq!(verdict.severity, VerdictSeverity::Good);
     assert_eq!(verdict.lines[0], "All run v1.");
 }
 
 #[test]
-fn a_rollout_is_told_as_it_stands_and_what_went_back_is_not_said_to_run() {
-    for (phase, switched, told) in [
+fn the_verdict_reports_the_rollout_phase_and_any_rollback() {
+    for (phase, switched, expected) in [
         (
             RolloutPhase::Verifying,
             1,
@@ -75,28 +75,28 @@ fn a_rollout_is_told_as_it_stands_and_what_went_back_is_not_said_to_run() {
         ),
     ] {
         let nodes = nodes(switched);
-        let verdict = Verdict::of(&Facts {
+        let verdict = HealthVerdict::evaluate(&VerdictInputs {
             fleet: "default",
             status: &status(),
             nodes: &nodes,
             requests_per_s: None,
-            standing: Some(standing(summary(phase), &nodes)),
+            config_status: Some(fleet_status(summary(phase), &nodes)),
             now_ms: 0,
-            zone: Zone::default(),
+            zone: TimeZone::default(),
         });
         assert_eq!(
-            (verdict.tone, verdict.lines[0].as_str()),
-            (Tone::Good, told)
+            (verdict.severity, verdict.lines[0].as_str()),
+            (VerdictSeverity::Good, expected)
         );
     }
 }
 
 #[test]
 fn a_silent_node_is_named_with_what_happens_next() {
-    let mut silent = node("gw-par-3");
-    silent.state = NodeState::Unreachable;
-    silent.down_at = Some("2026-11-17T13:38:00Z".to_owned());
-    let verdict = judge(&status(), &[node("a"), silent, node("b")]);
+    let mut unresponsive = node("gw-par-3");
+    unresponsive.state = NodeState::Unreachable;
+    unresponsive.down_at = Some("2026-11-17T13:38:00Z".to_owned());
+    let verdict = evaluate(&status(), &[node("a"), unresponsive, node("b")]);
     assert_eq!(verdict.title, "Serving traffic. 1 node is unreachable.");
     assert_eq!(
         verdict.lines[0],
@@ -113,22 +113,22 @@ fn nodes_that_are_down_are_counted() {
     let mut nodes = [node("a"), node("b"), node("c")];
     nodes[0].state = NodeState::Down;
     nodes[1].state = NodeState::Down;
-    let verdict = judge(&status(), &nodes);
+    let verdict = evaluate(&status(), &nodes);
     assert_eq!(verdict.title, "Serving traffic. 2 nodes are down.");
-    assert_eq!(verdict.mark, Mark::Down);
+    assert_eq!(verdict.mark, StatusMark::Down);
 }
 
 #[test]
 fn a_lost_leader_comes_before_everything_else() {
-    let mut lost = status();
-    lost.leader_id = None;
-    lost.reachable_voters = 1;
-    let verdict = judge(&lost, &[node("a")]);
+    let mut leaderless = status();
+    leaderless.leader_id = None;
+    leaderless.reachable_voters = 1;
+    let verdict = evaluate(&leaderless, &[node("a")]);
     assert_eq!(
         verdict.title,
         "No leader: 2 of 3 managers must be connected."
     );
-    assert_eq!(verdict.tone, Tone::Bad);
+    assert_eq!(verdict.severity, VerdictSeverity::Bad);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_missing_manager_says_what_else_may_fail() {
     let mut two = status();
     two.reachable_voters = 2;
     two.can_lose = 0;
-    let verdict = judge(&two, &[node("a"), node("b")]);
+    let verdict = evaluate(&two, &[node("a"), node("b")]);
     assert_eq!(verdict.title, "Serving traffic. 1 manager is unreachable.");
     assert!(verdict.lines[0].starts_with("If another one fails"));
 }
@@ -146,7 +146,7 @@ fn a_refusal_repeats_the_gateways_own_words() {
     let mut refusing = node("gw-fra-1");
     refusing.desired_version = Some(40);
     refusing.refusal = Some("unknown namespace".to_owned());
-    let verdict = judge(&status(), &[refusing, node("b")]);
+    let verdict = evaluate(&status(), &[refusing, node("b")]);
     assert_eq!(verdict.title, "Serving traffic. 1 node refused v40.");
     assert_eq!(verdict.lines[0], "gw-fra-1: unknown namespace");
 }
@@ -154,18 +154,18 @@ fn a_refusal_repeats_the_gateways_own_words() {
 #[test]
 fn nothing_is_called_serving_without_traffic() {
     let nodes = [node("a"), node("b")];
-    let verdict = Verdict::of(&Facts {
+    let verdict = HealthVerdict::evaluate(&VerdictInputs {
         fleet: "default",
         status: &status(),
         nodes: &nodes,
         requests_per_s: None,
-        standing: None,
+        config_status: None,
         now_ms: 0,
-        zone: Zone::default(),
+        zone: TimeZone::default(),
     });
     assert_eq!(verdict.title, "No traffic right now. All 2 nodes are up.");
     assert_eq!(
-        judge(&status(), &[]).title,
+        evaluate(&status(), &[]).title,
         "No nodes yet. Nothing serves traffic."
     );
 }
@@ -180,24 +180,28 @@ fn alarm(kind: &str, message: &str) -> krakend_api::Alarm {
 }
 
 #[test]
-fn failing_requests_are_the_sentence_though_all_nodes_answer() {
+fn failing_requests_take_precedence_while_any_node_is_active() {
     let mut failing = status();
     let message = "fleet default: 11.5 % of requests fail (230 of 2,000)";
     failing.alarms.push(alarm("requests-failing", message));
-    let mut silent = node("b");
-    silent.state = NodeState::Unreachable;
-    let verdict = judge(&failing, &[node("a"), silent.clone()]);
+    let mut unresponsive = node("b");
+    unresponsive.state = NodeState::Unreachable;
+    let verdict = evaluate(&failing, &[node("a"), unresponsive.clone()]);
     assert_eq!(
         verdict.title,
         "Serving traffic, but 11.5 % of requests fail."
     );
-    assert_eq!(verdict.tone, Tone::Bad);
+    assert_eq!(verdict.severity, VerdictSeverity::Bad);
     assert_eq!(
         verdict.lines[0],
         "Fleet default: 11.5 % of requests fail (230 of 2,000)."
     );
     assert_eq!(verdict.lines[1], "Since 14:02.");
-    assert!(judge(&failing, &[silent]).title.starts_with("No node"));
+    assert!(
+        evaluate(&failing, &[unresponsive])
+            .title
+            .starts_with("No node")
+    );
 }
 
 #[test]
@@ -205,29 +209,29 @@ fn a_fleet_without_the_endpoints_that_clients_want_does_not_serve_them() {
     let mut outage = status();
     let message = "fleet default: 100 % of 1,200 requests are for endpoints that are gone";
     outage.alarms.push(alarm("endpoints-gone", message));
-    let verdict = judge(&outage, &[node("a"), node("b")]);
+    let verdict = evaluate(&outage, &[node("a"), node("b")]);
     assert_eq!(
         verdict.title,
         "Serving traffic, but 100 % of requests are for endpoints that are gone."
     );
-    assert_eq!(verdict.tone, Tone::Bad);
+    assert_eq!(verdict.severity, VerdictSeverity::Bad);
     outage.alarms[0].kind = "traffic-fallen".to_owned();
-    let verdict = judge(&outage, &[node("a")]);
+    let verdict = evaluate(&outage, &[node("a")]);
     assert_eq!(verdict.title, "Hardly any traffic is coming in.");
 }
 
 #[test]
-fn an_alarm_is_never_behind_a_sentence_that_all_is_well() {
+fn the_verdict_is_never_healthy_while_an_alarm_is_raised() {
     let mut alarmed = status();
     alarmed.alarms.push(alarm("disk-low", "the disk is full"));
-    let verdict = judge(&alarmed, &[node("a")]);
+    let verdict = evaluate(&alarmed, &[node("a")]);
     assert_eq!(verdict.title, "Serving traffic. 1 alarm needs attention.");
-    assert_eq!(verdict.tone, Tone::Warning);
+    assert_eq!(verdict.severity, VerdictSeverity::Warning);
     assert_eq!(verdict.lines[0], "The disk is full.");
 }
 
 #[test]
-fn an_alarm_of_another_fleet_does_not_set_the_sentence() {
+fn an_alarm_of_another_fleet_does_not_affect_the_verdict() {
     let mut alarmed = status();
     for kind in ["requests-failing", "node-failing"] {
         alarmed.alarms.push(krakend_api::Alarm {
@@ -235,17 +239,20 @@ fn an_alarm_of_another_fleet_does_not_set_the_sentence() {
             ..alarm(kind, "fleet edge: 12 % of requests fail")
         });
     }
-    let verdict = judge(&alarmed, &[node("a"), node("b")]);
+    let verdict = evaluate(&alarmed, &[node("a"), node("b")]);
     assert_eq!(verdict.title, "Serving traffic. All 2 nodes are up.");
     alarmed.alarms[0].fleet = Some("default".to_owned());
-    assert_eq!(judge(&alarmed, &[node("a")]).tone, Tone::Bad);
+    assert_eq!(
+        evaluate(&alarmed, &[node("a")]).severity,
+        VerdictSeverity::Bad
+    );
 }
 
 #[test]
 fn a_drained_node_is_not_forgotten() {
     let mut drained = node("a");
     drained.draining_since = Some("2026-11-17T13:02:00Z".to_owned());
-    let verdict = judge(&status(), &[drained, node("b")]);
+    let verdict = evaluate(&status(), &[drained, node("b")]);
     assert_eq!(
         verdict.lines[1],
         "1 node is drained and takes no new traffic."

@@ -1,0 +1,191 @@
+//! How the store's signals are filled by requests.
+
+use std::time::Duration;
+
+use krakend_api::{
+    EventList, FleetList, GroupStatus, License, ManagerList, NodeList, Statistics, VersionList,
+};
+use serde::de::DeserializeOwned;
+
+use super::api::{self, RequestError};
+use super::model::{NewestVersion, RemoteData};
+use super::store::AppStore;
+use super::{browser, selection};
+use crate::pure::series::LiveMetrics;
+use crate::pure::{clock, event, route};
+use leptos::prelude::*;
+use leptos::task::spawn_local;
+
+/// Pages of a thousand nodes that are read.
+const MAX_NODE_PAGES: usize = 20;
+/// What could not be read at all is asked for again after this.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+impl AppStore {
+    /// Reads an address. Nothing where another fleet is shown when the answer comes: all is read again for that one.
+    async fn get<T: DeserializeOwned>(self, path: &str) -> Option<Result<T, RequestError>> {
+        let fleet = self.fleet_name.get_untracked();
+        let response = api::get(path).await;
+        (self.fleet_name.get_untracked() == fleet).then_some(response)
+    }
+
+    /// Reads an address; `take` gets what came, unless it could not be read: that `into` is told.
+    fn fetch<T, W>(
+        self,
+        target: RwSignal<RemoteData<T>>,
+        path: String,
+        on_success: impl FnOnce(W) + 'static,
+    ) where
+        T: Send + Sync + 'static,
+        W: DeserializeOwned + 'static,
+    {
+        spawn_local(async move {
+            match self.get(&path).await {
+                Some(Ok(value)) => on_success(value),
+                Some(Err(failure)) => self.record_failure(target, &failure),
+                None => {}
+            }
+        });
+    }
+
+    /// All nodes of the fleet, page by page.
+    pub(super) fn fetch_nodes(self) {
+        spawn_local(async move {
+            let fleet = self.fleet_name.get_untracked();
+            let (mut all, mut cursor) = (Vec::new(), String::new());
+            for _ in 0..MAX_NODE_PAGES {
+                let pairs = [
+                    ("fleet", fleet.as_str()),
+                    ("consistency", "stale"),
+                    ("cursor", &cursor),
+                ];
+                let path = route::build_url("/v1/nodes", &pairs);
+                let list = match self.get::<NodeList>(&path).await {
+                    Some(Ok(list)) => list,
+                    Some(Err(failure)) => return self.record_failure(self.nodes, &failure),
+                    None => return,
+                };
+                all.extend(list.nodes);
+                match list.next_cursor {
+                    Some(next) => cursor = next,
+                    None => break,
+                }
+            }
+            self.set_nodes(all);
+        });
+    }
+
+    /// The newest version of the fleet, if there is one.
+    pub(super) fn fetch_newest_version(self) {
+        let fleet = route::encode(&self.fleet_name.get_untracked());
+        let path = format!("/v1/fleets/{fleet}/versions?consistency=stale&limit=1");
+        self.fetch(self.newest, path, move |list: VersionList| {
+            let Some(version) = list.versions.into_iter().next() else {
+                return self.newest.set(RemoteData::loaded(None));
+            };
+            let path = format!(
+                "/v1/fleets/{fleet}/versions/{}?consistency=stale",
+                version.number
+            );
+            self.fetch(self.newest, path, move |newest: NewestVersion| {
+                self.newest.set(RemoteData::loaded(Some(newest)));
+            });
+        });
+    }
+
+    pub(super) fn fetch_managers(self) {
+        let path = "/v1/managers?consistency=stale".to_owned();
+        self.fetch(self.managers, path, move |list: ManagerList| {
+            self.managers.set(RemoteData::loaded(list.managers));
+        });
+    }
+
+    pub(super) fn fetch_fleets(self) {
+        let path = "/v1/fleets?consistency=stale".to_owned();
+        self.fetch(self.fleet, path, move |list: FleetList| {
+            let name = self.fleet_name.get_untracked();
+            let selected = list.fleets.iter().find(|f| f.name == name).cloned();
+            if self.fleets.with_untracked(|old| *old != list.fleets) {
+                self.fleets.set(list.fleets);
+            }
+            self.fleet.set(RemoteData::loaded(selected));
+        });
+    }
+
+    pub(super) fn fetch_status(self) {
+        let path = "/v1/status?consistency=stale".to_owned();
+        self.fetch(self.status, path, move |status: GroupStatus| {
+            self.set_status(status);
+        });
+    }
+
+    /// Reads the windows of the chosen range.
+    pub fn fetch_statistics(self) {
+        let fleet = self.fleet_name.get_untracked();
+        let path = selection::statistics_url(&fleet, "", self.range_s.get_untracked());
+        self.fetch(self.statistics, path, move |statistics: Statistics| {
+            self.adjust_initial_range(&statistics);
+            self.live_metrics.set(LiveMetrics {
+                requests_per_s: statistics.now_requests_per_s,
+                errors_per_s: statistics.now_errors_per_s,
+                latency: statistics.now_latency,
+            });
+            self.statistics.set(RemoteData::loaded(statistics));
+        });
+    }
+
+    /// A group that has just begun is shown closely, unless the reader chose a range.
+    fn adjust_initial_range(self, statistics: &Statistics) {
+        let first = statistics
+            .points
+            .first()
+            .and_then(|p| clock::parse(&p.start));
+        let is_new_group = first.is_none_or(|first| self.now_ms() - first < 600_000);
+        if is_new_group
+            && self.statistics.with_untracked(|s| s.value.is_none())
+            && browser::storage_get("range_s").is_none()
+        {
+            self.range_s.set(600);
+        }
+    }
+
+    pub(super) fn fetch_events(self) {
+        let path = "/v1/events?history=true&limit=200&consistency=stale".to_owned();
+        self.fetch(self.events, path, move |list: EventList| {
+            let visible = list.events.into_iter().filter(event::is_visible);
+            self.events.set(RemoteData::loaded(visible.collect()));
+        });
+    }
+
+    pub(super) fn fetch_license(self) {
+        let path = "/v1/license?consistency=stale".to_owned();
+        self.fetch(self.license, path, move |license: License| {
+            self.license.set(RemoteData::loaded(license));
+        });
+    }
+
+    /// Old data stays; only the cell says that it could not be read again.
+    pub(super) fn record_failure<T: Send + Sync + 'static>(
+        self,
+        target: RwSignal<RemoteData<T>>,
+        failure: &RequestError,
+    ) {
+        if let Some(failure) = self.handle_expired_session(failure) {
+            // Where nothing has been shown yet, the next beat is too far away; once.
+            let first = target.with_untracked(|r| r.value.is_none() && r.failure.is_none());
+            if first && !failure.is_forbidden() {
+                self.refresh_in(RETRY_DELAY);
+            }
+            target.update(|remote| remote.failure = Some(failure));
+        }
+    }
+
+    /// What a cell is told, unless the session is over: then the page ends.
+    fn handle_expired_session(self, failure: &RequestError) -> Option<RequestError> {
+        if matches!(failure, RequestError::SignedOut(_)) {
+            self.on_signed_out();
+            return None;
+        }
+        Some(failure.clone())
+    }
+}

@@ -1,0 +1,122 @@
+//! The text of the draft, with what the check found at its lines.
+//!
+//! Text is edited in a field as high as all its lines, so keys, input methods and readers have what browsers give them. Marks lie below
+//! it; a drawing of nothing keeps the lines between them free.
+
+use super::check;
+use super::editor::EditorDraft;
+use crate::data::store::AppStore;
+use crate::pure::text_position;
+use crate::ui::mark::MarkIcon;
+use krakend_api::Finding;
+use leptos::prelude::*;
+
+const LINE_PX: usize = 20;
+/// Numbers are written for so many lines at once, so that a new line draws none of them anew.
+const LINE_NUMBER_CHUNK: usize = 500;
+
+#[component]
+pub fn DraftTextArea(store: AppStore, draft: EditorDraft) -> impl IntoView {
+    let count = Memo::new(move |_| draft.text.with(|t| t.matches('\n').count() + 1));
+    // In bytes, which are as many as there are columns or more.
+    let widest = Memo::new(move |_| {
+        let widest = |t: &String| t.split('\n').map(str::len).max();
+        draft.text.with(widest).unwrap_or(0)
+    });
+    let numbered = Memo::new(move |_| count.get().next_multiple_of(LINE_NUMBER_CHUNK));
+    let numbers = move || {
+        let all = 1..=numbered.get();
+        all.map(|n| format!("{n}\n")).collect::<String>()
+    };
+    let marks = Memo::new(move |_| {
+        let findings = |c: &Option<check::DraftCheckResult>| {
+            let findings = c.as_ref().map_or(&[][..], |c| &c.findings);
+            draft
+                .finding_lines
+                .with(|lines| text_position::marked_lines(findings, lines))
+        };
+        draft.check_result.with(findings)
+    });
+    let update_cursor = move || {
+        if let Some(field) = draft.field.get_untracked() {
+            let index = field.selection_start().ok().flatten().unwrap_or(0) as usize;
+            let update_cursor = draft
+                .text
+                .with_untracked(|t| text_position::line_and_column(t, index));
+            draft.cursor.set(update_cursor);
+        }
+    };
+    // What is typed is in the field already.
+    let text = move || {
+        draft.loaded.track();
+        draft.text.get_untracked()
+    };
+    view! {
+        <p class="reader" role="status" data-testid="line-finding">{move || finding_at_caret(draft, marks)}</p>
+        <div class="editor-scroll">
+            <div class="editor-gutter" aria-hidden="true">
+                <div class="editor-marks">{marker_rows(draft, marks, gutter_icon)}</div>
+                <pre>{numbers}</pre>
+            </div>
+            <div class="editor-text">
+                <div class="editor-marks" aria-hidden="true">{marker_rows(draft, marks, inline_message)}</div>
+                <textarea node_ref=draft.field data-testid="editor" aria-label="Configuration, JSON" aria-describedby=check::SUMMARY_ID
+                    aria-invalid=move || (draft.error_count.get() > 0).then_some("true") spellcheck="false" autocomplete="off" wrap="off"
+                    rows=count cols=move || widest.get() + 2 prop:value=text
+                    on:input=move |e| { draft.set_text(store, event_target_value(&e)); update_cursor(); }
+                    on:keyup=move |_| update_cursor() on:click=move |_| update_cursor()></textarea>
+            </div>
+        </div>
+    }
+}
+
+/// Marked lines, each with the place of its finding.
+type MarkedLines = Memo<Vec<(usize, usize)>>;
+
+/// Draws marked lines at their heights.
+fn marker_rows(
+    draft: EditorDraft,
+    marks: MarkedLines,
+    row: fn(&str, &Finding) -> AnyView,
+) -> impl IntoView {
+    move || {
+        let mut next = 1;
+        draft.check_result.with(|c| {
+            let c = c.as_ref()?;
+            let marker_rows = marks.get().into_iter().filter_map(|(line, index)| {
+                let row = row(&c.text, c.findings.get(index)?);
+                let space = (line - next) * LINE_PX;
+                next = line + 1;
+                Some(view! { <svg width="1" height=space></svg> {row} })
+            });
+            Some(marker_rows.collect_view())
+        })
+    }
+}
+
+/// What is wrong in the line of the caret: told as it comes there.
+fn finding_at_caret(draft: EditorDraft, marks: MarkedLines) -> Option<String> {
+    let line = draft.cursor.get().0;
+    let index = marks.with(|m| m.iter().find(|m| m.0 == line).map(|m| m.1))?;
+    draft.check_result.with(|c| {
+        let finding = c.as_ref()?.findings.get(index)?;
+        Some(format!(
+            "{}: {}",
+            check::severity_style(finding).2,
+            finding.message
+        ))
+    })
+}
+
+/// Beside the number of a line.
+fn gutter_icon(_: &str, finding: &Finding) -> AnyView {
+    let (class, mark, _) = check::severity_style(finding);
+    view! { <p class=class><MarkIcon mark /></p> }.into_any()
+}
+
+/// Below the thing that is wrong, and after the end of its line.
+fn inline_message(text: &str, finding: &Finding) -> AnyView {
+    let (class, _, label) = check::severity_style(finding);
+    let [before, token, after] = text_position::split_at_finding(text, finding).map(str::to_owned);
+    view! { <p class=class><span>{before} <u>{token}</u> {after}</span> <strong>{label}</strong> <span>{finding.message.clone()}</span></p> }.into_any()
+}

@@ -1,0 +1,298 @@
+//! Events and the audit trail as one list.
+
+use std::cmp::Reverse;
+
+use krakend_api::{AuditRecord, AuditVerification, Event, EventKind};
+
+use super::event::{self, StatusMark};
+use super::sort::SortExt;
+use super::{clock, timeline};
+
+/// Before an election is told there may be writes of the new leader.
+const ELECTION_EVENT_DELAY_MS: i64 = 5_000;
+
+/// Which of the two lists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ActivityLogTab {
+    #[default]
+    All,
+    Events,
+    Audit,
+}
+
+/// A row.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ActivityLogRow {
+    pub index: u64,
+    pub position: u32,
+    pub at_ms: i64,
+    pub mark: StatusMark,
+    pub text: String,
+    /// One of [`KINDS`].
+    pub kind: &'static str,
+    pub actor: String,
+    pub event: Option<Event>,
+    pub record: Option<AuditRecord>,
+}
+
+/// Kinds of rows, for the filter.
+pub const KINDS: [&str; 6] = [
+    "node",
+    "configuration",
+    "group",
+    "licence",
+    "token",
+    "alarm",
+];
+
+/// What the reader wants to see.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ActivityLogFilter {
+    pub tab: ActivityLogTab,
+    /// Lower case.
+    pub text: String,
+    pub kind: Option<String>,
+    pub actor: Option<String>,
+    /// Unix milliseconds.
+    pub since_ms: Option<i64>,
+}
+
+/// Newest first, as both lists are. A write and the event that it caused are one row: they have the same log index.
+#[must_use]
+pub fn rows(
+    events: &[Event],
+    records: &[AuditRecord],
+    filter: &ActivityLogFilter,
+) -> Vec<ActivityLogRow> {
+    let mut out = Vec::new();
+    if filter.tab != ActivityLogTab::Audit {
+        for event in events.iter().filter(|e| event::is_visible(e)) {
+            let record = match filter.tab {
+                ActivityLogTab::All => find_by_index(records, event.index, |r| r.index),
+                _ => None,
+            };
+            // The first event of an entry carries the record.
+            out.push(event_row(event, record.filter(|_| event.position == 0)));
+        }
+    }
+    if filter.tab != ActivityLogTab::Events {
+        let events = if filter.tab == ActivityLogTab::All {
+            events
+        } else {
+            &[]
+        };
+        let has_no_event = |r: &&AuditRecord| find_by_index(events, r.index, |e| e.index).is_none();
+        let more: Vec<ActivityLogRow> = records
+            .iter()
+            .filter(has_no_event)
+            .map(record_row)
+            .collect();
+        out.extend(more);
+    }
+    out.retain(|row| matches_filter(row, filter));
+    out.order_by_key(|row| Reverse((row.index, row.position)));
+    out
+}
+
+/// One of what is ordered by falling index.
+fn find_by_index<T>(list: &[T], index: u64, index_of: fn(&T) -> u64) -> Option<&T> {
+    let found = list.binary_search_by(|it| index.cmp(&index_of(it)));
+    found.ok().and_then(|find_by_index| list.get(find_by_index))
+}
+
+fn matches_filter(row: &ActivityLogRow, filter: &ActivityLogFilter) -> bool {
+    let text = || {
+        let record = row.record.as_ref().map(|r| {
+            // The managers search these texts, too.
+            let texts = [&r.actor.address, &r.before, &r.after].map(|t| t.as_deref());
+            let texts = texts.map(Option::unwrap_or_default).join(" ");
+            format!("{} {} {texts}", r.action, r.request)
+        });
+        let all = format!("{} {} {}", row.text, row.actor, record.unwrap_or_default());
+        all.to_lowercase().contains(&filter.text)
+            || row.index.to_string() == filter.text.replace(',', "")
+    };
+    filter
+        .kind
+        .as_ref()
+        .is_none_or(|kind| row.kind == kind.as_str())
+        && filter
+            .actor
+            .as_ref()
+            .is_none_or(|actor| row.actor == *actor)
+        && filter.since_ms.is_none_or(|since| row.at_ms >= since)
+        && (filter.text.is_empty() || text())
+}
+
+fn event_row(event: &Event, record: Option<&AuditRecord>) -> ActivityLogRow {
+    ActivityLogRow {
+        index: event.index,
+        position: event.position,
+        at_ms: clock::parse(&event.time).unwrap_or_default(),
+        mark: event::mark(event.kind),
+        text: event.message.clone(),
+        kind: kind(event.kind),
+        actor: record.map(|r| r.actor.name.clone()).unwrap_or_default(),
+        event: Some(event.clone()),
+        record: record.cloned(),
+    }
+}
+
+fn record_row(record: &AuditRecord) -> ActivityLogRow {
+    ActivityLogRow {
+        index: record.index,
+        position: 0,
+        at_ms: clock::parse(&record.time).unwrap_or_default(),
+        mark: match record.action.as_str() {
+            "publish" => StatusMark::Published,
+            "rollback" | "abort-rollout" => StatusMark::RolledBack,
+            "pause-rollout" | "freeze-fleet" => StatusMark::Held,
+            _ => StatusMark::Dot,
+        },
+        text: describe_record(record),
+        kind: action_category(&record.action),
+        actor: record.actor.name.clone(),
+        event: None,
+        record: Some(record.clone()),
+    }
+}
+
+/// What was done in a sentence, as events tell it.
+fn describe_record(record: &AuditRecord) -> String {
+    let (actor, subject) = (&record.actor.name, &record.subject);
+    let action = record.action.as_str();
+    let phrase = match action {
+        "log-in" => return format!("{actor} signed in"),
+        "write" => return format!("{actor} changed something"),
+        "rollback" => "rolled back, as",
+        "transfer-leadership" => "gave the lead to",
+        "set-log-level" => "set the log level of",
+        "restart-gateway" => "restarted the gateway of",
+        "invite-manager" => "invited a manager with",
+        "set-policy" => "set the rollout policy of",
+        "set-check" => "set the external check",
+        "remove-check" => "removed the external check",
+        "freeze-fleet" => "froze fleet",
+        "unfreeze-fleet" => "unfroze fleet",
+        "restart-fleet" => "restarted the gateways of",
+        "change-gateway" => "changed the engine of",
+        "pause-rollout" => "paused the rollout of",
+        "resume-rollout" => "resumed the rollout of",
+        "approve-rollout" => "approved the rollout of",
+        "abort-rollout" => "aborted the rollout of",
+        "retry-rollout" => "retried the rollout of",
+        _ => "",
+    };
+    if !phrase.is_empty() {
+        return format!("{actor} {phrase} {subject}");
+    }
+    if let Some(happened) = action.strip_prefix("node-") {
+        return format!("{subject} {happened}");
+    }
+    let (verb, object) = action.split_once('-').unwrap_or((action, ""));
+    let suffix = match verb {
+        _ if verb.ends_with("set") => "",
+        _ if verb.ends_with('e') => "d",
+        _ => "ed",
+    };
+    let object = object.replace('-', " ").replace("license", "licence");
+    // Some subjects say what they are.
+    let is_self_describing =
+        subject.ends_with(&object) || subject.starts_with("the ") || subject.starts_with("a ");
+    let object = if is_self_describing {
+        String::new()
+    } else {
+        object + " "
+    };
+    format!("{actor} {verb}{suffix} {object}{subject}")
+}
+
+/// The Raft term of a row, by the elections around it. `events` are newest first, `now` is the term of this moment.
+#[must_use]
+pub fn term(events: &[Event], row: &ActivityLogRow, current_term: Option<u64>) -> Option<u64> {
+    let (mut next, mut before) = (None, None);
+    for event in events {
+        if event.kind == EventKind::LeaderElected && before.is_none() {
+            match event.index > row.index {
+                true => next = clock::parse(&event.time),
+                false => before = timeline::parse_term(&event.message),
+            }
+        }
+    }
+    match next {
+        None => before.or(current_term),
+        Some(at_ms) => before.filter(|_| at_ms - row.at_ms > ELECTION_EVENT_DELAY_MS),
+    }
+}
+
+/// When the record of a log index was verified as a part of its chain, in Unix milliseconds.
+#[must_use]
+pub fn verified_at(chain: &AuditVerification, index: u64) -> Option<i64> {
+    let is_covered = chain.from_index <= Some(index) && Some(index) <= chain.to_index;
+    clock::parse(&chain.verified_at).filter(|_| chain.ok && is_covered)
+}
+
+/// The same of what somebody did, by the words of its name.
+fn action_category(action: &str) -> &'static str {
+    let has = |words: &[&str]| action.split('-').any(|word| words.contains(&word));
+    match action {
+        _ if has(&["token", "log"]) && !action.ends_with("level") => "token",
+        _ if has(&["publish", "rollback", "fleet", "adopt", "diff"]) => "configuration",
+        _ if has(&["rollout", "policy"]) || action == "change-gateway" => "configuration",
+        _ if has(&["license"]) => "licence",
+        _ if has(&["node", "drain", "undrain", "gateway", "level"]) && !has(&["feature"]) => "node",
+        _ => "group",
+    }
+}
+
+/// The group that a kind of event belongs to.
+#[must_use]
+pub fn kind(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::NodeJoined
+        | EventKind::NodeActive
+        | EventKind::NodeUnreachable
+        | EventKind::NodeDown
+        | EventKind::NodeRemoved
+        | EventKind::NodeRefused
+        | EventKind::EnrollmentRefused
+        | EventKind::NodeDrained
+        | EventKind::NodeUndrained
+        | EventKind::NodeLeaseEnded
+        | EventKind::NodeMoved
+        | EventKind::GatewayRestarted
+        | EventKind::GatewayRestartFailed
+        | EventKind::GossipBlocked
+        | EventKind::GossipOpen => "node",
+        EventKind::VersionPublished
+        | EventKind::VersionApplied
+        | EventKind::VersionRefused
+        | EventKind::VersionsPruned
+        | EventKind::DriftFound
+        | EventKind::DriftGone
+        | EventKind::RolloutStarted
+        | EventKind::RolloutAdvanced
+        | EventKind::RolloutPaused
+        | EventKind::RolloutResumed
+        | EventKind::RolloutHalted
+        | EventKind::RolloutRolledBack
+        | EventKind::RolloutCompleted
+        | EventKind::PolicyChanged
+        | EventKind::FleetFrozen
+        | EventKind::FleetUnfrozen
+        | EventKind::FleetCreated
+        | EventKind::FleetRemoved => "configuration",
+        EventKind::LicenseInstalled
+        | EventKind::LicenseRemoved
+        | EventKind::LicenseStateChanged
+        | EventKind::LicenseNotice
+        | EventKind::LicenseUnverified
+        | EventKind::LicenseVerified => "licence",
+        EventKind::TokenCreated | EventKind::TokenRevoked => "token",
+        EventKind::AlarmRaised | EventKind::AlarmCleared => "alarm",
+        _ => "group",
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,380 @@
+//! Side, head and sheet around every page.
+
+use super::button::confirm;
+use super::chart::HatchPattern;
+use super::dialog::ConfirmDialog;
+use super::icon::{IconName, IconView, Logo};
+use super::keyboard::ShortcutsDialog;
+use super::mark::MarkIcon;
+use super::status_line::StatusLine;
+use super::toast::Toasts;
+use crate::data::browser;
+use crate::data::navigation;
+use crate::data::store::{AppStore, ConfirmPrompt, EventStreamState, LoginState};
+use crate::pure::event::StatusMark;
+use crate::pure::route::{NavSection, PageLocation};
+use crate::pure::{format, nodes};
+use krakend_api::{LicenseState, Manager, ManagerRole, NodeState};
+use leptos::prelude::*;
+use std::sync::Arc;
+
+/// The frame with a page inside.
+#[component]
+pub fn AppLayout(store: AppStore, children: Children) -> impl IntoView {
+    view! {
+        <a class="skip" href="#sheet">"Skip to content"</a>
+        <div class="frame">
+            <Sidebar store />
+            <main class="sheet" id="sheet" tabindex="-1" class:stale=move || store.is_stale()>{children()}</main>
+            <StatusLine store />
+            <MobileTabBar store />
+        </div>
+        <HatchPattern />
+        <ConfirmDialog store />
+        <ShortcutsDialog store />
+        <Toasts store />
+    }
+}
+
+/// Title, context, tabs and actions of a page.
+#[component]
+pub fn PageHeader(
+    store: AppStore,
+    #[prop(into)] title: Signal<String>,
+    #[prop(optional, into)] context: Option<Signal<String>>,
+    /// Between title and actions: tabs, or an id.
+    #[prop(optional)]
+    middle: Option<AnyView>,
+    #[prop(optional)] actions: Option<AnyView>,
+) -> impl IntoView {
+    view! {
+        <header class="head">
+            <h1 data-testid="page-title">{title}</h1>
+            {context.map(|context| view! { <span class="head-context">{context}</span> })}
+            {middle}
+            <StaleDataTag store />
+            <span class="grow"></span>
+            <span class="head-fleet">{fleet_selector(store)}</span>
+            {actions}
+        </header>
+    }
+}
+
+/// Links to the parts of a page.
+#[component]
+pub fn HeaderTabs(
+    /// Address, word, and how many.
+    tabs: Vec<(String, &'static str, Option<Signal<String>>)>,
+    current: usize,
+) -> impl IntoView {
+    let links = tabs
+        .into_iter()
+        .enumerate()
+        .map(|(index, (href, label, count))| {
+            view! {
+                <a href=href aria-current=(index == current).then_some("page")>
+                    {label}
+                    {count.map(|count| view! { <span class="head-count">{count}</span> })}
+                </a>
+            }
+        })
+        .collect_view();
+    view! { <nav class="head-tabs" aria-label="Sections of this page">{links}</nav> }
+}
+
+#[component]
+fn Sidebar(store: AppStore) -> impl IntoView {
+    let item = move |section: NavSection| view! { <NavItem store section /> };
+    let fleet = NavSection::ALL[..4]
+        .iter()
+        .copied()
+        .map(item)
+        .collect_view();
+    let control_plane = NavSection::ALL[4..]
+        .iter()
+        .copied()
+        .map(item)
+        .collect_view();
+    view! {
+        <aside class="side">
+            <Brand />
+            <FleetSwitch store />
+            <nav aria-label="Pages">
+                <h2 class="nav-group">"Fleet"</h2>
+                {fleet}
+                <h2 class="nav-group">"Control plane"</h2>
+                {control_plane}
+            </nav>
+            <div class="person">{user_info(store)} <UserButtons store /></div>
+        </aside>
+    }
+}
+
+#[component]
+fn FleetSwitch(store: AppStore) -> impl IntoView {
+    let count = move || {
+        store.nodes.with(|n| {
+            let members = nodes::count_members(n.value.as_ref()?);
+            Some(format::nodes(u32::try_from(members).unwrap_or(u32::MAX)))
+        })
+    };
+    view! { <div class="fleet">{fleet_selector(store)} <span>{count}</span></div> }
+}
+
+/// The fleet's name, to be changed where there are several. It stands in the side, or in the head where there is none.
+fn fleet_selector(store: AppStore) -> impl IntoView {
+    move || {
+        let current = store.fleet_name.get();
+        let mut names: Vec<String> = store
+            .fleets
+            .with(|fleets| fleets.iter().map(|f| f.name.clone()).collect());
+        // An address may name one that is gone.
+        if !names.contains(&current) {
+            names.push(current.clone());
+        }
+        if names.len() < 2 {
+            return view! { <strong>{current}</strong> }.into_any();
+        }
+        let options = names.into_iter().map(|name| {
+            let chosen = name == current;
+            view! { <option value=name.clone() prop:selected=chosen>{name.clone()}</option> }
+        });
+        let options = options.collect_view();
+        view! {
+            <select aria-label="Fleet" on:change=move |e| navigation::choose_fleet(store, &event_target_value(&e))>{options}</select>
+            <IconView icon=IconName::UpDown />
+        }
+        .into_any()
+    }
+}
+
+fn icon_of(section: NavSection) -> IconName {
+    match section {
+        NavSection::Overview => IconName::Overview,
+        NavSection::Nodes => IconName::Nodes,
+        NavSection::Traffic => IconName::Traffic,
+        NavSection::Configuration => IconName::Braces,
+        NavSection::Managers => IconName::Managers,
+        NavSection::Licence => IconName::Licence,
+        NavSection::Events => IconName::List,
+        NavSection::Tokens => IconName::Key,
+    }
+}
+
+#[component]
+fn NavItem(store: AppStore, section: NavSection) -> impl IntoView {
+    let current = Memo::new(move |_| store.location.with(PageLocation::section) == Some(section));
+    let badge = Memo::new(move |_| badge(store, section));
+    view! {
+        <a class="nav-item" href=section.path() title=section.name() aria-current=move || current.get().then_some("page") data-testid=format!("nav-{}", section.shortcut_key())>
+            <IconView icon=icon_of(section) />
+            <span>{section.name()}</span>
+            {move || badge.get().map(|(mark, text)| view! {
+                <small class="badge">{mark.map(|mark| view! { <MarkIcon mark /> })} {text}</small>
+            })}
+        </a>
+    }
+}
+
+/// A mark and the count of what needs attention, else the total.
+fn badge(store: AppStore, section: NavSection) -> Option<(Option<StatusMark>, String)> {
+    match section {
+        NavSection::Nodes => store.nodes.with(|nodes| {
+            let nodes = nodes.value.as_ref()?;
+            let down = nodes.iter().filter(|n| n.state == NodeState::Down).count();
+            let unreachable = nodes
+                .iter()
+                .filter(|n| n.state == NodeState::Unreachable)
+                .count();
+            let (mark, count) = match (down, unreachable) {
+                (0, 0) => (None, nodes::count_members(nodes)),
+                (0, unreachable) => (Some(StatusMark::Unreachable), unreachable),
+                (down, unreachable) => (Some(StatusMark::Down), down + unreachable),
+            };
+            Some((mark, format::integer(count as u64)))
+        }),
+        NavSection::Configuration => store.newest.with(|newest| {
+            // The list of fleets knows the number before the version itself has been read.
+            let Some(newest) = newest.value.as_ref() else {
+                return store.fleet.with(|fleet| {
+                    let version = fleet.value.as_ref()?.as_ref()?.version;
+                    let text = version.map_or_else(|| "none".to_owned(), |v| format!("v{v}"));
+                    Some((None, text))
+                });
+            };
+            if newest.is_none() {
+                return Some((None, "none".to_owned()));
+            }
+            let config_status = store.config_status()?;
+            Some((config_status.mark(), format!("v{}", config_status.version)))
+        }),
+        NavSection::Managers => store.status.with(|status| {
+            let s = status.value.as_ref()?;
+            // Without a leader nobody counts them but the manager that answers.
+            let count_reachable = |all: &Vec<Manager>| {
+                let reachable = all.iter().filter(|m| m.role != ManagerRole::Unreachable);
+                reachable.count().to_string()
+            };
+            let reachable = match s.leader_id {
+                Some(_) if s.reachable_voters == s.voters => {
+                    return Some((None, s.voters.to_string()));
+                }
+                Some(_) => s.reachable_voters.to_string(),
+                None => store
+                    .managers
+                    .with(|m| m.value.as_ref().map(count_reachable))?,
+            };
+            let text = format!("{reachable} of {}", s.voters);
+            Some((Some(StatusMark::ManagerUnreachable), text))
+        }),
+        NavSection::Licence => store.license.with(|license| {
+            let l = license.value.as_ref()?;
+            let days = l.days_left.map_or_else(String::new, |d| format!("{d} d"));
+            match l.state {
+                LicenseState::Expiring => Some((Some(StatusMark::Expiring), days)),
+                LicenseState::Grace => Some((Some(StatusMark::Expiring), "grace".to_owned())),
+                LicenseState::Free | LicenseState::Valid if l.over_by > 0 => Some((
+                    Some(StatusMark::Unreachable),
+                    format!("{} over", format::integer(l.over_by.into())),
+                )),
+                _ => None,
+            }
+        }),
+        _ => None,
+    }
+}
+
+/// Sign and name.
+#[component]
+pub fn Brand() -> impl IntoView {
+    view! {
+        <div class="brand">
+            <Logo />
+            <div>
+                <strong>"KrakenD"</strong>
+                <span>"Cluster Manager"</span>
+            </div>
+        </div>
+    }
+}
+
+fn user_info(store: AppStore) -> impl IntoView {
+    move || match store.login.get() {
+        LoginState::SignedIn(session) => {
+            let role = format::role(session.role);
+            Some(view! {
+                <IconView icon=IconName::Person />
+                <strong title=session.name.clone()>{session.name.clone()}</strong>
+                // The first token is called what it may do; once is enough.
+                <span>{(role != session.name).then_some(role)}</span>
+            })
+        }
+        _ => None,
+    }
+}
+
+#[component]
+fn UserButtons(store: AppStore) -> impl IntoView {
+    // A draft goes with the session.
+    let sign_out = move |_| {
+        match store.draft() {
+        None => store.sign_out(),
+        Some(_) => confirm(
+            store,
+            ConfirmPrompt {
+                title: "Sign out and discard your draft?".to_owned(),
+                consequences: vec![(
+                    "Your changes will be lost.".to_owned(),
+                    "Drafts may contain secrets, so this browser does not keep them after you sign out.".to_owned(),
+                )],
+                required_input: None,
+                cancel_label: "Stay signed in".to_owned(),
+                confirm_label: "Sign out".to_owned(),
+                dangerous: true,
+                run: Arc::new(move || {
+                    store.sign_out();
+                    Box::pin(async { Ok("Signing out.".to_owned()) })
+                }),
+            },
+        ),
+    }
+    };
+    view! {
+        <span class="grow"></span>
+        <button type="button" class="quiet-icon" aria-label="Sign out" title="Sign out" data-testid="sign-out" on:click=sign_out>
+            <IconView icon=IconName::SignOut />
+        </button>
+        <ThemeButton />
+    }
+}
+
+/// Overrides the system's theme, and remembers it.
+#[component]
+pub fn ThemeButton() -> impl IntoView {
+    let toggle = move |_| {
+        let dark = browser::storage_get("theme")
+            .map_or_else(browser::system_is_dark, |theme| theme == "dark");
+        let theme = if dark { "light" } else { "dark" };
+        browser::storage_set("theme", theme);
+        browser::set_theme(theme);
+    };
+    view! {
+        <button type="button" class="quiet-icon" aria-label="Switch theme" title="Switch theme" data-testid="theme" on:click=toggle>
+            <IconView icon=IconName::Theme />
+        </button>
+    }
+}
+
+/// How old the numbers are, while the stream is interrupted.
+#[component]
+fn StaleDataTag(store: AppStore) -> impl IntoView {
+    move || match store.connection.get() {
+        EventStreamState::Reconnecting { last_message_ms } => Some(view! {
+            <span class="tag warn">
+                <MarkIcon mark=StatusMark::Reconnecting />
+                {move || format!("{} old", format::duration(store.clock_ms.get() - last_message_ms))}
+            </span>
+        }),
+        _ => None,
+    }
+}
+
+/// The bar of a phone.
+#[component]
+fn MobileTabBar(store: AppStore) -> impl IntoView {
+    let open = RwSignal::new(false);
+    let section = Memo::new(move |_| store.location.with(PageLocation::section));
+    Effect::new(move |_| {
+        section.track();
+        open.set(false);
+    });
+    let tab = move |tab_section: NavSection| {
+        let short = match tab_section {
+            NavSection::Configuration => "Config",
+            other => other.name(),
+        };
+        let mark = Memo::new(move |_| badge(store, tab_section).and_then(|b| b.0));
+        view! {
+            <a class="tab" href=tab_section.path() aria-current=move || (section.get() == Some(tab_section)).then_some("page")>
+                <span class="tab-icon"><IconView icon=icon_of(tab_section) /> {move || mark.get().map(|mark| view! { <MarkIcon mark /> })}</span>
+                {short}
+            </a>
+        }
+    };
+    let more = move |section: NavSection| view! { <NavItem store section /> };
+    view! {
+        <nav class="tabs" aria-label="Pages">
+            {NavSection::ALL[..4].iter().copied().map(tab).collect_view()}
+            <button type="button" class="tab" aria-expanded=move || open.get().to_string() on:click=move |_| open.update(|o| *o = !*o)>
+                <IconView icon=IconName::More />
+                "More"
+            </button>
+            {move || open.get().then(|| view! {
+                <div class="more">
+                    {NavSection::ALL[4..].iter().copied().map(more).collect_view()}
+                    <div class="person">{user_info(store)} <UserButtons store /></div>
+                </div>
+            })}
+        </nav>
+    }
+}
