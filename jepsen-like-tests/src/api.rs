@@ -8,25 +8,25 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::http::{Answer, Ask};
+use crate::http::{HttpRequest, HttpResponse};
 
-const LIMIT: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Asks whichever manager answers.
 #[derive(Clone, Debug)]
-pub struct Api {
+pub struct ApiClient {
     servers: Vec<SocketAddr>,
     token: String,
 }
 
 /// What a publication gave.
 #[derive(Clone, Debug)]
-pub struct Published {
+pub struct PublishedVersion {
     pub number: u64,
     pub digest: String,
 }
 
-impl Api {
+impl ApiClient {
     /// A client for these managers with the admin's token.
     pub fn new(servers: Vec<SocketAddr>, token: String) -> Self {
         Self { servers, token }
@@ -42,7 +42,7 @@ impl Api {
     /// # Errors
     /// No manager gave one; the last one's words.
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.send(&Ask::get(path)).await?.json()
+        self.send(&HttpRequest::get(path)).await?.json()
     }
 
     /// JSON of a `GET` from this manager alone.
@@ -50,8 +50,8 @@ impl Api {
     /// # Errors
     /// It gave no good answer.
     pub async fn get_from(&self, server: SocketAddr, path: &str) -> Result<Value> {
-        self.authorised(Ask::get(path))
-            .send(server, LIMIT)
+        self.with_auth(HttpRequest::get(path))
+            .send(server, REQUEST_TIMEOUT)
             .await?
             .ok()?
             .json()
@@ -61,25 +61,25 @@ impl Api {
     ///
     /// # Errors
     /// None did. An answer below 500 is a manager's decision and ends the search.
-    pub async fn send(&self, ask: &Ask) -> Result<Answer> {
-        let ask = self.authorised(ask.clone());
-        let mut last = anyhow!("there is no manager to ask");
+    pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
+        let request = self.with_auth(request.clone());
+        let mut last_error = anyhow!("there is no manager to ask");
         for server in &self.servers {
-            match ask.send(*server, LIMIT).await {
-                Ok(answer) if answer.status.is_server_error() => {
-                    last = answer.ok().err().unwrap_or(last)
+            match request.send(*server, REQUEST_TIMEOUT).await {
+                Ok(response) if response.status.is_server_error() => {
+                    last_error = response.ok().err().unwrap_or(last_error)
                 }
-                Ok(answer) => {
-                    return answer
-                        .ok()
-                        .with_context(|| format!("{} {} on {server}", ask.method, ask.path));
+                Ok(response) => {
+                    return response.ok().with_context(|| {
+                        format!("{} {} on {server}", request.method, request.path)
+                    });
                 }
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last.context(format!(
+        Err(last_error.context(format!(
             "{} {}: no manager gave an answer",
-            ask.method, ask.path
+            request.method, request.path
         )))
     }
 
@@ -87,13 +87,13 @@ impl Api {
     ///
     /// # Errors
     /// Not taken within `limit`.
-    pub async fn write(&self, ask: Ask, limit: Duration) -> Result<Answer> {
-        let ask = ask.header("idempotency-key", Uuid::new_v4().to_string());
+    pub async fn write(&self, request: HttpRequest, timeout: Duration) -> Result<HttpResponse> {
+        let request = request.header("idempotency-key", Uuid::new_v4().to_string());
         let start = std::time::Instant::now();
         loop {
-            match self.send(&ask).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) if start.elapsed() > limit => return Err(error),
+            match self.send(&request).await {
+                Ok(response) => return Ok(response),
+                Err(error) if start.elapsed() > timeout => return Err(error),
                 Err(_) => tokio::time::sleep(Duration::from_millis(150)).await,
             }
         }
@@ -107,26 +107,26 @@ impl Api {
         &self,
         document: &Value,
         parent: Option<&str>,
-        limit: Duration,
-    ) -> Result<Published> {
-        let ask = Ask::get("/v1/fleets/default/versions")
+        timeout: Duration,
+    ) -> Result<PublishedVersion> {
+        let request = HttpRequest::get("/v1/fleets/default/versions")
             .with_body("POST", Bytes::from(document.to_string()));
-        let ask = match parent {
-            None => ask.header("if-none-match", "*"),
-            Some(digest) => ask.header("if-match", format!("\"{digest}\"")),
+        let request = match parent {
+            None => request.header("if-none-match", "*"),
+            Some(digest) => request.header("if-match", format!("\"{digest}\"")),
         };
-        let answer = self
-            .write(ask, limit)
+        let response = self
+            .write(request, timeout)
             .await
             .context("publish a version")?
             .json()?;
-        let number = answer["number"]
+        let number = response["number"]
             .as_u64()
             .context("no number in the publication's answer")?;
-        let digest = answer["digest"]
+        let digest = response["digest"]
             .as_str()
             .context("no digest in the publication's answer")?;
-        Ok(Published {
+        Ok(PublishedVersion {
             number,
             digest: digest.to_owned(),
         })
@@ -136,13 +136,16 @@ impl Api {
     ///
     /// # Errors
     /// Not taken by any manager.
-    pub async fn join_token(&self) -> Result<String> {
+    pub async fn create_join_token(&self) -> Result<String> {
         let body = json!({"fleet": "default", "ttl_s": 86_400, "max_uses": 100});
-        let answer = self
-            .write(Ask::json("POST", "/v1/join-tokens", &body), LIMIT)
+        let response = self
+            .write(
+                HttpRequest::json("POST", "/v1/join-tokens", &body),
+                REQUEST_TIMEOUT,
+            )
             .await?
             .json()?;
-        Ok(answer["token"]
+        Ok(response["token"]
             .as_str()
             .context("no token in the answer")?
             .to_owned())
@@ -153,8 +156,8 @@ impl Api {
     /// # Errors
     /// Refused, or not taken by any manager.
     pub async fn install_license(&self, token: &str) -> Result<()> {
-        let ask = Ask::json("PUT", "/v1/license", &json!({"token": token}));
-        self.write(ask, LIMIT)
+        let request = HttpRequest::json("PUT", "/v1/license", &json!({"token": token}));
+        self.write(request, REQUEST_TIMEOUT)
             .await
             .context("install the licence")
             .map(drop)
@@ -165,11 +168,11 @@ impl Api {
     /// # Errors
     /// No manager gave a good answer.
     pub async fn nodes(&self) -> Result<Vec<Value>> {
-        let answer = self.get("/v1/nodes").await?;
-        Ok(answer["nodes"].as_array().cloned().unwrap_or_default())
+        let response = self.get("/v1/nodes").await?;
+        Ok(response["nodes"].as_array().cloned().unwrap_or_default())
     }
 
-    fn authorised(&self, ask: Ask) -> Ask {
-        ask.header("authorization", format!("Bearer {}", self.token))
+    fn with_auth(&self, request: HttpRequest) -> HttpRequest {
+        request.header("authorization", format!("Bearer {}", self.token))
     }
 }

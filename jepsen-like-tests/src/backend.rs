@@ -18,28 +18,28 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// How long `/slow` takes.
-pub const SLOW: Duration = Duration::from_millis(1_000);
+pub const SLOW_DELAY: Duration = Duration::from_millis(1_000);
 
 /// What `/large/…` answers.
-static LARGE: [u8; 1 << 20] = [0; 1 << 20];
+static LARGE_BODY: [u8; 1 << 20] = [0; 1 << 20];
 
 /// A running backend; ends when dropped.
 #[derive(Debug)]
-pub struct Backend {
+pub struct SampleBackend {
     address: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BackendState>>,
     server: JoinHandle<()>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct BackendState {
     /// By first part of the path (`/users`).
     calls: BTreeMap<String, u64>,
     slow_in_flight: usize,
     is_failing: bool,
 }
 
-impl Backend {
+impl SampleBackend {
     /// Listens on `port` of loopback.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Backend {
         let listener = TcpListener::bind(address)
             .await
             .with_context(|| format!("the sample backend listens on {address}"))?;
-        let state = Arc::new(Mutex::new(State::default()));
+        let state = Arc::new(Mutex::new(BackendState::default()));
         let server = tokio::spawn(serve(listener, state.clone()));
         Ok(Self {
             address,
@@ -79,13 +79,13 @@ impl Backend {
     }
 }
 
-impl Drop for Backend {
+impl Drop for SampleBackend {
     fn drop(&mut self) {
         self.server.abort();
     }
 }
 
-async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
+async fn serve(listener: TcpListener, state: Arc<Mutex<BackendState>>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             // Out of file descriptors, say: a moment later there may be some.
@@ -95,7 +95,7 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
         let _ = stream.set_nodelay(true);
         let state = state.clone();
         tokio::spawn(async move {
-            let service = service_fn(move |request| answer(request, state.clone()));
+            let service = service_fn(move |request| handle_request(request, state.clone()));
             let mut server = hyper::server::conn::http1::Builder::new();
             // A gateway that goes away ends its connection with an error here; that is its affair.
             let _ = server
@@ -106,16 +106,16 @@ async fn serve(listener: TcpListener, state: Arc<Mutex<State>>) {
     }
 }
 
-async fn answer(
+async fn handle_request(
     request: Request<Incoming>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<BackendState>>,
 ) -> Result<Response<Full<Bytes>>, hyper::http::Error> {
     let (head, body) = request.into_parts();
     // An answer before the body's end would end the connection.
     let _ = body.collect().await;
     if head.uri.path().starts_with("/large/") {
         let cacheable = Response::builder().header(CACHE_CONTROL, "max-age=3600");
-        return cacheable.body(Full::new(Bytes::from_static(&LARGE)));
+        return cacheable.body(Full::new(Bytes::from_static(&LARGE_BODY)));
     }
     let mut parts = head.uri.path().trim_start_matches('/').splitn(2, '/');
     let (kind, rest) = (
@@ -128,7 +128,7 @@ async fn answer(
     }
     if kind == "slow" {
         lock(&state).slow_in_flight += 1;
-        tokio::time::sleep(SLOW).await;
+        tokio::time::sleep(SLOW_DELAY).await;
         lock(&state).slow_in_flight -= 1;
     }
     let (status, body) = match document(kind, rest) {
@@ -154,6 +154,6 @@ fn document(kind: &str, rest: &str) -> Option<Value> {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<BackendState>) -> MutexGuard<'_, BackendState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,42 +8,42 @@ use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use serde_json::{Value, json};
 
-use crate::http::Ask;
-use crate::process::Process;
-use crate::wait::{Seen, until};
+use crate::http::HttpRequest;
+use crate::process::ChildProcess;
+use crate::wait::{PollResult, until};
 
 /// So often a page is opened again when the machine's network changes meanwhile.
-const NETWORK_CHANGES: usize = 3;
-const LIMIT: Duration = Duration::from_secs(180);
+const MAX_NETWORK_CHANGE_RETRIES: usize = 3;
+const WEBDRIVER_TIMEOUT: Duration = Duration::from_secs(180);
 /// The key of an element's reference, fixed by the standard.
-const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+const ELEMENT_KEY: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// Chromium and chromedriver.
 #[derive(Clone, Debug)]
-pub struct Programs {
+pub struct BrowserBinaries {
     pub chromium: PathBuf,
     pub chromedriver: PathBuf,
 }
 
-impl Programs {
+impl BrowserBinaries {
     /// On the `PATH`, under the names that Debian and others give them.
     pub fn find() -> Option<Self> {
         let chromium = ["chromium", "chromium-browser", "google-chrome"]
             .iter()
-            .find_map(|name| on_path(name))?;
+            .find_map(|name| find_on_path(name))?;
         Some(Self {
             chromium,
-            chromedriver: on_path("chromedriver")?,
+            chromedriver: find_on_path("chromedriver")?,
         })
     }
 }
 
 /// Whether an authority can be trusted for a browser.
 pub fn has_certutil() -> bool {
-    on_path("certutil").is_some()
+    find_on_path("certutil").is_some()
 }
 
-fn on_path(name: &str) -> Option<PathBuf> {
+fn find_on_path(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|dir| dir.join(name))
         .find(|path| path.is_file())
@@ -54,7 +54,7 @@ fn on_path(name: &str) -> Option<PathBuf> {
 pub struct Browser {
     driver: SocketAddr,
     session: String,
-    process: Process,
+    process: ChildProcess,
     downloads: PathBuf,
 }
 
@@ -63,15 +63,19 @@ impl Browser {
     ///
     /// # Errors
     /// One of them does not start.
-    pub async fn start(programs: &Programs, dir: &Path) -> Result<Self> {
-        Self::start_with(programs, dir, &[]).await
+    pub async fn start(binaries: &BrowserBinaries, dir: &Path) -> Result<Self> {
+        Self::start_with(binaries, dir, &[]).await
     }
 
     /// The same for a user who trusts the authority in `ca_file`, as one who was told to would: by `certutil`.
     ///
     /// # Errors
     /// The authority is not taken, or a program does not start.
-    pub async fn start_trusting(programs: &Programs, dir: &Path, ca_file: &Path) -> Result<Self> {
+    pub async fn start_trusting(
+        binaries: &BrowserBinaries,
+        dir: &Path,
+        ca_file: &Path,
+    ) -> Result<Self> {
         let home = dir.join("browser-home");
         let database = home.join(".pki/nssdb");
         std::fs::create_dir_all(&database)?;
@@ -84,46 +88,49 @@ impl Browser {
         for arguments in [&new[..], &add[..]] {
             let mut command = std::process::Command::new("certutil");
             let output = command.args(arguments).output().context("certutil")?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "certutil {arguments:?}: {said}");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success(), "certutil {arguments:?}: {stderr}");
         }
         let home = home.to_string_lossy();
-        Self::start_with(programs, dir, &[("HOME", &home)]).await
+        Self::start_with(binaries, dir, &[("HOME", &home)]).await
     }
 
     async fn start_with(
-        programs: &Programs,
+        binaries: &BrowserBinaries,
         dir: &Path,
         environment: &[(&str, &str)],
     ) -> Result<Self> {
         let port = crate::ports::reserve_many(1)?[0];
         let profile = dir.join("browser-profile");
         std::fs::create_dir_all(&profile)?;
-        let process = Process::start_with(
+        let process = ChildProcess::start_with_env(
             "chromedriver",
-            &programs.chromedriver,
+            &binaries.chromedriver,
             &[&format!("--port={port}")],
             environment,
             &dir.join("browser.log"),
         )?;
         let driver = crate::ports::loopback(port);
-        until("chromedriver is ready", LIMIT, || async {
-            let status = Ask::get("/status").send(driver, LIMIT).await?.json()?;
+        until("chromedriver is ready", WEBDRIVER_TIMEOUT, || async {
+            let status = HttpRequest::get("/status")
+                .send(driver, WEBDRIVER_TIMEOUT)
+                .await?
+                .json()?;
             Ok(if status["value"]["ready"] == true {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(status.to_string())
+                PollResult::Pending(status.to_string())
             })
         })
         .await?;
         let downloads = dir.join("downloads");
-        let wanted = capabilities(&programs.chromium, &profile, &downloads);
-        let answer = Ask::json("POST", "/session", &wanted)
-            .send(driver, LIMIT)
+        let session_request = capabilities(&binaries.chromium, &profile, &downloads);
+        let response = HttpRequest::json("POST", "/session", &session_request)
+            .send(driver, WEBDRIVER_TIMEOUT)
             .await?
             .ok()
             .context("start chromium")?;
-        let session = answer.json()?["value"]["sessionId"]
+        let session = response.json()?["value"]["sessionId"]
             .as_str()
             .context("no session id from chromedriver")?
             .to_owned();
@@ -140,7 +147,7 @@ impl Browser {
     /// # Errors
     /// The browser says why not.
     pub async fn open(&self, url: &str) -> Result<()> {
-        for _ in 0..NETWORK_CHANGES {
+        for _ in 0..MAX_NETWORK_CHANGE_RETRIES {
             match self.post("url", &json!({"url": url})).await {
                 // Chromium gives up what is on its way when the machine gets or loses an interface.
                 Err(error) if format!("{error:#}").contains("ERR_NETWORK_CHANGED") => {}
@@ -154,7 +161,7 @@ impl Browser {
     ///
     /// # Errors
     /// What the script threw.
-    pub async fn run(&self, script: &str) -> Result<Value> {
+    pub async fn run_script(&self, script: &str) -> Result<Value> {
         self.post("execute/sync", &json!({"script": script, "args": []}))
             .await
     }
@@ -176,17 +183,21 @@ impl Browser {
     /// There is no such thing, or something lies over it.
     pub async fn click(&self, test_id: &str) -> Result<()> {
         // The page may render the element anew between the lookup and the click, which WebDriver answers with 404.
-        until(&format!("{test_id} is clicked"), LIMIT, || async {
-            let element = self.element(test_id).await?;
-            let path = self.path(&format!("element/{element}/click"));
-            let response = Ask::json("POST", path, &json!({}));
-            let response = response.send(self.driver, LIMIT).await?;
-            if response.status == 404 {
-                return Ok(Seen::No("the element is stale".into()));
-            }
-            response.ok().context("WebDriver click")?;
-            Ok(Seen::Yes(()))
-        })
+        until(
+            &format!("{test_id} is clicked"),
+            WEBDRIVER_TIMEOUT,
+            || async {
+                let element = self.element(test_id).await?;
+                let path = self.path(&format!("element/{element}/click"));
+                let response = HttpRequest::json("POST", path, &json!({}));
+                let response = response.send(self.driver, WEBDRIVER_TIMEOUT).await?;
+                if response.status == 404 {
+                    return Ok(PollResult::Pending("the element is stale".into()));
+                }
+                response.ok().context("WebDriver click")?;
+                Ok(PollResult::Ready(()))
+            },
+        )
         .await
     }
 
@@ -194,15 +205,15 @@ impl Browser {
     ///
     /// # Errors
     /// Not within `limit`.
-    pub async fn text(&self, test_id: &str, limit: Duration) -> Result<String> {
+    pub async fn text(&self, test_id: &str, timeout: Duration) -> Result<String> {
         let script = format!(
             "const e = document.querySelector('[data-testid=\"{test_id}\"]'); return e && e.innerText.trim()"
         );
-        until(&format!("the page shows {test_id}"), limit, || async {
-            let text = self.run(&script).await?;
+        until(&format!("the page shows {test_id}"), timeout, || async {
+            let text = self.run_script(&script).await?;
             Ok(text.as_str().filter(|text| !text.is_empty()).map_or_else(
-                || Seen::No(text.to_string()),
-                |text| Seen::Yes(text.to_owned()),
+                || PollResult::Pending(text.to_string()),
+                |text| PollResult::Ready(text.to_owned()),
             ))
         })
         .await
@@ -212,16 +223,16 @@ impl Browser {
     ///
     /// # Errors
     /// Not within `limit`.
-    pub async fn saved(&self, ending: &str, limit: Duration) -> Result<PathBuf> {
-        until(&format!("*{ending} is saved"), limit, || async {
+    pub async fn wait_for_download(&self, suffix: &str, timeout: Duration) -> Result<PathBuf> {
+        until(&format!("*{suffix} is saved"), timeout, || async {
             // The browser gives a file its name at the end.
             for entry in std::fs::read_dir(&self.downloads)? {
                 let file = entry?.path();
-                if file.to_string_lossy().ends_with(ending) {
-                    return Ok(Seen::Yes(file));
+                if file.to_string_lossy().ends_with(suffix) {
+                    return Ok(PollResult::Ready(file));
                 }
             }
-            Ok(Seen::No("no such file".into()))
+            Ok(PollResult::Pending("no such file".into()))
         })
         .await
     }
@@ -231,29 +242,29 @@ impl Browser {
     /// # Errors
     /// It cannot be taken or written.
     pub async fn screenshot(&self, file: &Path) -> Result<()> {
-        let answer = Ask::get(self.path("screenshot"))
-            .send(self.driver, LIMIT)
+        let response = HttpRequest::get(self.path("screenshot"))
+            .send(self.driver, WEBDRIVER_TIMEOUT)
             .await?
             .ok()?
             .json()?;
-        let picture = answer["value"]
+        let image = response["value"]
             .as_str()
             .context("no picture in the answer")?;
-        let picture = base64::engine::general_purpose::STANDARD.decode(picture)?;
-        std::fs::write(file, picture).with_context(|| format!("write {}", file.display()))
+        let image = base64::engine::general_purpose::STANDARD.decode(image)?;
+        std::fs::write(file, image).with_context(|| format!("write {}", file.display()))
     }
 
     /// Sets size in CSS pixels and colour scheme (`light` or `dark`).
     ///
     /// # Errors
     /// The browser refuses.
-    pub async fn look_like(&self, width: u32, height: u32, scheme: &str) -> Result<()> {
+    pub async fn emulate_screen(&self, width: u32, height: u32, scheme: &str) -> Result<()> {
         let phone = width < 600;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": if phone { 2 } else { 1 }, "mobile": phone});
-        self.developer_tools("Emulation.setDeviceMetricsOverride", size)
+        self.send_devtools_command("Emulation.setDeviceMetricsOverride", size)
             .await?;
         let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
-        self.developer_tools("Emulation.setEmulatedMedia", media)
+        self.send_devtools_command("Emulation.setEmulatedMedia", media)
             .await
             .map(drop)
     }
@@ -262,9 +273,9 @@ impl Browser {
     ///
     /// # Errors
     /// The browser refuses.
-    pub async fn live_in(&self, zone: &str) -> Result<()> {
+    pub async fn set_time_zone(&self, zone: &str) -> Result<()> {
         let zone = json!({"timezoneId": zone});
-        let set = self.developer_tools("Emulation.setTimezoneOverride", zone);
+        let set = self.send_devtools_command("Emulation.setTimezoneOverride", zone);
         set.await.map(drop)
     }
 
@@ -272,9 +283,9 @@ impl Browser {
     ///
     /// # Errors
     /// The browser refuses.
-    pub async fn before_pages(&self, script: &str) -> Result<Value> {
+    pub async fn add_init_script(&self, script: &str) -> Result<Value> {
         let source = json!({"source": script});
-        let added = self.developer_tools("Page.addScriptToEvaluateOnNewDocument", source);
+        let added = self.send_devtools_command("Page.addScriptToEvaluateOnNewDocument", source);
         Ok(added.await?["identifier"].take())
     }
 
@@ -282,9 +293,9 @@ impl Browser {
     ///
     /// # Errors
     /// The browser refuses.
-    pub async fn not_before_pages(&self, key: Value) -> Result<()> {
+    pub async fn remove_init_script(&self, key: Value) -> Result<()> {
         let key = json!({"identifier": key});
-        let removed = self.developer_tools("Page.removeScriptToEvaluateOnNewDocument", key);
+        let removed = self.send_devtools_command("Page.removeScriptToEvaluateOnNewDocument", key);
         removed.await.map(drop)
     }
 
@@ -293,21 +304,22 @@ impl Browser {
     /// # Errors
     /// The browser refuses.
     pub async fn clear_cache(&self) -> Result<()> {
-        self.developer_tools("Network.clearBrowserCache", json!({}))
+        self.send_devtools_command("Network.clearBrowserCache", json!({}))
             .await
             .map(drop)
     }
 
     /// Ends browser and driver.
     pub async fn quit(mut self) {
-        let ask = Ask::get(format!("/session/{}", self.session)).with_body("DELETE", "{}".into());
+        let request =
+            HttpRequest::get(format!("/session/{}", self.session)).with_body("DELETE", "{}".into());
         // A browser that is already gone is as good.
-        let _ = ask.send(self.driver, LIMIT).await;
+        let _ = request.send(self.driver, WEBDRIVER_TIMEOUT).await;
         let _ = self.process.terminate();
         let _ = self.process.wait(Duration::from_secs(5)).await;
     }
 
-    async fn developer_tools(&self, command: &str, parameters: Value) -> Result<Value> {
+    async fn send_devtools_command(&self, command: &str, parameters: Value) -> Result<Value> {
         self.post(
             "goog/cdp/execute",
             &json!({"cmd": command, "params": parameters}),
@@ -316,27 +328,28 @@ impl Browser {
     }
 
     async fn element(&self, test_id: &str) -> Result<String> {
-        let ask = json!({"using": "css selector", "value": format!("[data-testid=\"{test_id}\"]")});
-        let answer = self.post("element", &ask).await?;
-        Ok(answer[ELEMENT]
+        let request =
+            json!({"using": "css selector", "value": format!("[data-testid=\"{test_id}\"]")});
+        let response = self.post("element", &request).await?;
+        Ok(response[ELEMENT_KEY]
             .as_str()
             .with_context(|| format!("no element {test_id}"))?
             .to_owned())
     }
 
-    async fn post(&self, what: &str, body: &Value) -> Result<Value> {
-        let answer = Ask::json("POST", self.path(what), body)
-            .send(self.driver, LIMIT)
+    async fn post(&self, command: &str, body: &Value) -> Result<Value> {
+        let response = HttpRequest::json("POST", self.path(command), body)
+            .send(self.driver, WEBDRIVER_TIMEOUT)
             .await?;
-        Ok(answer
+        Ok(response
             .ok()
-            .with_context(|| format!("WebDriver {what}"))?
+            .with_context(|| format!("WebDriver {command}"))?
             .json()?["value"]
             .take())
     }
 
-    fn path(&self, what: &str) -> String {
-        format!("/session/{}/{what}", self.session)
+    fn path(&self, command: &str) -> String {
+        format!("/session/{}/{command}", self.session)
     }
 }
 

@@ -3,44 +3,44 @@
 use serde_json::{Value, json};
 
 /// The endpoints, all of method GET. Their order is their number in the ledger.
-pub const ENDPOINTS: [Endpoint; 5] = [
-    Endpoint {
+pub const ENDPOINTS: [SampleEndpoint; 5] = [
+    SampleEndpoint {
         pattern: "/users/{id}",
         backends: &["/users/{id}"],
     },
-    Endpoint {
+    SampleEndpoint {
         pattern: "/home/{id}",
         backends: &["/users/{id}", "/orders/{id}"],
     },
-    Endpoint {
+    SampleEndpoint {
         pattern: "/documents/{name}",
         backends: &["/documents/{name}"],
     },
-    Endpoint {
+    SampleEndpoint {
         pattern: "/version",
         backends: &["/versions"],
     },
-    Endpoint {
+    SampleEndpoint {
         pattern: "/slow",
         backends: &["/slow"],
     },
 ];
 /// Those that the steady traffic goes to.
-pub const STEADY: std::ops::Range<usize> = 0..4;
+pub const STEADY_ENDPOINTS: std::ops::Range<usize> = 0..4;
 /// Says which version a node serves.
-pub const VERSION: usize = 3;
+pub const VERSION_ENDPOINT: usize = 3;
 /// Takes a second.
-pub const SLOW: usize = 4;
+pub const SLOW_ENDPOINT: usize = 4;
 
 /// One endpoint of the configuration.
 #[derive(Debug)]
-pub struct Endpoint {
+pub struct SampleEndpoint {
     pub pattern: &'static str,
     /// URL patterns of its backends; the query is not part of them.
     pub backends: &'static [&'static str],
 }
 
-impl Endpoint {
+impl SampleEndpoint {
     /// A path that the endpoint serves.
     pub fn path(&self, id: u64) -> String {
         self.pattern
@@ -49,7 +49,7 @@ impl Endpoint {
     }
 
     /// Whether `body` is what the sample backend and the gateway make of [`Endpoint::path`].
-    pub fn is_answer(&self, id: u64, body: &Value) -> bool {
+    pub fn is_expected_body(&self, id: u64, body: &Value) -> bool {
         match self.pattern {
             "/users/{id}" => body["user_id"] == id && body.get("order_id").is_none(),
             "/home/{id}" => body["user_id"] == id && body["order_id"] == id,
@@ -64,7 +64,7 @@ impl Endpoint {
 pub fn version(number: u64, backend: &str) -> Value {
     let endpoints: Vec<Value> = ENDPOINTS
         .iter()
-        .map(|endpoint| one(endpoint, number))
+        .map(|endpoint| endpoint_config(endpoint, number))
         .collect();
     json!({
         "version": 3,
@@ -75,8 +75,8 @@ pub fn version(number: u64, backend: &str) -> Value {
     })
 }
 
-fn one(endpoint: &Endpoint, number: u64) -> Value {
-    let plain = endpoint.pattern.starts_with("/documents");
+fn endpoint_config(endpoint: &SampleEndpoint, number: u64) -> Value {
+    let is_no_op = endpoint.pattern.starts_with("/documents");
     let mut backends = Vec::new();
     for pattern in endpoint.backends {
         // The one thing that tells the versions apart: the answer comes from another document of the backend.
@@ -86,13 +86,13 @@ fn one(endpoint: &Endpoint, number: u64) -> Value {
             String::new()
         };
         let mut backend = json!({"url_pattern": format!("{pattern}{suffix}")});
-        if plain {
+        if is_no_op {
             backend["encoding"] = "no-op".into();
         }
         backends.push(backend);
     }
     let mut document = json!({"endpoint": endpoint.pattern, "method": "GET", "backend": backends});
-    if plain {
+    if is_no_op {
         document["output_encoding"] = "no-op".into();
     }
     document

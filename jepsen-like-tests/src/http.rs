@@ -17,7 +17,7 @@ const MAX_BODY_BYTES: usize = 32 * 1024 * 1024;
 
 /// A request: method, path with query, header lines, body.
 #[derive(Clone, Debug, Default)]
-pub struct Ask {
+pub struct HttpRequest {
     pub method: &'static str,
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
@@ -26,13 +26,13 @@ pub struct Ask {
 
 /// An answer.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Ask {
+impl HttpRequest {
     /// A GET.
     pub fn get(path: impl Into<String>) -> Self {
         Self {
@@ -65,15 +65,15 @@ impl Ask {
     ///
     /// # Errors
     /// No connection, no HTTP, or no answer within `limit`.
-    pub async fn send(&self, server: SocketAddr, limit: Duration) -> Result<Answer> {
-        let what = || format!("{} http://{server}{}", self.method, self.path);
-        let answer = tokio::time::timeout(limit, self.exchange(server)).await;
-        answer
-            .with_context(|| format!("{}: no answer within {limit:?}", what()))?
-            .with_context(what)
+    pub async fn send(&self, server: SocketAddr, timeout: Duration) -> Result<HttpResponse> {
+        let describe = || format!("{} http://{server}{}", self.method, self.path);
+        let response = tokio::time::timeout(timeout, self.exchange(server)).await;
+        response
+            .with_context(|| format!("{}: no answer within {timeout:?}", describe()))?
+            .with_context(describe)
     }
 
-    async fn exchange(&self, server: SocketAddr) -> Result<Answer> {
+    async fn exchange(&self, server: SocketAddr) -> Result<HttpResponse> {
         let stream = TcpStream::connect(server).await?;
         self.exchange_on(stream, server).await
     }
@@ -82,7 +82,7 @@ impl Ask {
     ///
     /// # Errors
     /// No HTTP, or the connection ended.
-    pub async fn exchange_on(&self, stream: TcpStream, server: SocketAddr) -> Result<Answer> {
+    pub async fn exchange_on(&self, stream: TcpStream, server: SocketAddr) -> Result<HttpResponse> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let driver = tokio::spawn(connection);
@@ -94,15 +94,15 @@ impl Ask {
             request = request.header(*name, value);
         }
         let request = request.body(Full::new(self.body.clone().unwrap_or_default()))?;
-        let answer = sender.send_request(request).await?;
-        let status = answer.status();
-        let headers = answer.headers().clone();
-        let body = Limited::new(answer.into_body(), MAX_BODY_BYTES)
+        let response = sender.send_request(request).await?;
+        let status = response.status();
+        let headers = response.headers().clone();
+        let body = Limited::new(response.into_body(), MAX_BODY_BYTES)
             .collect()
             .await;
         driver.abort();
         match body {
-            Ok(body) => Ok(Answer {
+            Ok(body) => Ok(HttpResponse {
                 status,
                 headers,
                 body: body.to_bytes(),
@@ -112,7 +112,7 @@ impl Ask {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     /// The body as JSON.
     ///
     /// # Errors

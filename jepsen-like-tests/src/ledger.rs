@@ -7,11 +7,11 @@ use serde::Serialize;
 use crate::documents::ENDPOINTS;
 
 /// Failures beyond this many are counted, not kept.
-const MAX_KEPT_FAILURES: usize = 200;
+const MAX_STORED_FAILURES: usize = 200;
 
 /// One answered request.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct LedgerEntry {
     /// When its answer was complete, UTC milliseconds.
     pub at_ms: u64,
     /// Index of the node.
@@ -23,7 +23,7 @@ pub struct Entry {
 
 /// One request that did not end as it must.
 #[derive(Clone, Debug, Serialize)]
-pub struct Failure {
+pub struct FailedRequest {
     pub at: String,
     pub node: String,
     pub endpoint: &'static str,
@@ -32,22 +32,22 @@ pub struct Failure {
 
 /// Shared by all that send requests.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger(Arc<Mutex<Inner>>);
+pub struct RequestLedger(Arc<Mutex<LedgerState>>);
 
 #[derive(Debug, Default)]
-struct Inner {
-    entries: Vec<Entry>,
+struct LedgerState {
+    entries: Vec<LedgerEntry>,
     failed: u64,
-    failures: Vec<Failure>,
+    failures: Vec<FailedRequest>,
     refused_connects: u64,
     clean_reconnects: u64,
 }
 
-impl Ledger {
+impl RequestLedger {
     /// Notes an answer.
-    pub fn answered(&self, node: usize, endpoint: usize, status: u16) {
+    pub fn record_response(&self, node: usize, endpoint: usize, status: u16) {
         let at_ms = now_ms();
-        self.lock().entries.push(Entry {
+        self.lock().entries.push(LedgerEntry {
             at_ms,
             node,
             endpoint,
@@ -56,12 +56,12 @@ impl Ledger {
     }
 
     /// Notes a failure. One that has an answer is noted as answered as well: the node counted it.
-    pub fn failed(&self, node: &str, endpoint: usize, reason: String) {
+    pub fn record_failure(&self, node: &str, endpoint: usize, reason: String) {
         let at = jiff::Timestamp::now().to_string();
-        let mut inner = self.lock();
-        inner.failed += 1;
-        if inner.failures.len() < MAX_KEPT_FAILURES {
-            inner.failures.push(Failure {
+        let mut state = self.lock();
+        state.failed += 1;
+        if state.failures.len() < MAX_STORED_FAILURES {
+            state.failures.push(FailedRequest {
                 at,
                 node: node.to_owned(),
                 endpoint: ENDPOINTS[endpoint].pattern,
@@ -71,12 +71,12 @@ impl Ledger {
     }
 
     /// A connection that a stopping node did not accept: no request was on it.
-    pub fn refused_connect(&self) {
+    pub fn record_refused_connect(&self) {
         self.lock().refused_connects += 1;
     }
 
     /// A connection that the server closed between two requests.
-    pub fn clean_reconnect(&self) {
+    pub fn record_clean_reconnect(&self) {
         self.lock().clean_reconnects += 1;
     }
 
@@ -86,7 +86,7 @@ impl Ledger {
     }
 
     /// The first failures.
-    pub fn failures(&self) -> Vec<Failure> {
+    pub fn failures(&self) -> Vec<FailedRequest> {
         self.lock().failures.clone()
     }
 
@@ -101,16 +101,16 @@ impl Ledger {
     }
 
     /// Answered requests so far.
-    pub fn answered_requests(&self) -> u64 {
+    pub fn completed_requests(&self) -> u64 {
         self.lock().entries.len() as u64
     }
 
     /// Every answered request.
-    pub fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<LedgerEntry> {
         self.lock().entries.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, LedgerState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

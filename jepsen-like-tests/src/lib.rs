@@ -22,14 +22,14 @@ pub mod process;
 pub mod report;
 pub mod robustness;
 pub mod scenario;
-pub mod stage;
+pub mod scenario_cluster;
 pub mod statistics;
 pub mod steps;
 pub mod traffic;
 pub mod wait;
 
-pub use options::{Gateway, Options};
-pub use report::Report;
+pub use options::{GatewayKind, ScenarioOptions};
+pub use report::ScenarioReport;
 pub use scenario::{run_interactively, run_once};
 
 pub use krakend_test_ports as ports;

@@ -5,36 +5,43 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 /// What a node gets to read, and the manager logs, when there is no seat left.
-pub const REFUSAL: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
-const LIMITS: &str = "Sending the limits to the krakend: krakend_";
+pub const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
+const LIMITS_SENT_PREFIX: &str = "Sending the limits to the krakend: krakend_";
 /// `9` stands for any digit.
-const TIME: &str = "9999/99/99 - 99:99:99.999";
+const TIME_PATTERN: &str = "9999/99/99 - 99:99:99.999";
 
 /// Level and message of a line `CM  2017/02/13 - 18:18:23.290 ▶ LEVEL message`; nothing for any other form.
-pub fn parts(line: &str) -> Option<(&str, &str)> {
+pub fn parse_line(line: &str) -> Option<(&str, &str)> {
     let rest = line.strip_prefix("CM  ")?;
-    let time = rest.get(..TIME.len())?;
-    let fits = time.bytes().zip(TIME.bytes()).all(|(is, form)| match form {
-        b'9' => is.is_ascii_digit(),
-        _ => is == form,
-    });
-    let message = rest[TIME.len()..].strip_prefix(" ▶ ")?;
-    if fits { message.split_once(' ') } else { None }
+    let time = rest.get(..TIME_PATTERN.len())?;
+    let is_valid_time = time
+        .bytes()
+        .zip(TIME_PATTERN.bytes())
+        .all(|(actual, expected)| match expected {
+            b'9' => actual.is_ascii_digit(),
+            _ => actual == expected,
+        });
+    let message = rest[TIME_PATTERN.len()..].strip_prefix(" ▶ ")?;
+    if is_valid_time {
+        message.split_once(' ')
+    } else {
+        None
+    }
 }
 
 /// The node that this line says the limits were sent to.
 pub fn limits_sent_to(line: &str) -> Option<&str> {
-    match parts(line)? {
+    match parse_line(line)? {
         ("INFO", message) => message
-            .strip_prefix(LIMITS)
+            .strip_prefix(LIMITS_SENT_PREFIX)
             .filter(|id| uuid::Uuid::try_parse(id).is_ok()),
         _ => None,
     }
 }
 
 /// Whether a manager says here that a node was refused.
-pub fn is_refusal(line: &str) -> bool {
-    parts(line) == Some(("WARNIN", REFUSAL))
+pub fn is_no_seat_warning(line: &str) -> bool {
+    parse_line(line) == Some(("WARNIN", NO_SEAT_MESSAGE))
 }
 
 /// All lines of a log.
@@ -72,11 +79,11 @@ mod tests {
             None
         );
         assert_eq!(limits_sent_to(&format!("{line} fleet=default")), None);
-        assert!(is_refusal(&format!(
-            "CM  2017/02/13 - 18:18:23.290 ▶ WARNIN {REFUSAL}"
+        assert!(is_no_seat_warning(&format!(
+            "CM  2017/02/13 - 18:18:23.290 ▶ WARNIN {NO_SEAT_MESSAGE}"
         )));
-        assert!(!is_refusal(&format!(
-            "CM  2017/02/13 - 18:18:23.290 ▶ INFO {REFUSAL}"
+        assert!(!is_no_seat_warning(&format!(
+            "CM  2017/02/13 - 18:18:23.290 ▶ INFO {NO_SEAT_MESSAGE}"
         )));
     }
 }

@@ -9,26 +9,26 @@ use anyhow::{Context, Result};
 use rand::RngCore;
 
 use crate::ports::loopback;
-use crate::process::Process;
+use crate::process::ChildProcess;
 
 /// Ports that one manager listens on.
-pub const PORTS_EACH: usize = 3;
+pub const PORTS_PER_MANAGER: usize = 3;
 
 /// One manager, running or not.
 #[derive(Debug)]
-pub struct Manager {
+pub struct ManagerProcess {
     pub name: String,
     pub dir: PathBuf,
     pub http: SocketAddr,
     /// Node service and gossip.
-    pub nodes: SocketAddr,
+    pub node_address: SocketAddr,
     /// Other managers.
-    pub managers: SocketAddr,
-    pub process: Option<Process>,
+    pub peer_address: SocketAddr,
+    pub process: Option<ChildProcess>,
     program: PathBuf,
 }
 
-impl Manager {
+impl ManagerProcess {
     /// Lays out one manager below `dir` without starting it.
     ///
     /// # Errors
@@ -37,18 +37,18 @@ impl Manager {
         number: usize,
         dir: &Path,
         program: &Path,
-        ports: [u16; PORTS_EACH],
+        ports: [u16; PORTS_PER_MANAGER],
     ) -> Result<Self> {
         let name = format!("manager-{number}");
         let dir = dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
-        let [http, nodes, managers] = ports.map(loopback);
+        let [http, node_address, peer_address] = ports.map(loopback);
         Ok(Self {
             name,
             dir,
             http,
-            nodes,
-            managers,
+            node_address,
+            peer_address,
             process: None,
             program: program.to_owned(),
         })
@@ -66,11 +66,11 @@ impl Manager {
             self.name,
             self.data_dir().display(),
             self.http,
-            self.nodes,
-            self.managers,
+            self.node_address,
+            self.peer_address,
             secret.display(),
         );
-        let file = self.settings();
+        let file = self.settings_path();
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))
     }
 
@@ -79,18 +79,18 @@ impl Manager {
     /// # Errors
     /// The program cannot be started.
     pub fn start(&mut self) -> Result<()> {
-        let settings = self.settings();
+        let settings = self.settings_path();
         let arguments = [
             "--settings",
             settings
                 .to_str()
                 .context("the directory's name is no UTF-8")?,
         ];
-        self.process = Some(Process::start(
+        self.process = Some(ChildProcess::start(
             &self.name,
             &self.program,
             &arguments,
-            &self.log(),
+            &self.log_path(),
         )?);
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Manager {
     }
 
     /// Its settings file.
-    pub fn settings(&self) -> PathBuf {
+    pub fn settings_path(&self) -> PathBuf {
         self.dir.join("cluster-manager.yml")
     }
 
@@ -118,12 +118,12 @@ impl Manager {
     }
 
     /// Its log.
-    pub fn log(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 
     /// Where it puts the admin's token.
-    pub fn admin_token(&self) -> PathBuf {
+    pub fn admin_token_path(&self) -> PathBuf {
         self.data_dir().join("admin-token")
     }
 }

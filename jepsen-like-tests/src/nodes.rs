@@ -6,40 +6,40 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::options::Options;
+use crate::options::ScenarioOptions;
 use crate::ports::loopback;
-use crate::process::Process;
-use crate::traffic::Target;
+use crate::process::ChildProcess;
+use crate::traffic::TrafficTarget;
 
 /// Ports that one node listens on.
-pub const PORTS_EACH: usize = 3;
+pub const PORTS_PER_NODE: usize = 3;
 /// Seconds from sample to sample; ten unless a setting says otherwise, two so that the scenario need not wait.
 pub const SAMPLE_PERIOD_S: u64 = 2;
 
 /// One node, running or not.
 #[derive(Debug)]
-pub struct Node {
-    pub target: Target,
+pub struct NodeProcess {
+    pub target: TrafficTarget,
     pub dir: PathBuf,
     /// Its id in the group, bare; known after it joined.
     pub id: String,
     /// When it was killed with -9, UTC milliseconds.
     pub killed_at_ms: Option<u64>,
-    pub process: Option<Process>,
+    pub process: Option<ChildProcess>,
     program: PathBuf,
 }
 
-impl Node {
+impl NodeProcess {
     /// Lays out one node below `options.dir` and writes its settings, without starting it.
     ///
     /// # Errors
     /// A file cannot be written.
     pub fn new(
         index: usize,
-        options: &Options,
+        options: &ScenarioOptions,
         seed: SocketAddr,
         join_token: &Path,
-        ports: [u16; PORTS_EACH],
+        ports: [u16; PORTS_PER_NODE],
     ) -> Result<Self> {
         let name = format!("node-{}", index + 1);
         let dir = options.dir.join(&name);
@@ -59,7 +59,7 @@ impl Node {
             writeln!(text, "krakend_bin: {}", krakend.display())?;
         }
         let node = Self {
-            target: Target {
+            target: TrafficTarget {
                 index,
                 name,
                 address: public,
@@ -68,10 +68,10 @@ impl Node {
             id: String::new(),
             killed_at_ms: None,
             process: None,
-            program: options.program("krakend-node")?,
+            program: options.binary_path("krakend-node")?,
         };
-        std::fs::write(node.settings(), text)
-            .with_context(|| format!("write {}", node.settings().display()))?;
+        std::fs::write(node.settings_path(), text)
+            .with_context(|| format!("write {}", node.settings_path().display()))?;
         Ok(node)
     }
 
@@ -80,17 +80,21 @@ impl Node {
     /// # Errors
     /// The program cannot be started.
     pub fn start(&mut self) -> Result<()> {
-        let settings = self.settings();
+        let settings = self.settings_path();
         let arguments = [
             "--settings",
             settings
                 .to_str()
                 .context("the directory's name is no UTF-8")?,
         ];
-        let mut process =
-            Process::start(&self.target.name, &self.program, &arguments, &self.log())?;
-        if let Some(earlier) = self.process.take() {
-            process.follow(earlier);
+        let mut process = ChildProcess::start(
+            &self.target.name,
+            &self.program,
+            &arguments,
+            &self.log_path(),
+        )?;
+        if let Some(previous) = self.process.take() {
+            process.adopt_groups_of(previous);
         }
         self.process = Some(process);
         Ok(())
@@ -100,19 +104,19 @@ impl Node {
     ///
     /// # Errors
     /// It was never started.
-    pub fn process(&mut self) -> Result<&mut Process> {
+    pub fn process(&mut self) -> Result<&mut ChildProcess> {
         self.process
             .as_mut()
             .with_context(|| format!("{} was never started", self.target.name))
     }
 
     /// Its settings file.
-    pub fn settings(&self) -> PathBuf {
+    pub fn settings_path(&self) -> PathBuf {
         self.dir.join("service.yml")
     }
 
     /// Its log.
-    pub fn log(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 }

@@ -7,14 +7,14 @@ use anyhow::{Context, Result, bail};
 /// What serves the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Gateway {
+pub enum GatewayKind {
     /// A real KrakenD behind the node's front door.
     Krakend,
     /// The engine inside the node.
     Embedded,
 }
 
-impl Gateway {
+impl GatewayKind {
     /// As the node's settings spell it.
     pub fn name(self) -> &'static str {
         match self {
@@ -26,8 +26,8 @@ impl Gateway {
 
 /// A run.
 #[derive(Clone, Debug)]
-pub struct Options {
-    pub gateway: Gateway,
+pub struct ScenarioOptions {
+    pub gateway: GatewayKind,
     /// Nodes that the licence allows, and that are started; at least three for the whole scenario.
     pub nodes: usize,
     /// Everything that the run writes; made when missing, must be empty.
@@ -38,12 +38,12 @@ pub struct Options {
     pub krakend_bin: Option<PathBuf>,
 }
 
-impl Options {
+impl ScenarioOptions {
     /// Path of a program under test.
     ///
     /// # Errors
     /// It is not there; the message says how to build it.
-    pub fn program(&self, name: &str) -> Result<PathBuf> {
+    pub fn binary_path(&self, name: &str) -> Result<PathBuf> {
         let path = self.bin_dir.join(name);
         if path.is_file() {
             return Ok(path);
@@ -60,8 +60,10 @@ impl Options {
 /// # Errors
 /// The system does not say where this program is.
 pub fn sibling_bin_dir() -> Result<PathBuf> {
-    let me = std::env::current_exe().context("find this program's own path")?;
-    let dir = me.parent().context("this program has no directory")?;
+    let current_exe = std::env::current_exe().context("find this program's own path")?;
+    let dir = current_exe
+        .parent()
+        .context("this program has no directory")?;
     let dir = if dir.ends_with("deps") {
         dir.parent().unwrap_or(dir)
     } else {
@@ -72,17 +74,17 @@ pub fn sibling_bin_dir() -> Result<PathBuf> {
 
 /// A KrakenD: `KRAKEND_BIN`, one on the `PATH`, the one that `cargo xtask setup` built, or the one built in the repository.
 pub fn find_krakend() -> Option<PathBuf> {
-    let named = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
+    let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
     let on_path = std::env::var_os("PATH").map(|path| {
         std::env::split_paths(&path)
             .map(|dir| dir.join("krakend"))
             .collect::<Vec<_>>()
     });
-    let in_place =
+    let in_repository =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/reference-krakend/krakend");
-    named
+    from_env
         .into_iter()
         .chain(on_path.unwrap_or_default())
-        .chain([in_place])
+        .chain([in_repository])
         .find(|path| path.is_file())
 }

@@ -12,25 +12,27 @@ use tokio::process::{Child, Command};
 
 /// A running or ended program. Dropping it kills its whole process group.
 #[derive(Debug)]
-pub struct Process {
+pub struct ChildProcess {
     name: String,
     log: PathBuf,
     child: Child,
     pid: Pid,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     /// Process groups of earlier runs, which may still hold what those had started.
-    earlier: Vec<Pid>,
+    previous_groups: Vec<Pid>,
     handed_over: bool,
 }
 
 /// A program that was just written may be busy for a moment: another thread began a process meanwhile, which has the file
 /// open until it is a program of its own.
 fn spawn(command: &mut Command) -> std::io::Result<Child> {
-    let mut left = 100;
+    let mut retries_left = 100;
     loop {
         match command.spawn() {
-            Err(error) if error.kind() == std::io::ErrorKind::ExecutableFileBusy && left > 0 => {
-                left -= 1;
+            Err(error)
+                if error.kind() == std::io::ErrorKind::ExecutableFileBusy && retries_left > 0 =>
+            {
+                retries_left -= 1;
                 std::thread::sleep(Duration::from_millis(10));
             }
             spawned => return spawned,
@@ -38,20 +40,20 @@ fn spawn(command: &mut Command) -> std::io::Result<Child> {
     }
 }
 
-impl Process {
+impl ChildProcess {
     /// Starts `program` with its standard output and error appended to `log`.
     ///
     /// # Errors
     /// The log cannot be opened, or the program cannot be started.
     pub fn start(name: &str, program: &Path, arguments: &[&str], log: &Path) -> Result<Self> {
-        Self::start_with(name, program, arguments, &[], log)
+        Self::start_with_env(name, program, arguments, &[], log)
     }
 
     /// The same with environment variables.
     ///
     /// # Errors
     /// The log cannot be opened, or the program cannot be started.
-    pub fn start_with(
+    pub fn start_with_env(
         name: &str,
         program: &Path,
         arguments: &[&str],
@@ -91,18 +93,18 @@ impl Process {
             log: log.to_owned(),
             child,
             pid,
-            ended: None,
-            earlier: Vec::new(),
+            exit_status: None,
+            previous_groups: Vec::new(),
             handed_over: false,
         })
     }
 
     /// Takes over from an earlier run: what that one left behind stays as it is until this one is dropped, as on a real machine.
-    pub fn follow(&mut self, mut earlier: Self) {
-        self.earlier.append(&mut earlier.earlier);
-        self.earlier.push(earlier.pid);
-        earlier.earlier.clear();
-        earlier.handed_over = true;
+    pub fn adopt_groups_of(&mut self, mut previous: Self) {
+        self.previous_groups.append(&mut previous.previous_groups);
+        self.previous_groups.push(previous.pid);
+        previous.previous_groups.clear();
+        previous.handed_over = true;
     }
 
     /// Name for people.
@@ -121,11 +123,11 @@ impl Process {
     }
 
     /// How it ended, if it has.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none() {
-            self.ended = self.child.try_wait().ok().flatten();
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        if self.exit_status.is_none() {
+            self.exit_status = self.child.try_wait().ok().flatten();
         }
-        self.ended
+        self.exit_status
     }
 
     /// Fails when the program is no longer there.
@@ -133,7 +135,7 @@ impl Process {
     /// # Errors
     /// Says how it ended.
     pub fn expect_running(&mut self) -> Result<()> {
-        match self.ended() {
+        match self.exit_status() {
             Some(status) => bail!("{} ended by itself: {status}", self.name),
             None => Ok(()),
         }
@@ -146,7 +148,7 @@ impl Process {
     pub async fn kill(&mut self) -> Result<()> {
         self.expect_running()?;
         kill(self.pid, Signal::SIGKILL).with_context(|| format!("kill -9 {}", self.name))?;
-        self.ended = Some(self.child.wait().await?);
+        self.exit_status = Some(self.child.wait().await?);
         Ok(())
     }
 
@@ -163,29 +165,29 @@ impl Process {
     ///
     /// # Errors
     /// It is still running after `limit`.
-    pub async fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
-        if let Some(status) = self.ended() {
+    pub async fn wait(&mut self, timeout: Duration) -> Result<ExitStatus> {
+        if let Some(status) = self.exit_status() {
             return Ok(status);
         }
-        let status = tokio::time::timeout(limit, self.child.wait()).await;
+        let status = tokio::time::timeout(timeout, self.child.wait()).await;
         let status = status.with_context(|| {
             format!(
                 "{} still runs {} s after SIGTERM",
                 self.name,
-                limit.as_secs()
+                timeout.as_secs()
             )
         })??;
-        self.ended = Some(status);
+        self.exit_status = Some(status);
         Ok(status)
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         if self.handed_over {
             return;
         }
-        for group in &self.earlier {
+        for group in &self.previous_groups {
             let _ = killpg(*group, Signal::SIGKILL);
         }
         // The group, not the process: a killed node leaves its gateway behind. An empty group is the usual case and no error.

@@ -5,18 +5,18 @@ use serde_json::Value;
 
 /// A whole run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct ScenarioReport {
     pub ok: bool,
-    pub steps: Vec<Step>,
+    pub steps: Vec<StepReport>,
     /// Requests of the traffic program that did not end as they must.
     pub failed_requests: u64,
-    pub gateway: crate::Gateway,
+    pub gateway: crate::GatewayKind,
     pub duration_ms: u64,
 }
 
 /// One step of the scenario.
 #[derive(Clone, Debug, Serialize)]
-pub struct Step {
+pub struct StepReport {
     pub number: u8,
     pub name: &'static str,
     pub ok: bool,
@@ -25,7 +25,7 @@ pub struct Step {
     pub took_ms: u64,
 }
 
-impl Report {
+impl ScenarioReport {
     /// The last line.
     pub fn json(&self) -> String {
         serde_json::to_string(self)
@@ -33,7 +33,7 @@ impl Report {
     }
 
     /// What went wrong, for a test's message.
-    pub fn complaint(&self) -> String {
+    pub fn failure_message(&self) -> String {
         let failed = self.steps.iter().filter(|step| !step.ok);
         let texts: Vec<String> = failed
             .map(|step| {
@@ -53,9 +53,9 @@ impl Report {
     }
 }
 
-impl Step {
+impl StepReport {
     /// For people: number, verdict, name, figures.
-    pub fn line(&self) -> String {
+    pub fn format_line(&self) -> String {
         let verdict = if !self.ok {
             "FAILED "
         } else if self.figures.get("skipped").is_some() {
@@ -63,13 +63,13 @@ impl Step {
         } else {
             "ok     "
         };
-        let shown = if self.ok {
-            figures(&self.figures)
+        let measurements = if self.ok {
+            format_measurements(&self.figures)
         } else {
             String::new()
         };
         format!(
-            "{}. {verdict} {:<52} {:>6.1} s  {shown}",
+            "{}. {verdict} {:<52} {:>6.1} s  {measurements}",
             self.number,
             self.name,
             self.took_ms as f64 / 1000.0
@@ -77,16 +77,16 @@ impl Step {
     }
 }
 
-fn figures(value: &Value) -> String {
+fn format_measurements(value: &Value) -> String {
     let Some(map) = value.as_object() else {
         return String::new();
     };
-    let one = |(key, value): (&String, &Value)| match value {
+    let format_pair = |(key, value): (&String, &Value)| match value {
         Value::String(text) => format!("{key}={text}"),
         Value::Array(items) if items.iter().any(Value::is_object) => {
             format!("{key}={}", items.len())
         }
         other => format!("{key}={other}"),
     };
-    map.iter().map(one).collect::<Vec<_>>().join(" ")
+    map.iter().map(format_pair).collect::<Vec<_>>().join(" ")
 }

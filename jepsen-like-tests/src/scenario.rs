@@ -7,30 +7,30 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::log_lines;
-use crate::options::Options;
-use crate::report::{Report, Step};
-use crate::stage::Stage;
+use crate::options::ScenarioOptions;
+use crate::report::{ScenarioReport, StepReport};
+use crate::scenario_cluster::ScenarioCluster;
 use crate::steps::{
-    browse, form, join, lose_all, lose_leader, lose_nodes, publish_first, publish_under_traffic,
-    reconcile,
+    dashboard, form_group, join, kill_all_managers, kill_leader, publish_first,
+    publish_under_traffic, reconcile, stop_and_kill_nodes,
 };
 use crate::wait::ms_since;
 
 /// Log lines of each program in a failure's report.
-const TAIL: usize = 40;
+const LOG_TAIL_LINES: usize = 40;
 /// The port that the manual names, taken for the demo's first manager when it is free.
 const DASHBOARD_PORT: u16 = 9897;
 
 /// Steps so far, and whose logs the next one would show.
-struct Run<'a> {
-    steps: Vec<Step>,
+struct StepRunner<'a> {
+    steps: Vec<StepReport>,
     failed: bool,
-    say: &'a mut dyn FnMut(&str),
+    print_line: &'a mut dyn FnMut(&str),
 }
 
 /// Whose log lines belong to a step's failure.
 #[derive(Clone, Copy)]
-enum Concerned {
+enum LogScope {
     Managers,
     All,
 }
@@ -39,7 +39,10 @@ enum Concerned {
 ///
 /// # Errors
 /// The stage could not be set; whatever happens later is in the report.
-pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Report> {
+pub async fn run_once(
+    options: ScenarioOptions,
+    print_line: &mut dyn FnMut(&str),
+) -> Result<ScenarioReport> {
     ensure!(
         options.nodes >= 3,
         "the scenario needs three nodes: one stays, one is stopped, one is killed"
@@ -47,23 +50,23 @@ pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Rep
     let started = Instant::now();
     let gateway = options.gateway;
     let from = jiff::Timestamp::now().to_string();
-    let mut stage = Stage::prepare(options, None).await?;
-    say(&format!(
+    let mut stage = ScenarioCluster::prepare(options, None).await?;
+    print_line(&format!(
         "gateway {}, files in {}",
         gateway.name(),
         stage.options.dir.display()
     ));
-    let mut run = Run {
+    let mut run = StepRunner {
         steps: Vec::new(),
         failed: false,
-        say,
+        print_line,
     };
     macro_rules! step {
         ($number:literal, $name:literal, $concerned:ident, $what:expr) => {
             if run.begin($number, $name) {
                 let start = Instant::now();
                 let result = $what.await;
-                run.end($number, $name, start, result, &stage, Concerned::$concerned);
+                run.end($number, $name, start, result, &stage, LogScope::$concerned);
             }
         };
     }
@@ -71,7 +74,7 @@ pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Rep
         1,
         "three managers form a group",
         Managers,
-        form::run(&mut stage)
+        form_group::run(&mut stage)
     );
     step!(
         2,
@@ -102,15 +105,20 @@ pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Rep
         5,
         "kill -9 of the leader, then version 3",
         All,
-        lose_leader::run(&mut stage)
+        kill_leader::run(&mut stage)
     );
     step!(
         6,
         "SIGTERM and kill -9 of nodes",
         All,
-        lose_nodes::run(&mut stage)
+        stop_and_kill_nodes::run(&mut stage)
     );
-    step!(7, "kill -9 of all managers", All, lose_all::run(&mut stage));
+    step!(
+        7,
+        "kill -9 of all managers",
+        All,
+        kill_all_managers::run(&mut stage)
+    );
     step!(
         8,
         "statistics equal what was sent",
@@ -121,8 +129,8 @@ pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Rep
     let failed_requests = stage.ledger.failed_requests();
     let ok = !run.failed && failed_requests == 0;
     let steps = run.steps;
-    end(stage).await;
-    Ok(Report {
+    shut_down(stage).await;
+    Ok(ScenarioReport {
         ok,
         steps,
         failed_requests,
@@ -131,23 +139,25 @@ pub async fn run_once(options: Options, say: &mut dyn FnMut(&str)) -> Result<Rep
     })
 }
 
-async fn browse_value(stage: &Stage) -> Result<Value> {
-    Ok(match browse::run(stage).await? {
-        browse::Outcome::Seen(figures) => serde_json::to_value(figures)?,
-        browse::Outcome::Skipped(reason) => json!({"skipped": reason}),
+async fn browse_value(cluster: &ScenarioCluster) -> Result<Value> {
+    Ok(match dashboard::run(cluster).await? {
+        dashboard::DashboardStepOutcome::Observed(measurements) => {
+            serde_json::to_value(measurements)?
+        }
+        dashboard::DashboardStepOutcome::Skipped(reason) => json!({"skipped": reason}),
     })
 }
 
-impl Run<'_> {
+impl StepRunner<'_> {
     /// False after a failure: the later steps stand on the earlier ones.
     fn begin(&mut self, number: u8, name: &'static str) -> bool {
         if self.failed {
-            let figures = json!({"error": "not reached: an earlier step failed"});
-            self.steps.push(Step {
+            let measurements = json!({"error": "not reached: an earlier step failed"});
+            self.steps.push(StepReport {
                 number,
                 name,
                 ok: false,
-                figures,
+                figures: measurements,
                 took_ms: 0,
             });
         }
@@ -160,49 +170,53 @@ impl Run<'_> {
         name: &'static str,
         start: Instant,
         result: Result<F>,
-        stage: &Stage,
-        concerned: Concerned,
+        cluster: &ScenarioCluster,
+        log_scope: LogScope,
     ) {
         let took_ms = ms_since(start);
-        let figures = result.and_then(|figures| Ok(serde_json::to_value(figures)?));
-        let (ok, figures) = match figures {
-            Ok(figures) => (true, figures),
+        let measurements = result.and_then(|measurements| Ok(serde_json::to_value(measurements)?));
+        let (ok, measurements) = match measurements {
+            Ok(measurements) => (true, measurements),
             Err(error) => (false, json!({"error": format!("{error:#}")})),
         };
-        let step = Step {
+        let step = StepReport {
             number,
             name,
             ok,
-            figures,
+            figures: measurements,
             took_ms,
         };
-        (self.say)(&step.line());
+        (self.print_line)(&step.format_line());
         if !ok {
             self.failed = true;
-            (self.say)(&format!(
+            (self.print_line)(&format!(
                 "   {}",
                 step.figures["error"].as_str().unwrap_or_default()
             ));
-            self.show_logs(stage, concerned);
+            self.print_logs(cluster, log_scope);
         }
         self.steps.push(step);
     }
 
-    fn show_logs(&mut self, stage: &Stage, concerned: Concerned) {
-        let mut logs: Vec<_> = stage.managers.iter().map(|manager| manager.log()).collect();
-        if matches!(concerned, Concerned::All) {
+    fn print_logs(&mut self, cluster: &ScenarioCluster, log_scope: LogScope) {
+        let mut logs: Vec<_> = cluster
+            .managers
+            .iter()
+            .map(|manager| manager.log_path())
+            .collect();
+        if matches!(log_scope, LogScope::All) {
             logs.extend(
-                stage
+                cluster
                     .nodes
                     .iter()
-                    .chain(&stage.refused)
-                    .map(|node| node.log()),
+                    .chain(&cluster.rejected_node)
+                    .map(|node| node.log_path()),
             );
         }
         for log in logs {
-            (self.say)(&format!("   --- the last lines of {}", log.display()));
-            for line in log_lines::tail(&log, TAIL) {
-                (self.say)(&format!("   {line}"));
+            (self.print_line)(&format!("   --- the last lines of {}", log.display()));
+            for line in log_lines::tail(&log, LOG_TAIL_LINES) {
+                (self.print_line)(&format!("   {line}"));
             }
         }
     }
@@ -213,73 +227,85 @@ impl Run<'_> {
 /// # Errors
 /// Something does not start.
 pub async fn run_interactively(
-    options: Options,
-    say: &mut dyn FnMut(&str),
-    until_told: impl Future<Output = ()>,
+    options: ScenarioOptions,
+    print_line: &mut dyn FnMut(&str),
+    shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let mut stage = Stage::prepare(options, Some(DASHBOARD_PORT)).await?;
+    let mut cluster = ScenarioCluster::prepare(options, Some(DASHBOARD_PORT)).await?;
     tokio::select! {
-        () = until_told => {}
-        result = show(&mut stage, say) => result?,
+        () = shutdown => {}
+        result = start_demo(&mut cluster, print_line) => result?,
     }
-    say("Ending: traffic, nodes, managers.");
-    end(stage).await;
+    print_line("Ending: traffic, nodes, managers.");
+    shut_down(cluster).await;
     Ok(())
 }
 
-async fn show(stage: &mut Stage, say: &mut dyn FnMut(&str)) -> Result<()> {
-    say("Three managers start and form a group ...");
-    form::run(stage).await?;
-    say(&format!(
+async fn start_demo(cluster: &mut ScenarioCluster, print_line: &mut dyn FnMut(&str)) -> Result<()> {
+    print_line("Three managers start and form a group ...");
+    form_group::run(cluster).await?;
+    print_line(&format!(
         "{} nodes join with a licence for just as many ...",
-        stage.options.nodes
+        cluster.options.nodes
     ));
-    let licensed = stage.options.nodes;
-    stage.license(licensed).await?;
-    let token = stage.api.join_token().await?;
-    crate::managers::write_private(&stage.join_token_file(), &format!("{token}\n"))?;
-    join::start_nodes(stage).await?;
-    say("The first version of a configuration is published ...");
-    let version = publish_first::publish_next(stage).await?;
-    stage.until_all_serve(version, crate::steps::SOON).await?;
-    for target in stage
+    let licensed = cluster.options.nodes;
+    cluster.install_license(licensed).await?;
+    let token = cluster.api.create_join_token().await?;
+    crate::managers::write_private(&cluster.join_token_file(), &format!("{token}\n"))?;
+    join::start_nodes(cluster).await?;
+    print_line("The first version of a configuration is published ...");
+    let version = publish_first::publish_next(cluster).await?;
+    cluster
+        .wait_until_all_serve(version, crate::steps::STEP_TIMEOUT)
+        .await?;
+    for target in cluster
         .nodes
         .iter()
         .map(|node| node.target.clone())
         .collect::<Vec<_>>()
     {
-        stage.traffic.add(target);
+        cluster.traffic.add(target);
     }
     // The next version lies ready, so that publishing it is one command.
-    let next = stage.options.dir.join("version-2.json");
+    let next = cluster.options.dir.join("version-2.json");
     std::fs::write(
         &next,
-        serde_json::to_vec_pretty(&crate::documents::version(2, &stage.backend.url()))?,
+        serde_json::to_vec_pretty(&crate::documents::version(2, &cluster.backend.url()))?,
     )?;
-    say(&crate::stage::guide(stage, &next));
+    print_line(&crate::scenario_cluster::demo_guide(cluster, &next));
     std::future::pending().await
 }
 
 /// Ends the nodes as an operator would, so that their gateways end with them; what remains is killed when the stage is dropped.
-async fn end(mut stage: Stage) {
-    stage.traffic.stop().await;
-    let limit = std::time::Duration::from_secs(10);
-    for node in stage.nodes.iter_mut().chain(stage.refused.as_mut()) {
-        let _ = node.process().and_then(crate::process::Process::terminate);
+async fn shut_down(mut cluster: ScenarioCluster) {
+    cluster.traffic.stop().await;
+    let timeout = std::time::Duration::from_secs(10);
+    for node in cluster
+        .nodes
+        .iter_mut()
+        .chain(cluster.rejected_node.as_mut())
+    {
+        let _ = node
+            .process()
+            .and_then(crate::process::ChildProcess::terminate);
     }
-    for node in stage.nodes.iter_mut().chain(stage.refused.as_mut()) {
+    for node in cluster
+        .nodes
+        .iter_mut()
+        .chain(cluster.rejected_node.as_mut())
+    {
         if let Ok(process) = node.process() {
-            let _ = process.wait(limit).await;
+            let _ = process.wait(timeout).await;
         }
     }
-    for manager in &mut stage.managers {
+    for manager in &mut cluster.managers {
         if let Some(process) = &mut manager.process {
             let _ = process.terminate();
         }
     }
-    for manager in &mut stage.managers {
+    for manager in &mut cluster.managers {
         if let Some(process) = &mut manager.process {
-            let _ = process.wait(limit).await;
+            let _ = process.wait(timeout).await;
         }
     }
 }

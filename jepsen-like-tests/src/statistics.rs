@@ -7,21 +7,21 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::documents::ENDPOINTS;
-use crate::ledger::Entry;
-use crate::nodes::{Node, SAMPLE_PERIOD_S};
+use crate::ledger::LedgerEntry;
+use crate::nodes::{NodeProcess, SAMPLE_PERIOD_S};
 
 /// A killed node lacks at most what came after its last sample was on disk: a period, and the time that writing it takes.
-const LOST_WITHIN_MS: u64 = SAMPLE_PERIOD_S * 1_000 + 700;
+const LOSS_WINDOW_MS: u64 = SAMPLE_PERIOD_S * 1_000 + 700;
 
 /// What was sent.
 #[derive(Debug)]
-pub struct Account<'a> {
-    entries: &'a [Entry],
+pub struct SentRequests<'a> {
+    entries: &'a [LedgerEntry],
 }
 
 /// One node, sent against reported.
 #[derive(Debug, Serialize)]
-pub struct NodeFigures {
+pub struct NodeReconciliation {
     pub name: String,
     pub killed: bool,
     pub sent: u64,
@@ -31,9 +31,9 @@ pub struct NodeFigures {
     pub missing_ms: u64,
 }
 
-impl<'a> Account<'a> {
+impl<'a> SentRequests<'a> {
     /// Over these entries.
-    pub fn new(entries: &'a [Entry]) -> Self {
+    pub fn new(entries: &'a [LedgerEntry]) -> Self {
         Self { entries }
     }
 
@@ -56,7 +56,7 @@ impl<'a> Account<'a> {
     fn calls(&self, node: usize, since_ms: u64, until_ms: u64) -> BTreeMap<&'static str, u64> {
         self.count(node, since_ms, until_ms, |endpoint, counts| {
             for backend in ENDPOINTS[endpoint].backends {
-                *counts.entry(first_part(backend)).or_default() += 1;
+                *counts.entry(first_segment(backend)).or_default() += 1;
             }
         })
     }
@@ -84,7 +84,11 @@ impl<'a> Account<'a> {
 ///
 /// # Errors
 /// Says endpoint or backend, what was sent and what is reported.
-pub fn compare(account: &Account<'_>, node: &Node, statistics: &Value) -> Result<NodeFigures> {
+pub fn compare(
+    sent_requests: &SentRequests<'_>,
+    node: &NodeProcess,
+    statistics: &Value,
+) -> Result<NodeReconciliation> {
     let all = statistics["nodes"]
         .as_array()
         .context("no nodes in the statistics")?;
@@ -95,19 +99,19 @@ pub fn compare(account: &Account<'_>, node: &Node, statistics: &Value) -> Result
     let index = node.target.index;
     let lost_since = node
         .killed_at_ms
-        .map(|at| at.saturating_sub(LOST_WITHIN_MS));
+        .map(|at| at.saturating_sub(LOSS_WINDOW_MS));
     let until = node.killed_at_ms.unwrap_or_default();
-    let may_lack = |calls: bool| match lost_since {
+    let allowed_loss = |calls: bool| match lost_since {
         None => BTreeMap::new(),
-        Some(since) if calls => account.calls(index, since, until),
-        Some(since) => account.requests(index, since, until),
+        Some(since) if calls => sent_requests.calls(index, since, until),
+        Some(since) => sent_requests.requests(index, since, until),
     };
-    let sent = account.requests(index, 0, u64::MAX);
+    let sent = sent_requests.requests(index, 0, u64::MAX);
     let reported = requests_reported(totals);
-    check("endpoint", &sent, &reported, &may_lack(false))?;
-    let calls = account.calls(index, 0, u64::MAX);
+    check("endpoint", &sent, &reported, &allowed_loss(false))?;
+    let calls = sent_requests.calls(index, 0, u64::MAX);
     let calls_reported = calls_reported(totals);
-    check("backend", &calls, &calls_reported, &may_lack(true))?;
+    check("backend", &calls, &calls_reported, &allowed_loss(true))?;
     let missing_ms = totals["missing_ms"].as_u64().unwrap_or_default();
     if node.killed_at_ms.is_some() {
         ensure!(
@@ -119,7 +123,7 @@ pub fn compare(account: &Account<'_>, node: &Node, statistics: &Value) -> Result
     let sum_reported = |counts: &BTreeMap<String, u64>, of: &BTreeMap<&str, u64>| {
         of.keys().filter_map(|key| counts.get(*key)).sum::<u64>()
     };
-    Ok(NodeFigures {
+    Ok(NodeReconciliation {
         name: node.target.name.clone(),
         killed: node.killed_at_ms.is_some(),
         sent: sum(&sent),
@@ -132,56 +136,59 @@ pub fn compare(account: &Account<'_>, node: &Node, statistics: &Value) -> Result
 
 /// Reported equals sent, or is less by no more than what may be lacking; it is never more.
 fn check(
-    what: &str,
+    label: &str,
     sent: &BTreeMap<&str, u64>,
     reported: &BTreeMap<String, u64>,
-    may_lack: &BTreeMap<&str, u64>,
+    allowed_loss: &BTreeMap<&str, u64>,
 ) -> Result<()> {
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (key, sent) in sent {
         let reported = reported.get(*key).copied().unwrap_or_default();
-        let least = sent - may_lack.get(key).copied().unwrap_or_default();
-        if reported > *sent || reported < least {
-            wrong.push(format!(
-                "{what} {key}: sent {sent}, reported {reported} (may lack {})",
-                sent - least
+        let min = sent - allowed_loss.get(key).copied().unwrap_or_default();
+        if reported > *sent || reported < min {
+            mismatches.push(format!(
+                "{label} {key}: sent {sent}, reported {reported} (may lack {})",
+                sent - min
             ));
         }
     }
-    if wrong.is_empty() {
+    if mismatches.is_empty() {
         Ok(())
     } else {
-        bail!("{}; all that is reported: {reported:?}", wrong.join("; "))
+        bail!(
+            "{}; all that is reported: {reported:?}",
+            mismatches.join("; ")
+        )
     }
 }
 
 fn requests_reported(totals: &Value) -> BTreeMap<String, u64> {
-    sums(&totals["endpoints"], |one| {
+    sums(&totals["endpoints"], |item| {
         (
-            one["endpoint"].as_str().map(str::to_owned),
-            one["requests"].as_u64(),
+            item["endpoint"].as_str().map(str::to_owned),
+            item["requests"].as_u64(),
         )
     })
 }
 
 fn calls_reported(totals: &Value) -> BTreeMap<String, u64> {
-    sums(&totals["backends"], |one| {
+    sums(&totals["backends"], |item| {
         (
-            one["url_pattern"]
+            item["url_pattern"]
                 .as_str()
-                .map(|pattern| first_part(pattern).to_owned()),
-            one["calls"].as_u64(),
+                .map(|pattern| first_segment(pattern).to_owned()),
+            item["calls"].as_u64(),
         )
     })
 }
 
 fn sums(
     list: &Value,
-    pick: impl Fn(&Value) -> (Option<String>, Option<u64>),
+    extract: impl Fn(&Value) -> (Option<String>, Option<u64>),
 ) -> BTreeMap<String, u64> {
     let mut sums = BTreeMap::new();
-    for one in list.as_array().into_iter().flatten() {
-        if let (Some(key), Some(count)) = pick(one) {
+    for item in list.as_array().into_iter().flatten() {
+        if let (Some(key), Some(count)) = extract(item) {
             *sums.entry(key).or_default() += count;
         }
     }
@@ -189,7 +196,7 @@ fn sums(
 }
 
 /// `/users` of `/users/{id}`: gateways spell parameters in their own ways.
-fn first_part(path: &str) -> &str {
+fn first_segment(path: &str) -> &str {
     let end = path
         .get(1..)
         .and_then(|rest| rest.find('/'))
@@ -210,7 +217,7 @@ pub fn time_ms(value: &Value) -> u64 {
 mod tests {
     use super::*;
 
-    fn one(count: u64) -> (BTreeMap<&'static str, u64>, BTreeMap<String, u64>) {
+    fn counts(count: u64) -> (BTreeMap<&'static str, u64>, BTreeMap<String, u64>) {
         (
             BTreeMap::from([("/users/{id}", 100)]),
             BTreeMap::from([("/users/{id}".to_owned(), count)]),
@@ -219,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_doubled_request_is_found_and_a_lost_one_too() {
-        for (reported, lack, good) in [
+        for (reported, allowed, expected_ok) in [
             (100, 0, true),
             (101, 0, false),
             (99, 0, false),
@@ -227,19 +234,19 @@ mod tests {
             (98, 1, false),
             (101, 5, false),
         ] {
-            let (sent, seen) = one(reported);
-            let may_lack = BTreeMap::from([("/users/{id}", lack)]);
+            let (sent, reported_counts) = counts(reported);
+            let allowed_loss = BTreeMap::from([("/users/{id}", allowed)]);
             assert_eq!(
-                check("endpoint", &sent, &seen, &may_lack).is_ok(),
-                good,
-                "{reported} reported, {lack} may lack"
+                check("endpoint", &sent, &reported_counts, &allowed_loss).is_ok(),
+                expected_ok,
+                "{reported} reported, {allowed} may lack"
             );
         }
     }
 
     #[test]
     fn parameters_do_not_matter_in_a_backends_name() {
-        assert_eq!(first_part("/users/{{.Id}}"), "/users");
-        assert_eq!(first_part("/slow"), "/slow");
+        assert_eq!(first_segment("/users/{{.Id}}"), "/users");
+        assert_eq!(first_segment("/slow"), "/slow");
     }
 }

@@ -25,17 +25,17 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
-use crate::documents::{ENDPOINTS, SLOW, STEADY};
-use crate::ledger::Ledger;
+use crate::documents::{ENDPOINTS, SLOW_ENDPOINT, STEADY_ENDPOINTS};
+use crate::ledger::RequestLedger;
 
 /// Connections to one node.
-const CONNECTIONS: u64 = 8;
-const TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECTIONS_PER_NODE: u64 = 8;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 
 /// One node as its clients see it.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub struct TrafficTarget {
     /// Index in the ledger.
     pub index: usize,
     pub name: String,
@@ -44,55 +44,56 @@ pub struct Target {
 
 /// The traffic program.
 #[derive(Debug)]
-pub struct Traffic {
-    ledger: Ledger,
-    requests_per_s_each: u64,
-    nodes: Vec<Stream>,
+pub struct TrafficGenerator {
+    ledger: RequestLedger,
+    rate_per_node: u64,
+    nodes: Vec<NodeTraffic>,
     next_id: Arc<AtomicU64>,
 }
 
 /// The traffic to one node.
 #[derive(Debug)]
-struct Stream {
-    target: Target,
-    flags: Arc<Flags>,
+struct NodeTraffic {
+    target: TrafficTarget,
+    flags: Arc<TrafficFlags>,
     workers: Vec<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Flags {
-    leave: AtomicBool,
+struct TrafficFlags {
+    cancelled: AtomicBool,
     stopping: AtomicBool,
 }
 
-impl Traffic {
+impl TrafficGenerator {
     /// No traffic yet. `requests_per_s` is shared by `nodes` nodes.
-    pub fn new(ledger: Ledger, requests_per_s: u64, nodes: usize) -> Self {
-        let each = requests_per_s.div_ceil(nodes.max(1) as u64);
+    pub fn new(ledger: RequestLedger, requests_per_s: u64, nodes: usize) -> Self {
+        let rate_per_node = requests_per_s.div_ceil(nodes.max(1) as u64);
         Self {
             ledger,
-            requests_per_s_each: each,
+            rate_per_node,
             nodes: Vec::new(),
             next_id: Arc::default(),
         }
     }
 
     /// Sends traffic to this node from now on.
-    pub fn add(&mut self, target: Target) {
+    pub fn add(&mut self, target: TrafficTarget) {
         self.nodes
             .retain(|stream| stream.target.index != target.index);
-        let flags = Arc::new(Flags::default());
-        let pace = Duration::from_micros(1_000_000 * CONNECTIONS / self.requests_per_s_each.max(1));
-        let workers = (0..CONNECTIONS).map(|number| {
-            let mut worker = Worker {
-                client: Client::new(target.clone(), self.ledger.clone(), flags.clone()),
+        let flags = Arc::new(TrafficFlags::default());
+        let interval =
+            Duration::from_micros(1_000_000 * CONNECTIONS_PER_NODE / self.rate_per_node.max(1));
+        let workers = (0..CONNECTIONS_PER_NODE).map(|number| {
+            let mut worker = TrafficWorker {
+                client: KeepAliveClient::new(target.clone(), self.ledger.clone(), flags.clone()),
                 next_id: self.next_id.clone(),
             };
-            let offset = pace.mul_f64(number as f64 / CONNECTIONS as f64);
-            tokio::spawn(async move { worker.run(offset, pace).await })
+            let offset = interval.mul_f64(number as f64 / CONNECTIONS_PER_NODE as f64);
+            tokio::spawn(async move { worker.run(offset, interval).await })
         });
         let workers = workers.collect();
-        self.nodes.push(Stream {
+        self.nodes.push(NodeTraffic {
             target,
             flags,
             workers,
@@ -101,22 +102,22 @@ impl Traffic {
 
     /// Takes a node out of the list, and waits for the requests under way.
     pub async fn remove(&mut self, index: usize) {
-        let Some(at) = self
+        let Some(position) = self
             .nodes
             .iter()
             .position(|stream| stream.target.index == index)
         else {
             return;
         };
-        let stream = self.nodes.swap_remove(at);
-        stream.flags.leave.store(true, Ordering::Relaxed);
+        let stream = self.nodes.swap_remove(position);
+        stream.flags.cancelled.store(true, Ordering::Relaxed);
         for worker in stream.workers {
             let _ = worker.await;
         }
     }
 
     /// Tells that this node is about to stop; see the module's description for the one thing that changes.
-    pub fn is_stopping(&self, index: usize) {
+    pub fn mark_stopping(&self, index: usize) {
         for stream in self
             .nodes
             .iter()
@@ -134,7 +135,7 @@ impl Traffic {
             .map(|stream| stream.target.index)
             .collect();
         for stream in &self.nodes {
-            stream.flags.leave.store(true, Ordering::Relaxed);
+            stream.flags.cancelled.store(true, Ordering::Relaxed);
         }
         for index in all {
             self.remove(index).await;
@@ -142,51 +143,58 @@ impl Traffic {
     }
 
     /// Sends `count` requests to the slow endpoint of a node at once; the handle gives the number that ended well.
-    pub fn slow_burst(&self, target: &Target, count: usize) -> JoinHandle<usize> {
+    pub fn slow_burst(&self, target: &TrafficTarget, count: usize) -> JoinHandle<usize> {
         let requests: Vec<_> = (0..count)
             .map(|_| {
-                let mut client = Client::new(target.clone(), self.ledger.clone(), Arc::default());
-                tokio::spawn(async move { client.ask(SLOW, 0).await == Outcome::Good })
+                let mut client =
+                    KeepAliveClient::new(target.clone(), self.ledger.clone(), Arc::default());
+                tokio::spawn(async move {
+                    client.send(SLOW_ENDPOINT, 0).await == RequestOutcome::Succeeded
+                })
             })
             .collect();
         tokio::spawn(async move {
-            let mut good = 0;
+            let mut succeeded = 0;
             for request in requests {
-                good += usize::from(request.await.unwrap_or(false));
+                succeeded += usize::from(request.await.unwrap_or(false));
             }
-            good
+            succeeded
         })
     }
 }
 
 /// Half a wave of the traffic, in seconds: a rate that never moves cannot show that the dashboard does.
-const HALF_WAVE_S: u64 = 4;
+const RATE_PHASE_S: u64 = 4;
 /// In the second half of a wave each so-many-th request is left out.
-const EBB: u64 = 5;
+const SKIP_ONE_IN: u64 = 5;
 
 /// Sends one request after the other at an even pace, a fifth fewer in every second half of a wave.
-struct Worker {
-    client: Client,
+struct TrafficWorker {
+    client: KeepAliveClient,
     next_id: Arc<AtomicU64>,
 }
 
-impl Worker {
-    async fn run(&mut self, offset: Duration, pace: Duration) {
-        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + offset, pace);
+impl TrafficWorker {
+    async fn run(&mut self, offset: Duration, interval: Duration) {
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + offset, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let start = std::time::Instant::now();
         for tick in 0u64.. {
             ticks.tick().await;
-            let ebbs = (start.elapsed().as_secs() / HALF_WAVE_S) % 2 == 1;
-            if ebbs && tick % EBB == 0 && !self.client.flags.leave.load(Ordering::Relaxed) {
+            let is_slow_phase = (start.elapsed().as_secs() / RATE_PHASE_S) % 2 == 1;
+            if is_slow_phase
+                && tick % SKIP_ONE_IN == 0
+                && !self.client.flags.cancelled.load(Ordering::Relaxed)
+            {
                 continue;
             }
-            if self.client.flags.leave.load(Ordering::Relaxed) {
+            if self.client.flags.cancelled.load(Ordering::Relaxed) {
                 return;
             }
             let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-            let endpoint = STEADY.start + usize::try_from(id).unwrap_or_default() % STEADY.len();
-            if self.client.ask(endpoint, id).await == Outcome::Gone {
+            let endpoint = STEADY_ENDPOINTS.start
+                + usize::try_from(id).unwrap_or_default() % STEADY_ENDPOINTS.len();
+            if self.client.send(endpoint, id).await == RequestOutcome::NodeStopped {
                 return;
             }
         }
@@ -195,23 +203,23 @@ impl Worker {
 
 /// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    Good,
+enum RequestOutcome {
+    Succeeded,
     Failed,
     /// A stopping node accepts no connection any more.
-    Gone,
+    NodeStopped,
 }
 
 /// One connection to one node.
-struct Client {
-    target: Target,
-    ledger: Ledger,
-    flags: Arc<Flags>,
+struct KeepAliveClient {
+    target: TrafficTarget,
+    ledger: RequestLedger,
+    flags: Arc<TrafficFlags>,
     connection: Option<SendRequest<Empty<Bytes>>>,
 }
 
-impl Client {
-    fn new(target: Target, ledger: Ledger, flags: Arc<Flags>) -> Self {
+impl KeepAliveClient {
+    fn new(target: TrafficTarget, ledger: RequestLedger, flags: Arc<TrafficFlags>) -> Self {
         Self {
             target,
             ledger,
@@ -221,14 +229,14 @@ impl Client {
     }
 
     /// Sends one request and judges its answer.
-    async fn ask(&mut self, endpoint: usize, id: u64) -> Outcome {
-        let limit = tokio::time::Instant::now() + TIMEOUT;
+    async fn send(&mut self, endpoint: usize, id: u64) -> RequestOutcome {
+        let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
         loop {
             let mut sender = match self.connect().await {
                 Ok(sender) => sender,
-                Err(error) if self.is_gone(&error) => {
-                    self.ledger.refused_connect();
-                    return Outcome::Gone;
+                Err(error) if self.is_node_stopped(&error) => {
+                    self.ledger.record_refused_connect();
+                    return RequestOutcome::NodeStopped;
                 }
                 Err(error) => {
                     // No storm of connection attempts against a node that has just gone.
@@ -236,22 +244,22 @@ impl Client {
                     return self.fail(endpoint, format!("connect: {error}"));
                 }
             };
-            let sent =
-                tokio::time::timeout_at(limit, self.exchange(&mut sender, endpoint, id)).await;
-            return match sent {
+            let result =
+                tokio::time::timeout_at(deadline, self.exchange(&mut sender, endpoint, id)).await;
+            return match result {
                 Err(_) => self.fail(
                     endpoint,
-                    format!("no answer within {} s", TIMEOUT.as_secs()),
+                    format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()),
                 ),
-                Ok(Ok(keep)) => {
-                    self.connection = keep.then_some(sender);
-                    Outcome::Good
+                Ok(Ok(is_reusable)) => {
+                    self.connection = is_reusable.then_some(sender);
+                    RequestOutcome::Succeeded
                 }
-                Ok(Err(Broken::NotSent)) => {
-                    self.ledger.clean_reconnect();
+                Ok(Err(ExchangeError::NotSent)) => {
+                    self.ledger.record_clean_reconnect();
                     continue;
                 }
-                Ok(Err(Broken::Failed(reason))) => self.fail(endpoint, reason),
+                Ok(Err(ExchangeError::Failed(reason))) => self.fail(endpoint, reason),
             };
         }
     }
@@ -262,10 +270,10 @@ impl Client {
             if !sender.is_closed() && sender.ready().await.is_ok() {
                 return Ok(sender);
             }
-            self.ledger.clean_reconnect();
+            self.ledger.record_clean_reconnect();
         }
-        let stream =
-            tokio::time::timeout(TIMEOUT, TcpStream::connect(self.target.address)).await??;
+        let stream = tokio::time::timeout(REQUEST_TIMEOUT, TcpStream::connect(self.target.address))
+            .await??;
         stream.set_nodelay(true)?;
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
@@ -277,7 +285,7 @@ impl Client {
         Ok(sender)
     }
 
-    fn is_gone(&self, error: &std::io::Error) -> bool {
+    fn is_node_stopped(&self, error: &std::io::Error) -> bool {
         error.kind() == std::io::ErrorKind::ConnectionRefused
             && self.flags.stopping.load(Ordering::Relaxed)
     }
@@ -288,51 +296,57 @@ impl Client {
         sender: &mut SendRequest<Empty<Bytes>>,
         endpoint: usize,
         id: u64,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, ExchangeError> {
         let request = Request::get(ENDPOINTS[endpoint].path(id))
             .header(HOST, self.target.address.to_string());
         let request = request
             .body(Empty::new())
-            .map_err(|error| Broken::Failed(error.to_string()))?;
+            .map_err(|error| ExchangeError::Failed(error.to_string()))?;
         // A request that comes back unwritten was never on the wire.
-        let answer =
+        let response =
             sender
                 .try_send_request(request)
                 .await
                 .map_err(|error| match error.message() {
-                    Some(_) => Broken::NotSent,
-                    None => Broken::Failed(chain(error.error())),
+                    Some(_) => ExchangeError::NotSent,
+                    None => ExchangeError::Failed(format_error_chain(error.error())),
                 })?;
-        let (head, body) = answer.into_parts();
+        let (head, body) = response.into_parts();
         let body = Limited::new(body, MAX_BODY_BYTES).collect().await;
         let body = body
-            .map_err(|error| Broken::Failed(format!("the answer's body: {error}")))?
+            .map_err(|error| ExchangeError::Failed(format!("the answer's body: {error}")))?
             .to_bytes();
         self.ledger
-            .answered(self.target.index, endpoint, head.status.as_u16());
-        judge(head.status, &body, endpoint, id).map_err(Broken::Failed)?;
+            .record_response(self.target.index, endpoint, head.status.as_u16());
+        validate_response(head.status, &body, endpoint, id).map_err(ExchangeError::Failed)?;
         let closing = head
             .headers
             .get(CONNECTION)
             .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
         if closing {
-            self.ledger.clean_reconnect();
+            self.ledger.record_clean_reconnect();
         }
         Ok(!closing)
     }
 
-    fn fail(&self, endpoint: usize, reason: String) -> Outcome {
-        self.ledger.failed(&self.target.name, endpoint, reason);
-        Outcome::Failed
+    fn fail(&self, endpoint: usize, reason: String) -> RequestOutcome {
+        self.ledger
+            .record_failure(&self.target.name, endpoint, reason);
+        RequestOutcome::Failed
     }
 }
 
-enum Broken {
+enum ExchangeError {
     NotSent,
     Failed(String),
 }
 
-fn judge(status: StatusCode, body: &[u8], endpoint: usize, id: u64) -> Result<(), String> {
+fn validate_response(
+    status: StatusCode,
+    body: &[u8],
+    endpoint: usize,
+    id: u64,
+) -> Result<(), String> {
     let excerpt = || {
         String::from_utf8_lossy(body)
             .chars()
@@ -343,7 +357,7 @@ fn judge(status: StatusCode, body: &[u8], endpoint: usize, id: u64) -> Result<()
         return Err(format!("answered {status}: {}", excerpt()));
     }
     match serde_json::from_slice(body) {
-        Ok(value) if ENDPOINTS[endpoint].is_answer(id, &value) => Ok(()),
+        Ok(value) if ENDPOINTS[endpoint].is_expected_body(id, &value) => Ok(()),
         _ => Err(format!(
             "answered 200 with another body than expected: {}",
             excerpt()
@@ -351,7 +365,7 @@ fn judge(status: StatusCode, body: &[u8], endpoint: usize, id: u64) -> Result<()
     }
 }
 
-fn chain(error: &dyn std::error::Error) -> String {
+fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(inner) = source {
@@ -365,16 +379,16 @@ fn chain(error: &dyn std::error::Error) -> String {
 ///
 /// # Errors
 /// No connection or no answer. A status other than 200 is no error: `None`.
-pub async fn served_version(target: &Target, ledger: &Ledger) -> Result<Option<u64>> {
-    let endpoint = crate::documents::VERSION;
-    let ask = crate::http::Ask::get(ENDPOINTS[endpoint].path(0));
-    let answer = ask.send(target.address, Duration::from_secs(5)).await?;
-    if answer.status != StatusCode::OK {
+pub async fn served_version(target: &TrafficTarget, ledger: &RequestLedger) -> Result<Option<u64>> {
+    let endpoint = crate::documents::VERSION_ENDPOINT;
+    let request = crate::http::HttpRequest::get(ENDPOINTS[endpoint].path(0));
+    let response = request.send(target.address, Duration::from_secs(5)).await?;
+    if response.status != StatusCode::OK {
         // Without a configuration the node has no such endpoint, so it counts none.
         return Ok(None);
     }
-    ledger.answered(target.index, endpoint, answer.status.as_u16());
-    let version = answer.json()?["version"]
+    ledger.record_response(target.index, endpoint, response.status.as_u16());
+    let version = response.json()?["version"]
         .as_u64()
         .context("no version in the answer of /version")?;
     if version == 0 {

@@ -4,38 +4,42 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a look at the world gave.
-pub enum Seen<T> {
+pub enum PollResult<T> {
     /// It is there.
-    Yes(T),
+    Ready(T),
     /// Not yet, and what was seen instead.
-    No(String),
+    Pending(String),
 }
 
 /// Looks until it is there. An error from `look` counts as not yet: programs under test are killed and restarted all the time.
 ///
 /// # Errors
 /// After `limit`, with what was seen last.
-pub async fn until<T, F>(what: &str, limit: Duration, mut look: impl FnMut() -> F) -> Result<T>
+pub async fn until<T, F>(
+    description: &str,
+    timeout: Duration,
+    mut poll: impl FnMut() -> F,
+) -> Result<T>
 where
-    F: Future<Output = Result<Seen<T>>>,
+    F: Future<Output = Result<PollResult<T>>>,
 {
     let start = Instant::now();
     loop {
-        let last = match look().await {
-            Ok(Seen::Yes(value)) => return Ok(value),
-            Ok(Seen::No(last)) => last,
+        let last = match poll().await {
+            Ok(PollResult::Ready(value)) => return Ok(value),
+            Ok(PollResult::Pending(last)) => last,
             Err(error) => format!("{error:#}"),
         };
-        if start.elapsed() > limit {
+        if start.elapsed() > timeout {
             bail!(
-                "not within {} s: {what}; last seen: {last}",
-                limit.as_secs()
+                "not within {} s: {description}; last seen: {last}",
+                timeout.as_secs()
             );
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -14,11 +14,11 @@ const VERSION: &str = "4.14.1";
 /// With `CI=true` there is no npm, or the installation fails.
 pub fn ensure() -> Result<()> {
     let dir = run::cache_dir()?.join("axe-core");
-    let done = dir.join("installed");
-    if std::fs::read_to_string(&done).is_ok_and(|installed| installed == VERSION) {
+    let marker = dir.join("installed");
+    if std::fs::read_to_string(&marker).is_ok_and(|installed| installed == VERSION) {
         return Ok(());
     }
-    let Some(npm) = run::on_path("npm") else {
+    let Some(npm) = run::find_on_path("npm") else {
         if run::is_ci() {
             bail!("there is no npm on the PATH; with CI=true that is a failure");
         }
@@ -34,7 +34,7 @@ pub fn ensure() -> Result<()> {
         .arg(&dir)
         .arg(format!("axe-core@{VERSION}"));
     match run::run(&mut install) {
-        Ok(()) => Ok(std::fs::write(done, VERSION)?),
+        Ok(()) => Ok(std::fs::write(marker, VERSION)?),
         Err(error) if !run::is_ci() => {
             eprintln!("setup: the dashboard is tested without axe-core: {error:#}");
             Ok(())

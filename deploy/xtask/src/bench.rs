@@ -25,49 +25,53 @@ pub struct BenchArgs {
 /// # Errors
 /// Something does not build, or the peer is not in the cache and there is no Go to build it.
 pub fn run(args: &BenchArgs) -> Result<()> {
-    let what = args.arguments.first().map_or("", String::as_str);
-    if what == "judge" {
-        return judge(&args.arguments[1..]);
+    let benchmark = args.arguments.first().map_or("", String::as_str);
+    if benchmark == "judge" {
+        return exec_judge_bench(&args.arguments[1..]);
     }
     if args.arguments.iter().any(|it| it == "--help" || it == "-h") {
-        return help(&args.arguments);
+        return exec_help(&args.arguments);
     }
-    let peer = match what {
+    let peer = match benchmark {
         "nodes" | "statistics" | "gateway" | "soak" => None,
-        "gossip" => Some(peer(
+        "gossip" => Some(ensure_peer(
             "memberlist",
             "memberlist to compare with",
             "deploy/bench-memberlist",
         )?),
-        _ => Some(peer("etcd", "etcd to compare with", "deploy/bench-etcd")?),
+        _ => Some(ensure_peer(
+            "etcd",
+            "etcd to compare with",
+            "deploy/bench-etcd",
+        )?),
     };
-    match what {
-        "gossip" | "statistics" => build::optimised(&["krakend-bench"])?,
-        "gateway" | "soak" => build::optimised(&["krakend-bench", "krakend-node"])?,
-        _ => build::optimised(&build::PACKAGES)?,
+    match benchmark {
+        "gossip" | "statistics" => build::optimised_binaries(&["krakend-bench"])?,
+        "gateway" | "soak" => build::optimised_binaries(&["krakend-bench", "krakend-node"])?,
+        _ => build::optimised_binaries(&build::PACKAGES)?,
     }
     let release = build::optimised_dir()?;
     let program = release.join("krakend-bench");
     let mut bench = Command::new(&program);
     bench.args(&args.arguments);
-    if matches!(what, "group" | "nodes") {
+    if matches!(benchmark, "group" | "nodes") {
         if let Some(etcd) = peer {
             bench.arg("--etcd").arg(etcd);
         }
         bench
             .arg("--manager")
             .arg(release.join("krakend-cluster-manager"));
-        let given = |argument: &String| argument == "--dir" || argument.starts_with("--dir=");
+        let is_dir_flag = |argument: &String| argument == "--dir" || argument.starts_with("--dir=");
         // Not the system's directory for temporary files: that is often in memory, where no fsync reaches a disk.
-        if !args.arguments.iter().any(given) {
+        if !args.arguments.iter().any(is_dir_flag) {
             bench.arg("--dir").arg(release.with_file_name("bench"));
         }
-    } else if what == "soak" {
+    } else if benchmark == "soak" {
         bench.arg("--node").arg(release.join("krakend-node"));
         bench
             .arg("--dir")
             .arg(release.with_file_name("bench-gateway"));
-    } else if what == "gateway" {
+    } else if benchmark == "gateway" {
         bench
             .arg("--node")
             .arg(release.join("krakend-node"))
@@ -92,7 +96,7 @@ pub fn run(args: &BenchArgs) -> Result<()> {
 }
 
 /// Runs in virtual time, so the profile `release` is enough.
-fn judge(arguments: &[String]) -> Result<()> {
+fn exec_judge_bench(arguments: &[String]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["run", "--locked", "--release", "--package"]);
     let error = cargo
@@ -103,22 +107,26 @@ fn judge(arguments: &[String]) -> Result<()> {
 }
 
 /// Needs neither optimised programs nor a peer.
-fn help(arguments: &[String]) -> Result<()> {
-    build::programs()?;
+fn exec_help(arguments: &[String]) -> Result<()> {
+    build::debug_binaries()?;
     let program = build::bin_dir()?.join("krakend-bench");
     let error = Command::new(&program).args(arguments).exec();
     bail!("start {}: {error}", program.display())
 }
 
 /// Built once, with Go.
-fn peer(name: &'static str, what: &'static str, sources: &'static str) -> Result<PathBuf> {
-    golang::ensure(&golang::Program {
+fn ensure_peer(
+    name: &'static str,
+    description: &'static str,
+    sources: &'static str,
+) -> Result<PathBuf> {
+    golang::ensure(&golang::GoProgram {
         name,
-        what,
+        description,
         sources,
         flags: &[],
     })?
     .with_context(|| {
-        format!("there is no go on the PATH to build {what}: install Go, then try again")
+        format!("there is no go on the PATH to build {description}: install Go, then try again")
     })
 }

@@ -31,10 +31,10 @@ pub struct BuildArgs {
 pub fn run(args: &BuildArgs) -> Result<()> {
     web::run(&WebArgs::default())?;
     match args.release {
-        false => programs(),
+        false => debug_binaries(),
         true => {
-            optimised(&PACKAGES)?;
-            tried()
+            optimised_binaries(&PACKAGES)?;
+            smoke_test()
         }
     }
 }
@@ -43,7 +43,7 @@ pub fn run(args: &BuildArgs) -> Result<()> {
 ///
 /// # Errors
 /// The build fails.
-pub fn optimised(packages: &[&str]) -> Result<()> {
+pub fn optimised_binaries(packages: &[&str]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked", "--profile", "dist", "--bins"]);
     for package in packages {
@@ -64,7 +64,7 @@ pub fn optimised_dir() -> Result<PathBuf> {
 
 /// The tests run what is built without optimisation, and a compiler has been seen to optimise a condition away: so
 /// what people run is tried as well.
-fn tried() -> Result<()> {
+fn smoke_test() -> Result<()> {
     let dir = optimised_dir()?;
     let mut scenario = Command::new(dir.join("scenario"));
     scenario.args(["--once", "--gateway", "embedded", "--bin-dir"]);
@@ -84,7 +84,7 @@ fn tried() -> Result<()> {
 ///
 /// # Errors
 /// The build fails.
-pub fn programs() -> Result<()> {
+pub fn debug_binaries() -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked", "--bins"]);
     for package in PACKAGES {
@@ -98,8 +98,8 @@ pub fn programs() -> Result<()> {
 /// # Errors
 /// The system does not say where this program is.
 pub fn bin_dir() -> Result<PathBuf> {
-    let me = std::env::current_exe().context("find this program's own path")?;
-    Ok(me
+    let current_exe = std::env::current_exe().context("find this program's own path")?;
+    Ok(current_exe
         .parent()
         .context("this program has no directory")?
         .to_owned())

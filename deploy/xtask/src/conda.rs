@@ -8,13 +8,13 @@ use anyhow::{Context, Result};
 use crate::run;
 
 /// A conda environment.
-pub struct Environment {
+pub struct CondaEnvironment {
     pub name: &'static str,
     /// Match specifications, such as `kubernetes-client=1.34`.
     pub packages: &'static [&'static str],
 }
 
-impl Environment {
+impl CondaEnvironment {
     /// The directory with its programs, installed on first use; nothing if that needs micromamba and there is none.
     ///
     /// # Errors
@@ -22,12 +22,12 @@ impl Environment {
     pub fn ensure(&self) -> Result<Option<PathBuf>> {
         let prefix = run::cache_dir()?.join(self.name);
         let marker = prefix.join("installed");
-        let wanted = self.packages.join(" ");
-        if std::fs::read_to_string(&marker).ok().as_ref() != Some(&wanted) {
-            let Some(micromamba) = run::on_path("micromamba") else {
+        let specs = self.packages.join(" ");
+        if std::fs::read_to_string(&marker).ok().as_ref() != Some(&specs) {
+            let Some(micromamba) = run::find_on_path("micromamba") else {
                 return Ok(None);
             };
-            eprintln!("setup: installing {wanted} into {}", prefix.display());
+            eprintln!("setup: installing {specs} into {}", prefix.display());
             if prefix.exists() {
                 std::fs::remove_dir_all(&prefix)?;
             }
@@ -39,7 +39,7 @@ impl Environment {
                 .args(self.packages)
                 .stdout(std::io::stderr());
             run::run(&mut create)?;
-            std::fs::write(marker, wanted)?;
+            std::fs::write(marker, specs)?;
         }
         Ok(Some(prefix.join("bin")))
     }

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use crate::run;
 
-const FOLDER: &str = "contract-venv";
+const VENV_DIR: &str = "contract-venv";
 const TOOLS: [&str; 3] = [
     "schemathesis==4.32.5",
     "openapi-spec-validator==0.9.0",
@@ -18,13 +18,13 @@ const TOOLS: [&str; 3] = [
 /// # Errors
 /// With `CI=true` there is no Python, or the installation fails.
 pub fn ensure() -> Result<()> {
-    let dir = run::cache_dir()?.join(FOLDER);
-    let done = dir.join("installed");
-    let wanted = TOOLS.join("\n");
-    if std::fs::read_to_string(&done).is_ok_and(|installed| installed == wanted) {
+    let dir = run::cache_dir()?.join(VENV_DIR);
+    let marker = dir.join("installed");
+    let requirements = TOOLS.join("\n");
+    if std::fs::read_to_string(&marker).is_ok_and(|installed| installed == requirements) {
         return Ok(());
     }
-    let Some(python) = run::on_path("python3") else {
+    let Some(python) = run::find_on_path("python3") else {
         if run::is_ci() {
             bail!("there is no python3 on the PATH; with CI=true that is a failure");
         }
@@ -37,7 +37,7 @@ pub fn ensure() -> Result<()> {
         run::run(pip.args(["-m", "pip", "install", "--quiet"]).args(TOOLS))
     });
     match installed {
-        Ok(()) => Ok(std::fs::write(done, wanted)?),
+        Ok(()) => Ok(std::fs::write(marker, requirements)?),
         Err(error) if !run::is_ci() => {
             eprintln!("setup: the contract tests of the API are left out: {error:#}");
             Ok(())

@@ -9,16 +9,16 @@ use anyhow::{Context, Result};
 use crate::run;
 
 /// A program, its packages (with the libraries that a plain machine lacks), and where it is in them.
-pub struct Unpacked {
+pub struct DebianTool {
     pub name: &'static str,
     pub packages: &'static [&'static str],
     pub program: &'static str,
     /// Other programs of the package that are needed: one on the `PATH` without them does not do.
-    pub beside: &'static [&'static str],
+    pub companions: &'static [&'static str],
 }
 
 /// The balancer of the tests.
-pub const HAPROXY: Unpacked = Unpacked {
+pub const HAPROXY: DebianTool = DebianTool {
     name: "haproxy",
     packages: &[
         "haproxy",
@@ -27,41 +27,44 @@ pub const HAPROXY: Unpacked = Unpacked {
         "libopentracing1",
     ],
     program: "usr/sbin/haproxy",
-    beside: &[],
+    companions: &[],
 };
 
 /// What scrapes in the tests, and checks rules.
-pub const PROMETHEUS: Unpacked = Unpacked {
+pub const PROMETHEUS: DebianTool = DebianTool {
     name: "prometheus",
     packages: &["prometheus"],
     program: "usr/bin/prometheus",
-    beside: &["promtool"],
+    companions: &["promtool"],
 };
 
 /// The backend of the gateway's benchmark.
-pub const NGINX: Unpacked = Unpacked {
+pub const NGINX: DebianTool = DebianTool {
     name: "nginx",
     packages: &["nginx", "libpcre2-8-0"],
     program: "usr/sbin/nginx",
-    beside: &[],
+    companions: &[],
 };
 
 /// Its client.
-pub const WRK: Unpacked = Unpacked {
+pub const WRK: DebianTool = DebianTool {
     name: "wrk",
     packages: &["wrk", "libluajit2-5.1-2"],
     program: "usr/bin/wrk",
-    beside: &[],
+    companions: &[],
 };
 
-impl Unpacked {
+impl DebianTool {
     /// The program: the one on the `PATH`, or the unpacked one; nothing where there is no way to get it.
     ///
     /// # Errors
     /// A package cannot be unpacked.
     pub fn ensure(&self) -> Result<Option<PathBuf>> {
-        let whole = self.beside.iter().all(|it| run::on_path(it).is_some());
-        if let Some(found) = run::on_path(self.name).filter(|_| whole) {
+        let has_companions = self
+            .companions
+            .iter()
+            .all(|it| run::find_on_path(it).is_some());
+        if let Some(found) = run::find_on_path(self.name).filter(|_| has_companions) {
             return Ok(Some(found));
         }
         Ok(self.unpack()?.map(|root| root.join(self.program)))
@@ -76,7 +79,7 @@ impl Unpacked {
         if dir.join(self.program).is_file() {
             return Ok(Some(dir));
         }
-        if run::on_path("apt-get").is_none() || run::on_path("dpkg").is_none() {
+        if run::find_on_path("apt-get").is_none() || run::find_on_path("dpkg").is_none() {
             return Ok(None);
         }
         eprintln!(
@@ -85,11 +88,11 @@ impl Unpacked {
             dir.display()
         );
         // Renamed when it is whole: what was interrupted must not look like what is done.
-        let unfinished = dir.with_extension(std::process::id().to_string());
-        std::fs::create_dir_all(&unfinished)
-            .with_context(|| format!("make {}", unfinished.display()))?;
+        let temp_dir = dir.with_extension(std::process::id().to_string());
+        std::fs::create_dir_all(&temp_dir)
+            .with_context(|| format!("make {}", temp_dir.display()))?;
         let fetched = Command::new("apt-get")
-            .current_dir(&unfinished)
+            .current_dir(&temp_dir)
             .arg("download")
             .args(self.packages)
             .stdout(std::io::stderr())
@@ -99,17 +102,16 @@ impl Unpacked {
                 "setup: apt-get knows no {} (as root: apt-get update)",
                 self.name
             );
-            std::fs::remove_dir_all(&unfinished)?;
+            std::fs::remove_dir_all(&temp_dir)?;
             return Ok(None);
         }
         let mut shell = Command::new("sh");
-        shell.current_dir(&unfinished).args([
+        shell.current_dir(&temp_dir).args([
             "-c",
             "for package in *.deb; do dpkg -x \"$package\" . && rm \"$package\" || exit 1; done",
         ]);
         run::run(&mut shell)?;
-        std::fs::rename(&unfinished, &dir)
-            .with_context(|| format!("rename to {}", dir.display()))?;
+        std::fs::rename(&temp_dir, &dir).with_context(|| format!("rename to {}", dir.display()))?;
         Ok(Some(dir))
     }
 

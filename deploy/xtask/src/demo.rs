@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::{build, krakend, run, setup, web};
 
-const NO_KRAKEND: &str =
+const NO_KRAKEND_MESSAGE: &str =
     "found neither krakend nor Go to build it: install one of them, or use --gateway embedded";
 const MANAGER: &str = "krakend-cluster-manager";
 
@@ -18,7 +18,7 @@ const MANAGER: &str = "krakend-cluster-manager";
 pub struct DemoArgs {
     /// What serves the traffic [default: a real KrakenD if one is installed, else embedded]
     #[arg(long, value_enum)]
-    gateway: Option<Gateway>,
+    gateway: Option<GatewayKind>,
     /// Nodes to start; the licence is for exactly as many
     #[arg(long, default_value_t = 3)]
     nodes: u16,
@@ -31,7 +31,7 @@ pub struct DemoArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Gateway {
+enum GatewayKind {
     Krakend,
     Embedded,
 }
@@ -52,13 +52,13 @@ pub fn run(args: &DemoArgs) -> Result<()> {
     step("[1/4] checking the tools");
     setup::for_demo(args.once)?;
     let krakend = match args.gateway {
-        Some(Gateway::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND)?),
-        Some(Gateway::Embedded) => None,
-        None => krakend::installed(),
+        Some(GatewayKind::Krakend) => Some(krakend::ensure()?.context(NO_KRAKEND_MESSAGE)?),
+        Some(GatewayKind::Embedded) => None,
+        None => krakend::find_installed(),
     };
     let gateway = krakend.as_ref().map_or("embedded", |_| "krakend");
     step("[2/4] building the dashboard and the node");
-    web::beside(|| compile(&["krakend-node", "scenario"]))?;
+    web::build_alongside(|| compile(&["krakend-node", "scenario"]))?;
     step("[3/4] building the manager");
     compile(&[MANAGER])?;
     step("[4/4] starting");
@@ -87,13 +87,13 @@ pub fn run(args: &DemoArgs) -> Result<()> {
 }
 
 /// Always of the same packages: another choice would build dependencies again with other features.
-fn compile(programs: &[&str]) -> Result<()> {
+fn compile(binaries: &[&str]) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked"]);
     for package in [MANAGER, "krakend-node", "jepsen-like-tests"] {
         cargo.args(["--package", package]);
     }
-    for program in programs {
+    for program in binaries {
         cargo.args(["--bin", program]);
     }
     run::run(&mut cargo)

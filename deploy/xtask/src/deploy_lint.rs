@@ -5,12 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::conda::Environment;
+use crate::conda::CondaEnvironment;
 use crate::image::{PROGRAMS, VERSION};
 use crate::run::{self, TempDir};
 
 pub const CHART: &str = "deploy/helm/krakend-cluster";
-pub const LINTERS: Environment = Environment {
+pub const LINTERS: CondaEnvironment = CondaEnvironment {
     name: "helm",
     packages: &["kubernetes-helm=4.2", "shellcheck=0.11"],
 };
@@ -47,13 +47,13 @@ pub fn run() -> Result<()> {
     let installed = LINTERS.ensure()?;
     let find = |name: &str| match &installed {
         Some(dir) => Some(dir.join(name)),
-        None => run::on_path(name),
+        None => run::find_on_path(name),
     };
     match find("shellcheck") {
         Some(shellcheck) => check_scripts(&shellcheck)?,
         None => skip("shell scripts: there is neither shellcheck nor micromamba")?,
     }
-    let Some(helm) = find("helm").map(Helm) else {
+    let Some(helm) = find("helm").map(HelmCli) else {
         return skip("the Helm chart: there is neither helm nor micromamba");
     };
     for values in VALUES_FILES {
@@ -63,18 +63,18 @@ pub fn run() -> Result<()> {
         )?;
     }
     check_rendering(&helm)?;
-    match validator()? {
+    match ensure_validator()? {
         Some(validator) => check_schemas(&helm, &validator),
         None => skip("the chart's objects against Kubernetes' schemas: there is no python3"),
     }
 }
 
-struct Helm(PathBuf);
+struct HelmCli(PathBuf);
 
-impl Helm {
+impl HelmCli {
     fn command(&self) -> Command {
         let mut command = Command::new(&self.0);
-        command.current_dir(run::root().join(CHART));
+        command.current_dir(run::repo_root().join(CHART));
         command
     }
 
@@ -106,7 +106,7 @@ fn check_versions() -> Result<()> {
         (format!("{CHART}/Chart.yaml"), chart),
     ];
     for (file, lines) in files {
-        let text = std::fs::read_to_string(run::root().join(&file))?;
+        let text = std::fs::read_to_string(run::repo_root().join(&file))?;
         for line in lines {
             ensure!(text.contains(&line), "{file} lacks `{}`", line.trim());
         }
@@ -132,7 +132,7 @@ fn check_scripts(shellcheck: &Path) -> Result<()> {
     run::run(run::in_repository(shellcheck).args(scripts.lines()))
 }
 
-fn check_rendering(helm: &Helm) -> Result<()> {
+fn check_rendering(helm: &HelmCli) -> Result<()> {
     let [minimal, full] = VALUES_FILES;
     // Argo CD renders the chart at every sync, and without access to the cluster.
     let rendered = helm.render(full, &[])?;
@@ -144,7 +144,7 @@ fn check_rendering(helm: &Helm) -> Result<()> {
         !rendered.contains("\nkind: Secret\n"),
         "the chart renders a Secret"
     );
-    for entry in std::fs::read_dir(run::root().join(CHART).join("templates"))? {
+    for entry in std::fs::read_dir(run::repo_root().join(CHART).join("templates"))? {
         let path = entry?.path();
         ensure!(
             !std::fs::read_to_string(&path)?.contains("lookup "),
@@ -210,7 +210,7 @@ fn check_rendering(helm: &Helm) -> Result<()> {
 }
 
 /// ServiceMonitors are custom resources, for which the validator has no schema.
-fn check_schemas(helm: &Helm, validator: &Path) -> Result<()> {
+fn check_schemas(helm: &HelmCli, validator: &Path) -> Result<()> {
     let dir = TempDir::new(&std::env::temp_dir(), "xtask-chart")?;
     let file = dir.path().join("rendered.yaml");
     let rendered = VALUES_FILES.map(|values| helm.render(values, &[]));
@@ -231,11 +231,11 @@ fn check_schemas(helm: &Helm, validator: &Path) -> Result<()> {
 }
 
 /// Installs the validator on first use; nothing where there is no Python.
-fn validator() -> Result<Option<PathBuf>> {
+fn ensure_validator() -> Result<Option<PathBuf>> {
     let dir = run::cache_dir()?.join(VALIDATOR.replace("==", "-"));
     let program = dir.join("bin/kubernetes-validate");
     if !program.is_file() {
-        let Some(python) = run::on_path("python3") else {
+        let Some(python) = run::find_on_path("python3") else {
             return Ok(None);
         };
         eprintln!("setup: installing {VALIDATOR} into {}", dir.display());

@@ -21,10 +21,10 @@ use clap::ValueEnum;
 
 use crate::image;
 use crate::run::{self, TempDir};
-use report::Report;
+use report::ScenarioReport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Platform {
+enum DeploymentPlatform {
     /// The Helm chart on real pods, under load
     Kubernetes,
     /// The images and the Compose file on a Docker engine
@@ -36,7 +36,7 @@ enum Platform {
 /// Options of `cargo xtask e2e`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct E2eArgs {
-    platform: Platform,
+    platform: DeploymentPlatform,
     /// Take the programs in this directory, and build none; images need them linked statically
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
@@ -59,7 +59,7 @@ pub fn run(args: &E2eArgs) -> Result<()> {
     if args.inside {
         return run_scenario(args);
     }
-    let is_root = run::output("id", &["-u"]).as_deref() == Some("0");
+    let is_root = run::try_capture("id", &["-u"]).as_deref() == Some("0");
     ensure!(is_root, "this needs root, to create namespaces and cgroups");
     let environment = tools::environment(args.platform)?;
     let programs = match &args.programs {
@@ -68,12 +68,12 @@ pub fn run(args: &E2eArgs) -> Result<()> {
     };
     let state = TempDir::new(&std::env::temp_dir(), "krakend-e2e")?;
     match args.platform {
-        Platform::Kubernetes => kubernetes::prepare(&programs, state.path())?,
-        Platform::Compose => compose::prepare(&programs, state.path())?,
-        Platform::Systemd => systemd::prepare(&programs, state.path())?,
+        DeploymentPlatform::Kubernetes => kubernetes::prepare(&programs, state.path())?,
+        DeploymentPlatform::Compose => compose::prepare(&programs, state.path())?,
+        DeploymentPlatform::Systemd => systemd::prepare(&programs, state.path())?,
     }
 
-    let mut sandbox = Command::new(script("sandbox.sh"));
+    let mut sandbox = Command::new(script_path("sandbox.sh"));
     sandbox
         .arg(state.path())
         .arg(std::env::current_exe()?)
@@ -82,7 +82,7 @@ pub fn run(args: &E2eArgs) -> Result<()> {
         // Keeps kubectl, Helm and Docker away from the user's clusters, engines, proxies and settings.
         .env_clear()
         .envs(environment)
-        .env("CARGO_MANIFEST_DIR", run::root().join("deploy/xtask"))
+        .env("CARGO_MANIFEST_DIR", run::repo_root().join("deploy/xtask"))
         .env("HOME", state.path())
         .env("KUBECONFIG", state.path().join("kubeconfig"))
         .env("DOCKER_CONFIG", state.path().join(".docker"))
@@ -95,11 +95,11 @@ pub fn run(args: &E2eArgs) -> Result<()> {
 }
 
 fn run_scenario(args: &E2eArgs) -> Result<()> {
-    let mut report = Report::default();
+    let mut report = ScenarioReport::default();
     let outcome = match args.platform {
-        Platform::Kubernetes => kubernetes::run(&mut report),
-        Platform::Compose => compose::run(&mut report),
-        Platform::Systemd => systemd::run(&mut report),
+        DeploymentPlatform::Kubernetes => kubernetes::run(&mut report),
+        DeploymentPlatform::Compose => compose::run(&mut report),
+        DeploymentPlatform::Systemd => systemd::run(&mut report),
     };
     report.print(&outcome, args.json);
     if args.hold {
@@ -113,7 +113,7 @@ fn run_scenario(args: &E2eArgs) -> Result<()> {
 }
 
 fn save_logs(state: &Path) -> Result<PathBuf> {
-    let saved = run::root()
+    let saved = run::repo_root()
         .join("test-output")
         .join(state.file_name().context("no name")?);
     std::fs::create_dir_all(&saved)?;
@@ -126,6 +126,6 @@ fn save_logs(state: &Path) -> Result<PathBuf> {
     Ok(saved)
 }
 
-fn script(name: &str) -> PathBuf {
-    run::root().join("deploy/e2e").join(name)
+fn script_path(name: &str) -> PathBuf {
+    run::repo_root().join("deploy/e2e").join(name)
 }

@@ -51,17 +51,17 @@ pub fn run(args: &FuzzArgs) -> Result<()> {
     ]);
     run::run(cargo.env(
         "RUSTC_WORKSPACE_WRAPPER",
-        run::root().join("server/fuzz/instrument.sh"),
+        run::repo_root().join("server/fuzz/instrument.sh"),
     ))?;
     let bin_dir = build::bin_dir()?;
     let (program, dir) = (
         bin_dir.with_file_name("release").join("krakend-fuzz"),
         bin_dir.with_file_name("fuzz"),
     );
-    let is_wanted =
+    let is_selected =
         |name: &&str| args.targets.is_empty() || args.targets.iter().any(|it| it == name);
-    let waiting = Mutex::new(TARGETS.into_iter().filter(is_wanted));
-    let next = || waiting.lock().ok()?.next();
+    let queue = Mutex::new(TARGETS.into_iter().filter(is_selected));
+    let next = || queue.lock().ok()?.next();
     let errors = Mutex::new(Vec::new());
     let jobs = args.jobs.or(std::thread::available_parallelism().ok());
     std::thread::scope(|scope| {

@@ -10,10 +10,10 @@ use crate::run;
 
 /// One program.
 #[derive(Debug)]
-pub struct Program {
+pub struct GoProgram {
     pub name: &'static str,
     /// For people.
-    pub what: &'static str,
+    pub description: &'static str,
     /// Folder in the repository.
     pub sources: &'static str,
     /// For `go build`, beside the usual ones.
@@ -24,40 +24,40 @@ pub struct Program {
 ///
 /// # Errors
 /// The build fails.
-pub fn ensure(program: &Program) -> Result<Option<PathBuf>> {
+pub fn ensure(program: &GoProgram) -> Result<Option<PathBuf>> {
     let name = program.name;
-    let sources = run::root().join(program.sources);
-    let dir = run::cache_dir()?.join(format!("{name}-{}", digest(&sources)?));
-    let built = dir.join(name);
-    if built.is_file() {
-        return Ok(Some(built));
+    let sources = run::repo_root().join(program.sources);
+    let dir = run::cache_dir()?.join(format!("{name}-{}", hash_sources(&sources)?));
+    let binary = dir.join(name);
+    if binary.is_file() {
+        return Ok(Some(binary));
     }
     let Some(go) = find_go() else { return Ok(None) };
-    eprintln!("building {}, once; about a minute", program.what);
+    eprintln!("building {}, once; about a minute", program.description);
     std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
     // Renamed when it is whole: a build that was interrupted must not look like one that is done.
-    let unfinished = dir.join(format!("{name}-{}", std::process::id()));
+    let temp_path = dir.join(format!("{name}-{}", std::process::id()));
     let mut build = Command::new(go);
     build
         .current_dir(&sources)
         .args(["build", "-trimpath"])
         .args(program.flags)
         .arg("-o")
-        .arg(&unfinished)
+        .arg(&temp_path)
         .arg(".");
     run::run(&mut build)?;
-    std::fs::rename(&unfinished, &built)
-        .with_context(|| format!("rename to {}", built.display()))?;
-    Ok(Some(built))
+    std::fs::rename(&temp_path, &binary)
+        .with_context(|| format!("rename to {}", binary.display()))?;
+    Ok(Some(binary))
 }
 
 fn find_go() -> Option<PathBuf> {
-    run::on_path("go")
+    run::find_on_path("go")
         .or_else(|| Some(PathBuf::from("/usr/local/go/bin/go")).filter(|path| path.is_file()))
 }
 
 /// Over names and contents of all that goes into the program.
-fn digest(sources: &Path) -> Result<String> {
+fn hash_sources(sources: &Path) -> Result<String> {
     let (mut files, mut folders) = (Vec::new(), vec![sources.to_owned()]);
     while let Some(folder) = folders.pop() {
         let read = || format!("read {}", folder.display());
@@ -74,14 +74,14 @@ fn digest(sources: &Path) -> Result<String> {
         }
     }
     files.sort();
-    let mut digest = Sha256::new();
+    let mut hasher = Sha256::new();
     for file in files {
         let name = file.strip_prefix(sources).unwrap_or(&file);
-        digest.update(name.as_os_str().as_encoded_bytes());
-        digest.update([0]);
-        digest.update(std::fs::read(&file).with_context(|| format!("read {}", file.display()))?);
+        hasher.update(name.as_os_str().as_encoded_bytes());
+        hasher.update([0]);
+        hasher.update(std::fs::read(&file).with_context(|| format!("read {}", file.display()))?);
     }
-    Ok(digest
+    Ok(hasher
         .finalize()
         .iter()
         .take(6)

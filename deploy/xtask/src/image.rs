@@ -10,21 +10,21 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::debian::Unpacked;
-use crate::package::Release;
+use crate::debian::DebianTool;
+use crate::package::ReleaseMetadata;
 use crate::run::{self, TempDir};
 use crate::{build, web};
-pub use archive::{ImageArchive, Owner};
+pub use archive::{ImageArchive, LayerOwner};
 
 pub const PROGRAMS: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The shell and the CA certificates of both images.
-const BASE_PACKAGES: Unpacked = Unpacked {
+const BASE_PACKAGES: DebianTool = DebianTool {
     name: "image-base",
     packages: &["busybox-static", "ca-certificates"],
     program: "usr/share/doc/busybox-static/copyright",
-    beside: &[],
+    companions: &[],
 };
 
 /// Options of `cargo xtask image`.
@@ -55,7 +55,7 @@ pub fn run(args: &ImageArgs) -> Result<()> {
         Some(dir) => dir.clone(),
         None => build_static_programs()?,
     };
-    let default_output = || run::root().join("target/images");
+    let default_output = || run::repo_root().join("target/images");
     let output = args.output.clone().unwrap_or_else(default_output);
     for program in PROGRAMS {
         let archive = write(program, &programs, &args.tag, &output)?;
@@ -88,7 +88,7 @@ pub fn build_static_programs() -> Result<PathBuf> {
 /// # Errors
 /// The program is missing or linked dynamically, or a tool is missing.
 pub fn write(program: &str, programs: &Path, tag: &str, output: &Path) -> Result<PathBuf> {
-    let release = Release::read(tag)?;
+    let release = ReleaseMetadata::read(tag)?;
     let work = TempDir::new(output, "unfinished")?;
     let [base, data, binary] = ["base", "data", "binary"].map(|name| work.path().join(name));
     install_program(
@@ -101,22 +101,22 @@ pub fn write(program: &str, programs: &Path, tag: &str, output: &Path) -> Result
     fs::set_permissions(data.join(&data_dir), Permissions::from_mode(0o700))?;
 
     let mut image = ImageArchive::new(work.path().join("layout"), &release)?;
-    image.add_layer(&base, ".", Owner::Root)?;
-    image.add_layer(&data, &data_dir, Owner::Krakend)?;
-    image.add_layer(&binary, &format!("usr/bin/{program}"), Owner::Root)?;
-    let dockerfile = fs::read_to_string(run::root().join("deploy/image/Dockerfile"))?;
+    image.add_layer(&base, ".", LayerOwner::Root)?;
+    image.add_layer(&data, &data_dir, LayerOwner::Krakend)?;
+    image.add_layer(&binary, &format!("usr/bin/{program}"), LayerOwner::Root)?;
+    let dockerfile = fs::read_to_string(run::repo_root().join("deploy/image/Dockerfile"))?;
     let config = dockerfile::stage_config(&dockerfile, program)?;
-    let unfinished = work.path().join("image.tar");
-    image.finish(&format!("{program}:{tag}"), &config, &unfinished)?;
+    let temp_path = work.path().join("image.tar");
+    image.finish(&format!("{program}:{tag}"), &config, &temp_path)?;
 
     let archive = output.join(format!("{program}-{tag}.tar"));
-    fs::rename(unfinished, &archive).with_context(|| format!("write {}", archive.display()))?;
+    fs::rename(temp_path, &archive).with_context(|| format!("write {}", archive.display()))?;
     Ok(archive)
 }
 
 /// Writes the files of `program`'s image, all but the program, into `root`.
 fn assemble_base(program: &str, root: &Path) -> Result<()> {
-    let mut script = Command::new(run::root().join("deploy/image/rootfs.sh"));
+    let mut script = Command::new(run::repo_root().join("deploy/image/rootfs.sh"));
     run::run(script.arg(program).arg(BASE_PACKAGES.require()?).arg(root))
 }
 

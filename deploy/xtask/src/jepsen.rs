@@ -30,16 +30,16 @@ pub fn run(args: &JepsenArgs) -> Result<()> {
         .iter()
         .any(|argument| argument == "--planted" || argument.starts_with("--planted="))
     {
-        tester.arg("--program").arg(planted()?);
+        tester.arg("--program").arg(build_with_planted_bugs()?);
     }
-    build::programs()?;
+    build::debug_binaries()?;
     // In this process's place: Ctrl-C then reaches the one that has something to end.
     let error = tester.exec();
     bail!("start {}: {error}", bin_dir.join("jepsen").display())
 }
 
 /// Builds the programs with the bugs in them, and puts them where no other build writes over them. The manager's path.
-fn planted() -> Result<PathBuf> {
+fn build_with_planted_bugs() -> Result<PathBuf> {
     const NAMES: [&str; 2] = ["krakend-cluster-manager", "krakend-node"];
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked", "--bins"]);

@@ -9,11 +9,11 @@ use crate::{golang, run};
 const VERSION_FLAG: &str = "-X github.com/luraproject/lura/v2/core.KrakendVersion=2.13.8";
 
 /// The one that `KRAKEND_BIN` names, or one on the `PATH`.
-pub fn installed() -> Option<PathBuf> {
-    let named = std::env::var_os("KRAKEND_BIN")
+pub fn find_installed() -> Option<PathBuf> {
+    let from_env = std::env::var_os("KRAKEND_BIN")
         .map(PathBuf::from)
         .filter(|path| path.is_file());
-    named.or_else(|| run::on_path("krakend"))
+    from_env.or_else(|| run::find_on_path("krakend"))
 }
 
 /// Where it is, building it when that can be done; nothing when there is neither KrakenD nor Go.
@@ -21,12 +21,12 @@ pub fn installed() -> Option<PathBuf> {
 /// # Errors
 /// The build fails.
 pub fn ensure() -> Result<Option<PathBuf>> {
-    if let Some(found) = installed() {
+    if let Some(found) = find_installed() {
         return Ok(Some(found));
     }
-    golang::ensure(&golang::Program {
+    golang::ensure(&golang::GoProgram {
         name: "krakend",
-        what: "the reference KrakenD",
+        description: "the reference KrakenD",
         sources: "deploy/reference-krakend",
         flags: &["-ldflags", VERSION_FLAG],
     })

@@ -31,13 +31,13 @@ use clap::{Parser, Subcommand};
     name = "cargo xtask",
     about = "Builds, runs and tests the cluster manager"
 )]
-struct Cli {
+struct XtaskCli {
     #[command(subcommand)]
-    command: Task,
+    command: XtaskCommand,
 }
 
 #[derive(Subcommand)]
-enum Task {
+enum XtaskCommand {
     /// Install what is missing, and build the reference KrakenD where there is Go
     Setup,
     /// Build the dashboard and the programs
@@ -73,22 +73,22 @@ enum Task {
 }
 
 fn main() -> Result<()> {
-    match Cli::parse().command {
-        Task::Setup => setup::run(),
-        Task::Build(args) => build::run(&args),
-        Task::Package(args) => package::run(&args),
-        Task::Image(args) => image::run(&args),
-        Task::Web(args) => web::run(&args),
-        Task::Demo(args) => demo::run(&args),
-        Task::Jepsen(args) => jepsen::run(&args),
-        Task::Sim(args) => sim::run(&args),
-        Task::Bench(args) => bench::run(&args),
-        Task::Fuzz(args) => fuzz::run(&args),
-        Task::Openapi => openapi::run(),
-        Task::Test => test::run(),
-        Task::E2e(args) => e2e::run(&args),
-        Task::LintDeploy => deploy_lint::run(),
-        Task::Fmt => run::cargo(&["fmt", "--all"]),
-        Task::Lint => test::lint(),
+    match XtaskCli::parse().command {
+        XtaskCommand::Setup => setup::run(),
+        XtaskCommand::Build(args) => build::run(&args),
+        XtaskCommand::Package(args) => package::run(&args),
+        XtaskCommand::Image(args) => image::run(&args),
+        XtaskCommand::Web(args) => web::run(&args),
+        XtaskCommand::Demo(args) => demo::run(&args),
+        XtaskCommand::Jepsen(args) => jepsen::run(&args),
+        XtaskCommand::Sim(args) => sim::run(&args),
+        XtaskCommand::Bench(args) => bench::run(&args),
+        XtaskCommand::Fuzz(args) => fuzz::run(&args),
+        XtaskCommand::Openapi => openapi::run(),
+        XtaskCommand::Test => test::run(),
+        XtaskCommand::E2e(args) => e2e::run(&args),
+        XtaskCommand::LintDeploy => deploy_lint::run(),
+        XtaskCommand::Fmt => run::cargo(&["fmt", "--all"]),
+        XtaskCommand::Lint => test::lint(),
     }
 }

@@ -14,7 +14,7 @@ const VERSION: &str = "0.9.132";
 /// # Errors
 /// It cannot be built.
 pub fn ensure() -> Result<PathBuf> {
-    if let Some(found) = run::on_path("cargo-nextest") {
+    if let Some(found) = run::find_on_path("cargo-nextest") {
         return Ok(found);
     }
     let dir = run::cache_dir()?.join(format!("nextest-{VERSION}"));

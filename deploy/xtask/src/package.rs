@@ -14,8 +14,8 @@ use anyhow::{Context, Result};
 use sha2::{Digest, Sha256};
 
 use crate::{build, run};
-use files::Tree;
-pub use release::Release;
+use files::PackageTree;
+pub use release::ReleaseMetadata;
 
 /// What is packaged, and its settings file in `/etc/krakend`.
 const PROGRAMS: [(&str, &str); 2] = [
@@ -42,7 +42,7 @@ pub struct PackageArgs {
 /// # Errors
 /// The build fails, the programs fail the scenario, or a tool is missing.
 pub fn run(args: &PackageArgs) -> Result<()> {
-    let release = Release::read(&args.version)?;
+    let release = ReleaseMetadata::read(&args.version)?;
     let programs = match &args.programs {
         Some(dir) => dir.clone(),
         None => {
@@ -53,12 +53,12 @@ pub fn run(args: &PackageArgs) -> Result<()> {
     };
     let output = match &args.output {
         Some(dir) => dir.clone(),
-        None => run::root().join("target/packages"),
+        None => run::repo_root().join("target/packages"),
     };
     std::fs::create_dir_all(&output).with_context(|| format!("make {}", output.display()))?;
     let work = output.join(format!("unfinished-{}", std::process::id()));
-    let made = make(&release, &programs, &work);
-    let moved = made.and_then(|names| {
+    let artifacts = build_artifacts(&release, &programs, &work);
+    let moved = artifacts.and_then(|names| {
         for name in &names {
             std::fs::rename(work.join(name), output.join(name))
                 .with_context(|| format!("move {name} to {}", output.display()))?;
@@ -74,40 +74,40 @@ pub fn run(args: &PackageArgs) -> Result<()> {
 }
 
 /// Writes everything into `work` and returns the names of what is to stay.
-fn make(release: &Release, programs: &Path, work: &Path) -> Result<Vec<String>> {
+fn build_artifacts(release: &ReleaseMetadata, programs: &Path, work: &Path) -> Result<Vec<String>> {
     let archive = format!(
         "krakend-cluster-manager-{}-{}",
         release.version, release.architecture
     );
-    let together = Tree::new(work.join(&archive))?;
+    let combined = PackageTree::new(work.join(&archive))?;
     let mut names = Vec::new();
     for (program, settings) in PROGRAMS {
-        let tree = Tree::new(work.join(program))?;
-        files::fill(&tree, release, &programs.join(program), settings)?;
+        let tree = PackageTree::new(work.join(program))?;
+        files::populate(&tree, release, &programs.join(program), settings)?;
         names.push(debian::build(&tree, release, program, settings, work)?);
         // Settings are left out: unpacking the archive a second time must not replace them. They are among the examples.
         let mut copy = Command::new("cp");
-        run::run(copy.arg("-a").arg(tree.path("usr")).arg(together.path("")))?;
+        run::run(copy.arg("-a").arg(tree.path("usr")).arg(combined.path("")))?;
     }
     // Debian's packages refer to the text that every Debian has.
     let license = format!("usr/share/doc/{}/LICENSE", PROGRAMS[0].0);
-    together.put(&license, files::shipped("LICENSE")?)?;
-    let packed = format!("{archive}.tar.xz");
+    combined.write(&license, files::read_repo_file("LICENSE")?)?;
+    let tarball = format!("{archive}.tar.xz");
     let mut tar = Command::new("tar");
     tar.current_dir(work)
         .args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0"])
         .args(["--numeric-owner", &format!("--mtime=@{}", release.time)])
-        .args(["--file", &packed, &archive])
+        .args(["--file", &tarball, &archive])
         .env("XZ_DEFAULTS", "-T0");
     run::run(&mut tar)?;
-    names.push(packed);
-    std::fs::write(work.join("SHA256SUMS"), sums(work, &names)?)?;
+    names.push(tarball);
+    std::fs::write(work.join("SHA256SUMS"), format_checksums(work, &names)?)?;
     names.push("SHA256SUMS".to_owned());
     Ok(names)
 }
 
 /// As `sha256sum --check` reads them.
-fn sums(dir: &Path, names: &[String]) -> Result<String> {
+fn format_checksums(dir: &Path, names: &[String]) -> Result<String> {
     let mut lines = String::new();
     for name in names {
         let content = std::fs::read(dir.join(name)).with_context(|| format!("read {name}"))?;

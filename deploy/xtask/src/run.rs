@@ -8,12 +8,13 @@ use anyhow::{Context, Result, bail};
 pub use krakend_web_build::cache_dir;
 
 /// The repository.
-pub fn root() -> PathBuf {
-    let here = std::env::var_os("CARGO_MANIFEST_DIR")
+pub fn repo_root() -> PathBuf {
+    let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from);
-    here.ancestors()
+    manifest_dir
+        .ancestors()
         .nth(2)
-        .map_or(here.clone(), Path::to_path_buf)
+        .map_or(manifest_dir.clone(), Path::to_path_buf)
 }
 
 /// Cargo in the repository.
@@ -32,7 +33,7 @@ pub fn cargo_command() -> Command {
 /// A program in the repository, without what cargo has set for this tool alone.
 pub fn in_repository(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.current_dir(root());
+    command.current_dir(repo_root());
     for (key, _) in std::env::vars_os() {
         let text = key.to_string_lossy();
         if text.starts_with("CARGO_PKG_")
@@ -50,18 +51,18 @@ pub fn in_repository(program: impl AsRef<OsStr>) -> Command {
 /// # Errors
 /// It cannot be started or ends with another status than 0; says which command.
 pub fn run(command: &mut Command) -> Result<()> {
-    let shown = shown(command);
+    let command_line = format_command(command);
     let status = command
         .status()
-        .with_context(|| format!("start `{shown}`"))?;
+        .with_context(|| format!("start `{command_line}`"))?;
     if !status.success() {
-        bail!("`{shown}` ended with {status}; its messages are above");
+        bail!("`{command_line}` ended with {status}; its messages are above");
     }
     Ok(())
 }
 
 /// Standard output of a command that ends well; nothing otherwise.
-pub fn output(program: &str, arguments: &[&str]) -> Option<String> {
+pub fn try_capture(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     output
         .status
@@ -74,15 +75,15 @@ pub fn output(program: &str, arguments: &[&str]) -> Option<String> {
 /// # Errors
 /// It cannot be started or ends with another status than 0; includes the command and its output.
 pub fn capture(command: &mut Command) -> Result<String> {
-    let shown = shown(command);
+    let command_line = format_command(command);
     let output = command
         .output()
-        .with_context(|| format!("start `{shown}`"))?;
+        .with_context(|| format!("start `{command_line}`"))?;
     let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         bail!(
-            "`{shown}` ended with {}:\n{stdout}\n{}",
+            "`{command_line}` ended with {}:\n{stdout}\n{}",
             output.status,
             stderr.trim()
         );
@@ -120,7 +121,7 @@ impl Drop for TempDir {
 }
 
 /// A program on the `PATH`.
-pub fn on_path(name: &str) -> Option<PathBuf> {
+pub fn find_on_path(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|dir| dir.join(name))
         .find(|path| path.is_file())
@@ -131,7 +132,7 @@ pub fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|ci| ci == "true")
 }
 
-fn shown(command: &Command) -> String {
+fn format_command(command: &Command) -> String {
     let mut words = vec![command.get_program().to_string_lossy().into_owned()];
     words.extend(
         command

@@ -13,67 +13,67 @@ use crate::{
 };
 
 /// A thing that may be missing, and the Debian packages that bring it.
-struct Need {
-    what: &'static str,
+struct SystemDependency {
+    description: &'static str,
     packages: &'static [&'static str],
-    there: fn() -> bool,
+    is_installed: fn() -> bool,
     /// Without it nothing can be built; without the others something is skipped or larger.
     required: bool,
 }
 
-const NEEDS: [Need; 9] = [
-    Need {
-        what: "a compiler for WebAssembly",
+const DEPENDENCIES: [SystemDependency; 9] = [
+    SystemDependency {
+        description: "a compiler for WebAssembly",
         packages: &["rustc-web", "cargo-web", "rust-web-src"],
-        there: has_wasm,
+        is_installed: has_wasm,
         required: true,
     },
-    Need {
-        what: "wasm-opt",
+    SystemDependency {
+        description: "wasm-opt",
         packages: &["binaryen"],
-        there: || run::on_path("wasm-opt").is_some(),
+        is_installed: || run::find_on_path("wasm-opt").is_some(),
         required: false,
     },
-    Need {
-        what: "Chromium",
+    SystemDependency {
+        description: "Chromium",
         packages: &["chromium"],
-        there: has_chromium,
+        is_installed: has_chromium,
         required: false,
     },
-    Need {
-        what: "chromedriver",
+    SystemDependency {
+        description: "chromedriver",
         packages: &["chromium-driver"],
-        there: || run::on_path("chromedriver").is_some(),
+        is_installed: || run::find_on_path("chromedriver").is_some(),
         required: false,
     },
-    Need {
-        what: "certutil, for tests of HTTPS in a browser",
+    SystemDependency {
+        description: "certutil, for tests of HTTPS in a browser",
         packages: &["libnss3-tools"],
-        there: || run::on_path("certutil").is_some(),
+        is_installed: || run::find_on_path("certutil").is_some(),
         required: false,
     },
-    Need {
-        what: "libfaketime, for tests of wrong clocks",
+    SystemDependency {
+        description: "libfaketime, for tests of wrong clocks",
         packages: &["libfaketime"],
-        there: has_faketime,
+        is_installed: has_faketime,
         required: false,
     },
-    Need {
-        what: "iptables, for tests of lost packets",
+    SystemDependency {
+        description: "iptables, for tests of lost packets",
         packages: &["iptables"],
-        there: has_iptables,
+        is_installed: has_iptables,
         required: false,
     },
-    Need {
-        what: "debootstrap, for the test of the Debian packages",
+    SystemDependency {
+        description: "debootstrap, for the test of the Debian packages",
         packages: &["debootstrap"],
-        there: || Path::new("/usr/sbin/debootstrap").exists(),
+        is_installed: || Path::new("/usr/sbin/debootstrap").exists(),
         required: false,
     },
-    Need {
-        what: "npm, for axe-core",
+    SystemDependency {
+        description: "npm, for axe-core",
         packages: &["npm"],
-        there: || run::on_path("npm").is_some(),
+        is_installed: || run::find_on_path("npm").is_some(),
         required: false,
     },
 ];
@@ -91,11 +91,13 @@ pub fn run() -> Result<()> {
 /// # Errors
 /// See [`run`].
 pub fn for_demo(with_browser: bool) -> Result<()> {
-    let is_browser = |need: &Need| need.packages[0].starts_with("chromium");
-    let wanted = NEEDS
+    let is_browser = |dependency: &SystemDependency| dependency.packages[0].starts_with("chromium");
+    let needed = DEPENDENCIES
         .iter()
-        .filter(|need| need.required || (with_browser && is_browser(need)));
-    let missing: Vec<&Need> = wanted.filter(|need| !(need.there)()).collect();
+        .filter(|dependency| dependency.required || (with_browser && is_browser(dependency)));
+    let missing: Vec<&SystemDependency> = needed
+        .filter(|dependency| !(dependency.is_installed)())
+        .collect();
     match missing.is_empty() {
         true => Ok(()),
         false => install(&missing, true),
@@ -106,10 +108,13 @@ pub fn for_demo(with_browser: bool) -> Result<()> {
 ///
 /// # Errors
 /// See [`run`].
-pub fn ensure(all: bool) -> Result<()> {
-    let missing: Vec<&Need> = NEEDS.iter().filter(|need| !(need.there)()).collect();
+pub fn ensure(require_all: bool) -> Result<()> {
+    let missing: Vec<&SystemDependency> = DEPENDENCIES
+        .iter()
+        .filter(|dependency| !(dependency.is_installed)())
+        .collect();
     if !missing.is_empty() {
-        install(&missing, all)?;
+        install(&missing, require_all)?;
     }
     match PROMETHEUS.ensure()? {
         Some(path) => eprintln!("setup: Prometheus {}", path.display()),
@@ -139,35 +144,35 @@ pub fn ensure(all: bool) -> Result<()> {
     Ok(())
 }
 
-fn install(missing: &[&Need], all: bool) -> Result<()> {
-    if missing.iter().any(|need| need.required) && add_rustup_target() {
-        let rest: Vec<&Need> = missing
+fn install(missing: &[&SystemDependency], require_all: bool) -> Result<()> {
+    if missing.iter().any(|dependency| dependency.required) && add_rustup_target() {
+        let rest: Vec<&SystemDependency> = missing
             .iter()
             .copied()
-            .filter(|need| !(need.there)())
+            .filter(|dependency| !(dependency.is_installed)())
             .collect();
         return if rest.is_empty() {
             Ok(())
         } else {
-            install(&rest, all)
+            install(&rest, require_all)
         };
     }
     let names = missing
         .iter()
-        .map(|need| need.what)
+        .map(|dependency| dependency.description)
         .collect::<Vec<_>>()
         .join(", ");
     let packages: Vec<&str> = missing
         .iter()
-        .flat_map(|need| need.packages)
+        .flat_map(|dependency| dependency.packages)
         .copied()
         .collect();
     let command = format!(
         "apt-get update && apt-get install -y --no-install-recommends {}",
         packages.join(" ")
     );
-    let can = is_root() && run::on_path("apt-get").is_some();
-    if can {
+    let can_install = is_root() && run::find_on_path("apt-get").is_some();
+    if can_install {
         eprintln!("setup: installing {names}");
         let mut shell = Command::new("sh");
         shell
@@ -176,7 +181,7 @@ fn install(missing: &[&Need], all: bool) -> Result<()> {
             .stdout(std::io::stderr());
         return run::run(&mut shell);
     }
-    if all || missing.iter().any(|need| need.required) {
+    if require_all || missing.iter().any(|dependency| dependency.required) {
         bail!(
             "{names} missing. As root, run this one command, then this again:\n\n    {command}\n"
         );
@@ -187,7 +192,7 @@ fn install(missing: &[&Need], all: bool) -> Result<()> {
 
 /// The plain way, where rustup reaches its server.
 fn add_rustup_target() -> bool {
-    if has_wasm() || run::on_path("rustup").is_none() {
+    if has_wasm() || run::find_on_path("rustup").is_none() {
         return false;
     }
     eprintln!("setup: rustup target add wasm32-unknown-unknown");
@@ -201,7 +206,7 @@ fn add_rustup_target() -> bool {
 fn has_chromium() -> bool {
     ["chromium", "chromium-browser", "google-chrome"]
         .iter()
-        .any(|name| run::on_path(name).is_some())
+        .any(|name| run::find_on_path(name).is_some())
 }
 
 /// Where the tests look for it.
@@ -217,9 +222,9 @@ fn has_faketime() -> bool {
 
 /// A user's `PATH` often lacks the directory that it is in.
 fn has_iptables() -> bool {
-    run::on_path("iptables").is_some() || Path::new("/usr/sbin/iptables").exists()
+    run::find_on_path("iptables").is_some() || Path::new("/usr/sbin/iptables").exists()
 }
 
 fn is_root() -> bool {
-    run::output("id", &["-u"]).as_deref() == Some("0")
+    run::try_capture("id", &["-u"]).as_deref() == Some("0")
 }

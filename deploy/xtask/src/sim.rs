@@ -24,7 +24,7 @@ pub struct SimArgs {
 /// Something does not build, or a seed fails.
 pub fn run(args: &SimArgs) -> Result<()> {
     let mut cargo = run::cargo_command();
-    let only = match args.planted {
+    let test_filter = match args.planted {
         true => "simulation::tests::planted",
         false => "simulation::tests::no_seed",
     };
@@ -38,7 +38,7 @@ pub fn run(args: &SimArgs) -> Result<()> {
         "--",
         "--nocapture",
     ]);
-    cargo.arg(only);
+    cargo.arg(test_filter);
     if let Some(seeds) = args.seeds {
         cargo.env("KRAKEND_SIM_SEEDS", seeds.to_string());
     }

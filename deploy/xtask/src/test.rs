@@ -13,12 +13,12 @@ use crate::{debian::PROMETHEUS, deploy_lint, krakend, nextest, run, setup, web};
 /// # Errors
 /// The stage that failed.
 pub fn run() -> Result<()> {
-    let skips = std::env::temp_dir().join(format!("xtask-skips-{}", std::process::id()));
-    let result = stages(&skips);
-    let skipped = std::fs::read_to_string(&skips).unwrap_or_default();
+    let skips_file = std::env::temp_dir().join(format!("xtask-skips-{}", std::process::id()));
+    let result = run_stages(&skips_file);
+    let skipped = std::fs::read_to_string(&skips_file).unwrap_or_default();
     // It is not there when nothing was skipped.
-    let _ = std::fs::remove_file(&skips);
-    summary(&skipped);
+    let _ = std::fs::remove_file(&skips_file);
+    print_skipped(&skipped);
     result
 }
 
@@ -38,18 +38,18 @@ pub fn lint() -> Result<()> {
     ])
 }
 
-fn stages(skips: &Path) -> Result<()> {
+fn run_stages(skips_file: &Path) -> Result<()> {
     let stages: [(&str, &dyn Fn() -> Result<()>); 6] = [
         ("what is needed", &|| setup::ensure(run::is_ci())),
         ("format", &|| run::cargo(&["fmt", "--all", "--check"])),
         ("chart and scripts", &deploy_lint::run),
         ("dashboard and gateway", &|| {
-            web::beside(|| build("--test=gateway"))
+            web::build_alongside(|| build("--test=gateway"))
         }),
         ("programs and tests, with the linter", &|| {
             build("--all-targets")
         }),
-        ("tests", &|| tests(skips)),
+        ("tests", &|| run_tests(skips_file)),
     ];
     for (index, (name, stage)) in stages.iter().enumerate() {
         let start = Instant::now();
@@ -69,38 +69,38 @@ fn stages(skips: &Path) -> Result<()> {
 fn build(targets: &str) -> Result<()> {
     let mut cargo = run::cargo_command();
     cargo.args(["build", "--locked", "--workspace", targets]);
-    run::run(linted(&mut cargo))
+    run::run(with_clippy(&mut cargo))
 }
 
 /// Has our crates compiled by the linter's own compiler, and warnings end the build. `cargo clippy` before it would look at all
 /// dependencies once more, for minutes. Its programs are less optimised than rustc's, so nobody is given them.
-fn linted(cargo: &mut Command) -> &mut Command {
+fn with_clippy(cargo: &mut Command) -> &mut Command {
     cargo
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
         // As `cargo clippy -- -D warnings` hands it over.
         .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
 }
 
-fn tests(skips: &Path) -> Result<()> {
-    let places = 2 * std::thread::available_parallelism().map_or(2, usize::from);
-    let mut tests = run::in_repository(nextest::ensure()?);
-    linted(&mut tests)
+fn run_tests(skips_file: &Path) -> Result<()> {
+    let threads = 2 * std::thread::available_parallelism().map_or(2, usize::from);
+    let mut command = run::in_repository(nextest::ensure()?);
+    with_clippy(&mut command)
         .args(["nextest", "run", "--locked", "--workspace"])
-        .args(["--test-threads", &places.to_string()])
-        .env("XTASK_SKIPS", skips)
+        .args(["--test-threads", &threads.to_string()])
+        .env("XTASK_SKIPS", skips_file)
         // `cargo test` of one crate is to be over within a minute; this is the whole run.
         .env("KRAKEND_SIM_TIMES", "5");
     if let Some(krakend) = krakend::ensure()? {
-        tests.env("KRAKEND_BIN", krakend);
+        command.env("KRAKEND_BIN", krakend);
     }
     let program = PROMETHEUS.ensure()?;
     if let Some(dir) = program.as_deref().and_then(Path::parent) {
-        tests.env("PROMETHEUS_DIR", dir);
+        command.env("PROMETHEUS_DIR", dir);
     }
-    run::run(&mut tests)
+    run::run(&mut command)
 }
 
-fn summary(skipped: &str) {
+fn print_skipped(skipped: &str) {
     let mut reasons: Vec<&str> = skipped.lines().collect();
     reasons.sort_unstable();
     reasons.dedup();

@@ -30,17 +30,17 @@ pub struct WebArgs {
 /// # Errors
 /// A missing tool (the message names the command that installs it), a failed build, a result above the size limit.
 pub fn run(args: &WebArgs) -> Result<()> {
-    let root = run::root();
+    let root = run::repo_root();
     let dist = root.join("web/dist");
     krakend_web_build::build(&root, &dist, args.force)?;
-    report(&dist, args.json)
+    report_sizes(&dist, args.json)
 }
 
 /// Builds the dashboard and something else at once, because the dashboard keeps only one core busy for minutes.
 ///
 /// # Errors
 /// Either fails.
-pub fn beside(other: impl FnOnce() -> Result<()>) -> Result<()> {
+pub fn build_alongside(other: impl FnOnce() -> Result<()>) -> Result<()> {
     let dashboard = std::thread::spawn(|| run(&WebArgs::default()));
     let other = other();
     let built = dashboard.join();
@@ -50,7 +50,7 @@ pub fn beside(other: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 /// Prints sizes, and fails above the limit.
-fn report(dist: &Path, json: bool) -> Result<()> {
+fn report_sizes(dist: &Path, json: bool) -> Result<()> {
     let manifest = krakend_web_build::read_manifest(dist)?;
     if json {
         println!("{}", serde_json::to_string(&manifest)?);

@@ -7,20 +7,22 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::robustness::checker::Finding;
-use jepsen_like_tests::robustness::nemesis::Kind;
-use jepsen_like_tests::robustness::planted::{self, Found, Hunt};
-use jepsen_like_tests::robustness::workload::Workload;
-use jepsen_like_tests::robustness::{CrowdSize, Crowded, Ended, RunOptions, crowd, run};
+use jepsen_like_tests::robustness::checker::CheckResult;
+use jepsen_like_tests::robustness::nemesis::FaultKind;
+use jepsen_like_tests::robustness::planted_bugs::{self, BugDetection, BugHuntOutcome};
+use jepsen_like_tests::robustness::workload::WorkloadKind;
+use jepsen_like_tests::robustness::{
+    FaultRunOptions, FaultRunOutcome, LargeFleetOutcome, LargeFleetSize, run, run_large_fleet,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// As automake has it: not a failure, and not a pass.
-const SKIPPED: u8 = 77;
+const SKIPPED_EXIT_CODE: u8 = 77;
 
 /// Treats a group of real managers badly and checks what its clients saw.
 #[derive(Debug, Parser)]
 #[command(name = "jepsen", version)]
-struct Arguments {
+struct JepsenArguments {
     /// How long faults go on: 90s, 10m, 2h
     #[arg(long, default_value = "3m", value_parser = duration)]
     time: Duration,
@@ -29,7 +31,7 @@ struct Arguments {
     seed: Option<u64>,
     /// What clients do [default: register,idempotent,watch]; `seats`, `lifecycle` and `lease` bring nodes along
     #[arg(long, value_enum, value_delimiter = ',')]
-    workload: Vec<Workload>,
+    workload: Vec<WorkloadKind>,
     /// What is done to the managers, or `none` [default: all]
     #[arg(long, value_delimiter = ',')]
     nemesis: Vec<String>,
@@ -57,7 +59,7 @@ struct Arguments {
         num_args = 0..,
         require_equals = true,
         value_delimiter = ',',
-        value_parser = clap::builder::PossibleValuesParser::new(planted::BUGS),
+        value_parser = clap::builder::PossibleValuesParser::new(planted_bugs::BUGS),
         conflicts_with_all = ["planted_bug", "time", "workload", "nemesis"]
     )]
     planted: Option<Vec<String>>,
@@ -70,74 +72,74 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     // With its causes and without a backtrace: most that goes wrong here is the machine's, not ours.
-    work().await.unwrap_or_else(|error| {
+    try_main().await.unwrap_or_else(|error| {
         eprintln!("jepsen: {error:#}");
         ExitCode::FAILURE
     })
 }
 
-async fn work() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+async fn try_main() -> Result<ExitCode> {
+    let arguments = JepsenArguments::parse();
     let temporary = tempfile::Builder::new()
         .prefix("krakend-jepsen-")
         .tempdir()?;
     let keep = arguments.dir.is_some();
-    let mut options = options(&arguments, temporary.path())?;
+    let mut options = run_options(&arguments, temporary.path())?;
     if arguments.crowd {
-        options.workloads = vec![Workload::Lifecycle];
+        options.workloads = vec![WorkloadKind::Lifecycle];
         options.nemeses = Vec::new();
         return tokio::select! {
-            code = hundred(&options) => {
+            code = run_hundred_nodes(&options) => {
                 if !keep && !matches!(code, Ok(ExitCode::SUCCESS)) {
                     eprintln!("files kept in {}", temporary.keep().display());
                 }
                 code
             }
-            () = told_to_end() => bail!("ended by a signal"),
+            () = shutdown_signal() => bail!("ended by a signal"),
         };
     }
     if !arguments.json && arguments.planted.is_none() {
-        eprintln!("{}", options.command());
+        eprintln!("{}", options.reproduce_command());
     }
     if let Some(only) = &arguments.planted {
         return tokio::select! {
-            code = hunt(&options, only) => code,
-            () = told_to_end() => bail!("ended by a signal"),
+            code = hunt_planted_bugs(&options, only) => code,
+            () = shutdown_signal() => bail!("ended by a signal"),
         };
     }
-    let ended = tokio::select! {
-        ended = run(&options) => ended?,
+    let result = tokio::select! {
+        result = run(&options) => result?,
         // Dropping the run ends everything that it started and removes its hosts.
-        () = told_to_end() => bail!("ended by a signal"),
+        () = shutdown_signal() => bail!("ended by a signal"),
     };
-    let outcome = match ended {
-        Ended::Skipped(reason) => {
+    let outcome = match result {
+        FaultRunOutcome::Skipped(reason) => {
             println!("{}", serde_json::json!({"ok": false, "skipped": reason}));
-            return Ok(ExitCode::from(SKIPPED));
+            return Ok(ExitCode::from(SKIPPED_EXIT_CODE));
         }
-        Ended::NotFormed(reason) => {
-            let kept = if keep {
+        FaultRunOutcome::NotFormed(reason) => {
+            let retained_dir = if keep {
                 options.dir.clone()
             } else {
                 temporary.keep()
             };
             println!(
                 "{}",
-                serde_json::json!({"ok": false, "not_formed": reason, "dir": kept})
+                serde_json::json!({"ok": false, "not_formed": reason, "dir": retained_dir})
             );
             return Ok(ExitCode::FAILURE);
         }
-        Ended::Done(outcome) => outcome,
+        FaultRunOutcome::Done(outcome) => outcome,
     };
     if !arguments.json {
-        eprint!("\n{}", outcome.lines());
+        eprint!("\n{}", outcome.format_lines());
     }
     if !outcome.ok() {
         if !keep {
-            let _kept = temporary.keep();
+            let _retained = temporary.keep();
         }
         eprintln!("again:  {}", outcome.command);
-        eprintln!("report: {}", outcome.page().display());
+        eprintln!("report: {}", outcome.page_path().display());
     }
     println!("{}", outcome.json());
     Ok(if outcome.ok() {
@@ -147,18 +149,19 @@ async fn work() -> Result<ExitCode> {
     })
 }
 
-async fn hundred(options: &RunOptions) -> Result<ExitCode> {
-    let line = |finding: &Finding| {
+async fn run_hundred_nodes(options: &FaultRunOptions) -> Result<ExitCode> {
+    let print_finding = |finding: &CheckResult| {
         let mark = if finding.ok { "ok    " } else { "FAILED" };
         eprintln!("{mark} {:<12} {}", finding.check, finding.detail);
     };
-    let findings = match crowd(options, CrowdSize::HUNDRED, &mut { line }).await? {
-        Crowded::Skipped(reason) => {
-            println!("{}", serde_json::json!({"ok": false, "skipped": reason}));
-            return Ok(ExitCode::from(SKIPPED));
-        }
-        Crowded::Done(findings) => findings,
-    };
+    let findings =
+        match run_large_fleet(options, LargeFleetSize::HUNDRED, &mut { print_finding }).await? {
+            LargeFleetOutcome::Skipped(reason) => {
+                println!("{}", serde_json::json!({"ok": false, "skipped": reason}));
+                return Ok(ExitCode::from(SKIPPED_EXIT_CODE));
+            }
+            LargeFleetOutcome::Done(findings) => findings,
+        };
     let ok = findings.iter().all(|finding| finding.ok);
     println!("{}", serde_json::json!({"ok": ok, "crowd": findings}));
     Ok(if ok {
@@ -168,20 +171,20 @@ async fn hundred(options: &RunOptions) -> Result<ExitCode> {
     })
 }
 
-async fn hunt(options: &RunOptions, only: &[String]) -> Result<ExitCode> {
-    let table = match planted::hunt(options, only, &mut |row| eprintln!("\n{row}")).await? {
-        Hunt::Skipped(reason) => {
+async fn hunt_planted_bugs(options: &FaultRunOptions, only: &[String]) -> Result<ExitCode> {
+    let table = match planted_bugs::hunt(options, only, &mut |row| eprintln!("\n{row}")).await? {
+        BugHuntOutcome::Skipped(reason) => {
             println!("{}", serde_json::json!({"ok": false, "skipped": reason}));
-            return Ok(ExitCode::from(SKIPPED));
+            return Ok(ExitCode::from(SKIPPED_EXIT_CODE));
         }
-        Hunt::Done(table) => table,
+        BugHuntOutcome::Done(table) => table,
     };
     println!("bug                      found after, by");
-    for found in &table {
-        println!("{}", found.row());
+    for detection in &table {
+        println!("{}", detection.format_row());
     }
-    let ok = table.iter().all(Found::ok);
-    let rows: Vec<_> = table.iter().map(Found::json).collect();
+    let ok = table.iter().all(BugDetection::ok);
+    let rows: Vec<_> = table.iter().map(BugDetection::json).collect();
     println!("{}", serde_json::json!({"ok": ok, "planted": rows}));
     Ok(if ok {
         ExitCode::SUCCESS
@@ -190,19 +193,27 @@ async fn hunt(options: &RunOptions, only: &[String]) -> Result<ExitCode> {
     })
 }
 
-fn options(arguments: &Arguments, temporary: &std::path::Path) -> Result<RunOptions> {
+fn run_options(
+    arguments: &JepsenArguments,
+    temporary: &std::path::Path,
+) -> Result<FaultRunOptions> {
     use clap::ValueEnum;
     let workloads = if arguments.workload.is_empty() {
-        vec![Workload::Register, Workload::Idempotent, Workload::Watch]
+        vec![
+            WorkloadKind::Register,
+            WorkloadKind::Idempotent,
+            WorkloadKind::Watch,
+        ]
     } else {
         arguments.workload.clone()
     };
     let named = arguments.nemesis.iter().filter(|name| *name != "none");
-    let named: Result<Vec<Kind>, String> = named.map(|name| Kind::from_str(name, true)).collect();
+    let named: Result<Vec<FaultKind>, String> =
+        named.map(|name| FaultKind::from_str(name, true)).collect();
     let nemeses = match arguments.nemesis.as_slice() {
-        [] => Kind::usual(&workloads),
+        [] => FaultKind::defaults(&workloads),
         _ => named.map_err(|reason| {
-            let known: Vec<_> = Kind::value_variants()
+            let known: Vec<_> = FaultKind::value_variants()
                 .iter()
                 .filter_map(|kind| Some(kind.to_possible_value()?.get_name().to_owned()))
                 .collect();
@@ -219,7 +230,7 @@ fn options(arguments: &Arguments, temporary: &std::path::Path) -> Result<RunOpti
             program.display()
         );
     }
-    Ok(RunOptions {
+    Ok(FaultRunOptions {
         time: arguments.time,
         seed: arguments
             .seed
@@ -233,16 +244,16 @@ fn options(arguments: &Arguments, temporary: &std::path::Path) -> Result<RunOpti
             .clone()
             .unwrap_or_else(|| temporary.join("run")),
         program: std::fs::canonicalize(program)?,
-        planted: arguments.planted_bug.clone(),
+        planted_bug: arguments.planted_bug.clone(),
         progress: !arguments.json,
     })
 }
 
 fn duration(text: &str) -> Result<Duration> {
-    let at = text
+    let unit_start = text
         .find(|c: char| !c.is_ascii_digit())
         .unwrap_or(text.len());
-    let (number, unit) = text.split_at(at);
+    let (number, unit) = text.split_at(unit_start);
     let number: u64 = number.parse().context("write 90s, 10m or 2h")?;
     let seconds = match unit {
         "s" | "" => number,
@@ -257,7 +268,7 @@ fn duration(text: &str) -> Result<Duration> {
 }
 
 /// Ready at Ctrl-C or SIGTERM.
-async fn told_to_end() {
+async fn shutdown_signal() {
     let mut terminate = signal(SignalKind::terminate()).ok();
     let terminated = async {
         match &mut terminate {

@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::{Gateway, Options, run_interactively, run_once};
+use jepsen_like_tests::{GatewayKind, ScenarioOptions, run_interactively, run_once};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Starts a group of managers, nodes, a sample backend and traffic on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "scenario", version)]
-struct Arguments {
+struct ScenarioArguments {
     /// What serves the traffic [default: krakend when there is one, else embedded]
     #[arg(long, value_enum)]
-    gateway: Option<Gateway>,
+    gateway: Option<GatewayKind>,
     /// Nodes to start; the licence is for exactly as many
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
     nodes: u16,
@@ -35,14 +35,14 @@ struct Arguments {
 
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+    let arguments = ScenarioArguments::parse();
     let krakend_bin = arguments.krakend_bin.or_else(find_krakend);
     let gateway = arguments.gateway.unwrap_or(if krakend_bin.is_some() {
-        Gateway::Krakend
+        GatewayKind::Krakend
     } else {
-        Gateway::Embedded
+        GatewayKind::Embedded
     });
-    if gateway == Gateway::Krakend {
+    if gateway == GatewayKind::Krakend {
         krakend_bin.as_ref().context(
             "no krakend on the PATH: run `cargo xtask setup`, or take --gateway embedded",
         )?;
@@ -57,22 +57,22 @@ async fn main() -> Result<ExitCode> {
         .or_else(|| temporary.as_ref().map(|dir| dir.path().to_owned()))
         .context("no directory")?;
     let bin_dir = arguments.bin_dir.map_or_else(sibling_bin_dir, Ok)?;
-    let options = Options {
+    let options = ScenarioOptions {
         gateway,
         nodes: usize::from(arguments.nodes),
         dir,
         bin_dir,
         krakend_bin,
     };
-    let mut say = |line: &str| println!("{line}");
+    let mut print_line = |line: &str| println!("{line}");
     if !arguments.once {
-        run_interactively(options, &mut say, told_to_end()).await?;
+        run_interactively(options, &mut print_line, shutdown_signal()).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let report = tokio::select! {
-        report = run_once(options, &mut say) => report?,
+        report = run_once(options, &mut print_line) => report?,
         // Dropping the run kills everything that it started.
-        () = told_to_end() => anyhow::bail!("ended by a signal"),
+        () = shutdown_signal() => anyhow::bail!("ended by a signal"),
     };
     if let (false, Some(dir)) = (report.ok, temporary) {
         println!("kept: {}", dir.keep().display());
@@ -86,7 +86,7 @@ async fn main() -> Result<ExitCode> {
 }
 
 /// Ready at Ctrl-C or SIGTERM.
-async fn told_to_end() {
+async fn shutdown_signal() {
     let mut terminate = signal(SignalKind::terminate()).ok();
     let terminated = async {
         match &mut terminate {

@@ -12,20 +12,20 @@
 //! - [`report`]: a line of JSON, and a page with a timeline
 
 pub mod checker;
-mod crowd;
 mod disk;
 mod fleet;
 pub mod history;
 pub mod host;
+mod large_fleet;
 pub mod nemesis;
 mod options;
 mod packets;
-pub mod planted;
+pub mod planted_bugs;
 pub mod report;
 mod run;
 pub mod workload;
 
-pub use crowd::{CrowdSize, Crowded, crowd};
-pub use fleet::moves_clocks;
-pub use options::RunOptions;
-pub use run::{CLOCKS, Ended, run};
+pub use fleet::has_early_clock_jump;
+pub use large_fleet::{LargeFleetOutcome, LargeFleetSize, run_large_fleet};
+pub use options::FaultRunOptions;
+pub use run::{CLOCK_JUMPS, FaultRunOutcome, run};

@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
-use super::SOON;
+use super::STEP_TIMEOUT;
 use crate::log_lines;
 use crate::managers::write_private;
-use crate::nodes::Node;
-use crate::stage::Stage;
-use crate::wait::{Seen, ms_since, until};
+use crate::nodes::NodeProcess;
+use crate::scenario_cluster::ScenarioCluster;
+use crate::wait::{PollResult, ms_since, until};
 
 /// What was measured.
 #[derive(Debug, Serialize)]
-pub struct Figures {
+pub struct NodeJoinReport {
     pub nodes: usize,
     pub licensed: usize,
     /// From the start of the first node until all are active.
@@ -29,23 +29,23 @@ pub struct Figures {
 ///
 /// # Errors
 /// Not all get in, the log lines are other than the documents', or the one too many behaves otherwise.
-pub async fn run(stage: &mut Stage) -> Result<Figures> {
-    let licensed = stage.options.nodes;
-    stage.license(licensed).await?;
-    let token = stage.api.join_token().await?;
-    write_private(&stage.join_token_file(), &format!("{token}\n"))?;
+pub async fn run(cluster: &mut ScenarioCluster) -> Result<NodeJoinReport> {
+    let licensed = cluster.options.nodes;
+    cluster.install_license(licensed).await?;
+    let token = cluster.api.create_join_token().await?;
+    write_private(&cluster.join_token_file(), &format!("{token}\n"))?;
     let start = Instant::now();
-    start_nodes(stage).await?;
+    start_nodes(cluster).await?;
     let joined_ms = ms_since(start);
-    limits_are_logged_once(stage).await?;
-    let (refusals, refused_node_exit) = one_too_many(stage).await?;
-    let seats = stage.api.get("/v1/license").await?["seats_used"].as_u64();
+    expect_limits_logged_once(cluster).await?;
+    let (refusals, refused_node_exit) = expect_extra_node_rejected(cluster).await?;
+    let seats = cluster.api.get("/v1/license").await?["seats_used"].as_u64();
     ensure!(
         seats == Some(licensed as u64),
         "{seats:?} seats are used instead of {licensed}"
     );
-    Ok(Figures {
-        nodes: stage.nodes.len(),
+    Ok(NodeJoinReport {
+        nodes: cluster.nodes.len(),
         licensed,
         joined_ms,
         refusals,
@@ -57,29 +57,32 @@ pub async fn run(stage: &mut Stage) -> Result<Figures> {
 ///
 /// # Errors
 /// One does not become active.
-pub async fn start_nodes(stage: &mut Stage) -> Result<()> {
-    for index in 0..stage.options.nodes {
-        let mut node = stage.lay_out_node(index)?;
+pub async fn start_nodes(cluster: &mut ScenarioCluster) -> Result<()> {
+    for index in 0..cluster.options.nodes {
+        let mut node = cluster.prepare_node(index)?;
         node.start()?;
-        stage.nodes.push(node);
+        cluster.nodes.push(node);
     }
-    let api = &stage.api;
-    let wanted = stage.nodes.len();
-    let seen = until("every node is active", SOON, || async {
-        let seen = api.nodes().await?;
-        let active = seen.iter().filter(|node| node["state"] == "active").count();
-        Ok(if active == wanted {
-            Seen::Yes(seen)
+    let api = &cluster.api;
+    let expected = cluster.nodes.len();
+    let listed = until("every node is active", STEP_TIMEOUT, || async {
+        let listed = api.nodes().await?;
+        let active = listed
+            .iter()
+            .filter(|node| node["state"] == "active")
+            .count();
+        Ok(if active == expected {
+            PollResult::Ready(listed)
         } else {
-            Seen::No(format!("{active} of {wanted} active"))
+            PollResult::Pending(format!("{active} of {expected} active"))
         })
     })
     .await?;
-    for node in &mut stage.nodes {
+    for node in &mut cluster.nodes {
         let name = node.target.name.as_str();
-        let found = seen
+        let found = listed
             .iter()
-            .find(|seen| seen["name"] == name)
+            .find(|listed| listed["name"] == name)
             .with_context(|| format!("{name} is not in /v1/nodes"))?;
         node.id = found["id"]
             .as_str()
@@ -89,25 +92,25 @@ pub async fn start_nodes(stage: &mut Stage) -> Result<()> {
     Ok(())
 }
 
-async fn limits_are_logged_once(stage: &Stage) -> Result<()> {
-    for node in &stage.nodes {
-        let what = format!(
+async fn expect_limits_logged_once(cluster: &ScenarioCluster) -> Result<()> {
+    for node in &cluster.nodes {
+        let description = format!(
             "the managers log once that the limits went to krakend_{}",
             node.id
         );
-        until(&what, Duration::from_secs(10), || async {
+        until(&description, Duration::from_secs(10), || async {
             let mut count = 0;
-            for manager in &stage.managers {
-                let lines = log_lines::read(&manager.log())?;
+            for manager in &cluster.managers {
+                let lines = log_lines::read(&manager.log_path())?;
                 count += lines
                     .iter()
                     .filter(|line| log_lines::limits_sent_to(line) == Some(node.id.as_str()))
                     .count();
             }
             Ok(if count == 1 {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(format!("{count} such lines"))
+                PollResult::Pending(format!("{count} such lines"))
             })
         })
         .await?;
@@ -116,36 +119,37 @@ async fn limits_are_logged_once(stage: &Stage) -> Result<()> {
 }
 
 /// Starts a node for which there is no seat, waits until it was refused twice, and stops it.
-async fn one_too_many(stage: &mut Stage) -> Result<(usize, i32)> {
-    let index = stage.nodes.len();
-    let mut node = stage.lay_out_node(index)?;
+async fn expect_extra_node_rejected(cluster: &mut ScenarioCluster) -> Result<(usize, i32)> {
+    let index = cluster.nodes.len();
+    let mut node = cluster.prepare_node(index)?;
     node.start()?;
-    stage.refused = Some(node);
-    let node = stage.refused.as_ref().context("no refused node")?;
-    let refusals = until("the node without a seat is refused, tries again and is refused again", SOON, || async {
-        let at_managers = refusals_logged(stage)?;
-        let at_node = log_lines::read(&node.log())?.iter().filter(|line| line.contains(log_lines::REFUSAL)).count();
-        let seen = format!("{at_managers} refusals in the managers' logs, {at_node} on the node's standard error");
+    cluster.rejected_node = Some(node);
+    let node = cluster.rejected_node.as_ref().context("no refused node")?;
+    let rejections = until("the node without a seat is refused, tries again and is refused again", STEP_TIMEOUT, || async {
+        let at_managers = count_logged_rejections(cluster)?;
+        let at_node = log_lines::read(&node.log_path())?.iter().filter(|line| line.contains(log_lines::NO_SEAT_MESSAGE)).count();
+        let progress = format!("{at_managers} refusals in the managers' logs, {at_node} on the node's standard error");
         // A manager does not say the same again within a minute.
-        Ok(if at_managers >= 1 && at_node >= 2 { Seen::Yes(at_node) } else { Seen::No(seen) })
+        Ok(if at_managers >= 1 && at_node >= 2 { PollResult::Ready(at_node) } else { PollResult::Pending(progress) })
     })
     .await?;
-    let exit = stop_refused(stage.refused.as_mut().context("no refused node")?).await?;
-    Ok((refusals, exit))
+    let exit =
+        stop_rejected_node(cluster.rejected_node.as_mut().context("no refused node")?).await?;
+    Ok((rejections, exit))
 }
 
-fn refusals_logged(stage: &Stage) -> Result<usize> {
+fn count_logged_rejections(cluster: &ScenarioCluster) -> Result<usize> {
     let mut count = 0;
-    for manager in &stage.managers {
-        count += log_lines::read(&manager.log())?
+    for manager in &cluster.managers {
+        count += log_lines::read(&manager.log_path())?
             .iter()
-            .filter(|line| log_lines::is_refusal(line))
+            .filter(|line| log_lines::is_no_seat_warning(line))
             .count();
     }
     Ok(count)
 }
 
-async fn stop_refused(node: &mut Node) -> Result<i32> {
+async fn stop_rejected_node(node: &mut NodeProcess) -> Result<i32> {
     let process = node.process()?;
     process
         .expect_running()

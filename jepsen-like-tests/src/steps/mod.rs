@@ -1,16 +1,16 @@
 //! The scenario's steps. Each gives what it measured, or says what it saw instead.
 
-pub mod browse;
-pub mod form;
+pub mod dashboard;
+pub mod form_group;
 pub mod join;
-pub mod lose_all;
-pub mod lose_leader;
-pub mod lose_nodes;
+pub mod kill_all_managers;
+pub mod kill_leader;
 pub mod publish_first;
 pub mod publish_under_traffic;
 pub mod reconcile;
+pub mod stop_and_kill_nodes;
 
 use std::time::Duration;
 
 /// For what takes a second or two on an idle machine: two busy cores in a test run must not fail it.
-pub(crate) const SOON: Duration = Duration::from_secs(40);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(40);

@@ -6,15 +6,15 @@ use anyhow::{Context, Result, ensure};
 use hyper::StatusCode;
 use serde::Serialize;
 
-use super::SOON;
+use super::STEP_TIMEOUT;
 use crate::documents::{self, ENDPOINTS};
-use crate::http::Ask;
-use crate::stage::Stage;
+use crate::http::HttpRequest;
+use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::ms_since;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
-pub struct Figures {
+pub struct FirstPublicationReport {
     pub version: u64,
     pub endpoints: usize,
     /// From publication until every node has acknowledged and serves.
@@ -27,54 +27,54 @@ pub struct Figures {
 ///
 /// # Errors
 /// Another status before, a refused publication, or a node that does not serve.
-pub async fn run(stage: &mut Stage) -> Result<Figures> {
-    for node in &stage.nodes {
+pub async fn run(cluster: &mut ScenarioCluster) -> Result<FirstPublicationReport> {
+    for node in &cluster.nodes {
         // No endpoint of the configuration to come: the node must not count it as one.
-        let answer = Ask::get("/before-any-version")
+        let response = HttpRequest::get("/before-any-version")
             .send(node.target.address, Duration::from_secs(5))
             .await?;
         let name = &node.target.name;
         ensure!(
-            answer.status == StatusCode::SERVICE_UNAVAILABLE,
+            response.status == StatusCode::SERVICE_UNAVAILABLE,
             "{name} answers {} without a configuration instead of 503",
-            answer.status
+            response.status
         );
-        let status = stage.node_status(node.target.index).await?;
+        let status = cluster.node_status(node.target.index).await?;
         ensure!(
             status["ready"] != true,
             "{name} says it is ready without a configuration: {status}"
         );
     }
-    let version = publish_next(stage).await?;
+    let version = publish_next(cluster).await?;
     let start = Instant::now();
-    stage.until_all_serve(version, SOON).await?;
+    cluster.wait_until_all_serve(version, STEP_TIMEOUT).await?;
     let served_ms = ms_since(start);
-    for node in &stage.nodes {
+    for node in &cluster.nodes {
         for (index, endpoint) in ENDPOINTS.iter().enumerate() {
             let path = endpoint.path(7);
-            let answer = Ask::get(&path)
+            let response = HttpRequest::get(&path)
                 .send(node.target.address, Duration::from_secs(10))
                 .await?;
-            stage
+            cluster
                 .ledger
-                .answered(node.target.index, index, answer.status.as_u16());
-            let what = || format!("{} of {}", path, node.target.name);
+                .record_response(node.target.index, index, response.status.as_u16());
+            let describe = || format!("{} of {}", path, node.target.name);
             ensure!(
-                answer.status == StatusCode::OK,
+                response.status == StatusCode::OK,
                 "{} answered {}: {}",
-                what(),
-                answer.status,
-                answer.excerpt()
+                describe(),
+                response.status,
+                response.excerpt()
             );
             ensure!(
-                endpoint.is_answer(7, &answer.json().with_context(what)?),
+                endpoint.is_expected_body(7, &response.json().with_context(describe)?),
                 "{} answered {}",
-                what(),
-                answer.excerpt()
+                describe(),
+                response.excerpt()
             );
         }
     }
-    Ok(Figures {
+    Ok(FirstPublicationReport {
         version,
         endpoints: ENDPOINTS.len(),
         served_ms,
@@ -86,16 +86,16 @@ pub async fn run(stage: &mut Stage) -> Result<Figures> {
 ///
 /// # Errors
 /// Not taken within the time, or under another number.
-pub async fn publish_next(stage: &mut Stage) -> Result<u64> {
-    let number = stage.digests.len() as u64 + 1;
-    let document = documents::version(number, &stage.backend.url());
-    let parent = stage.digests.last().map(String::as_str);
-    let published = stage.api.publish(&document, parent, SOON).await?;
+pub async fn publish_next(cluster: &mut ScenarioCluster) -> Result<u64> {
+    let number = cluster.digests.len() as u64 + 1;
+    let document = documents::version(number, &cluster.backend.url());
+    let parent = cluster.digests.last().map(String::as_str);
+    let published = cluster.api.publish(&document, parent, STEP_TIMEOUT).await?;
     ensure!(
         published.number == number,
         "published as number {} instead of {number}",
         published.number
     );
-    stage.digests.push(published.digest);
+    cluster.digests.push(published.digest);
     Ok(number)
 }

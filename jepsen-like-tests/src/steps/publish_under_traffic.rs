@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde::Serialize;
 
-use super::SOON;
+use super::STEP_TIMEOUT;
 use super::publish_first::publish_next;
-use crate::stage::Stage;
+use crate::scenario_cluster::ScenarioCluster;
 use crate::wait::ms_since;
 
 /// The requests, over all nodes, that are served before the publication and again after the switch.
@@ -15,7 +15,7 @@ const REQUESTS_AROUND_SWITCH: u64 = 600;
 
 /// What was measured.
 #[derive(Debug, Serialize)]
-pub struct Figures {
+pub struct PublicationUnderTrafficReport {
     pub version: u64,
     /// From publication until every node has acknowledged and serves.
     pub served_ms: u64,
@@ -29,24 +29,28 @@ pub struct Figures {
 ///
 /// # Errors
 /// A failed request, too little traffic, a node that does not take the version.
-pub async fn run(stage: &mut Stage) -> Result<Figures> {
-    let targets: Vec<_> = stage.nodes.iter().map(|node| node.target.clone()).collect();
+pub async fn run(cluster: &mut ScenarioCluster) -> Result<PublicationUnderTrafficReport> {
+    let targets: Vec<_> = cluster
+        .nodes
+        .iter()
+        .map(|node| node.target.clone())
+        .collect();
     for target in targets {
-        stage.traffic.add(target);
+        cluster.traffic.add(target);
     }
-    let before = stage.ledger.failed_requests();
-    let first = stage.ledger.answered_requests();
+    let failed_before = cluster.ledger.failed_requests();
+    let completed_before = cluster.ledger.completed_requests();
     let start = Instant::now();
-    serve_requests(stage).await?;
+    serve_requests(cluster).await?;
     let published = Instant::now();
-    let version = publish_next(stage).await?;
-    stage.until_all_serve(version, SOON).await?;
+    let version = publish_next(cluster).await?;
+    cluster.wait_until_all_serve(version, STEP_TIMEOUT).await?;
     let served_ms = ms_since(published);
-    serve_requests(stage).await?;
-    let requests = stage.ledger.answered_requests() - first;
+    serve_requests(cluster).await?;
+    let requests = cluster.ledger.completed_requests() - completed_before;
     let requests_per_s = (requests as f64 / start.elapsed().as_secs_f64()).round();
-    stage.no_failures_since(before)?;
-    Ok(Figures {
+    cluster.expect_no_failures_since(failed_before)?;
+    Ok(PublicationUnderTrafficReport {
         version,
         served_ms,
         requests,
@@ -55,21 +59,21 @@ pub async fn run(stage: &mut Stage) -> Result<Figures> {
     })
 }
 
-async fn serve_requests(stage: &Stage) -> Result<()> {
-    let wanted = stage.ledger.answered_requests() + REQUESTS_AROUND_SWITCH;
-    let deadline = Instant::now() + SOON;
-    flow(Duration::from_secs(3)).await;
-    while stage.ledger.answered_requests() < wanted {
+async fn serve_requests(cluster: &ScenarioCluster) -> Result<()> {
+    let target = cluster.ledger.completed_requests() + REQUESTS_AROUND_SWITCH;
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    run_traffic_for(Duration::from_secs(3)).await;
+    while cluster.ledger.completed_requests() < target {
         ensure!(
             Instant::now() < deadline,
-            "fewer than {REQUESTS_AROUND_SWITCH} requests were served in {SOON:?}"
+            "fewer than {REQUESTS_AROUND_SWITCH} requests were served in {STEP_TIMEOUT:?}"
         );
-        flow(Duration::from_millis(100)).await;
+        run_traffic_for(Duration::from_millis(100)).await;
     }
     Ok(())
 }
 
 /// Lets the traffic flow for a while: the length of the observation, not a wait for something to happen.
-pub(crate) async fn flow(time: Duration) {
+pub(crate) async fn run_traffic_for(time: Duration) {
     tokio::time::sleep(time).await;
 }

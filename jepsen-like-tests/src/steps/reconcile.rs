@@ -7,16 +7,16 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::ledger::now_ms;
-use crate::stage::Stage;
-use crate::statistics::{Account, NodeFigures, compare};
-use crate::wait::{Seen, ms_since, until};
+use crate::scenario_cluster::ScenarioCluster;
+use crate::statistics::{NodeReconciliation, SentRequests, compare};
+use crate::wait::{PollResult, ms_since, until};
 
 /// A window is a minute; it closes when every node has reported past its end.
-const CLOSED_WITHIN: Duration = Duration::from_secs(100);
+const WINDOW_CLOSE_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// What was measured.
 #[derive(Debug, Serialize)]
-pub struct Figures {
+pub struct ReconciliationReport {
     /// Sent to endpoints, over all nodes.
     pub sent: u64,
     pub reported: u64,
@@ -27,58 +27,62 @@ pub struct Figures {
     pub lost_with_kill: u64,
     /// From the last request until the last window had closed.
     pub closed_ms: u64,
-    pub nodes: Vec<NodeFigures>,
+    pub nodes: Vec<NodeReconciliation>,
 }
 
 /// Stops the traffic, waits for the windows, compares.
 ///
 /// # Errors
 /// Anything that was counted twice or, beyond a killed node's last sample, not at all.
-pub async fn run(stage: &mut Stage, from: &str) -> Result<Figures> {
-    stage.traffic.stop().await;
+pub async fn run(cluster: &mut ScenarioCluster, from: &str) -> Result<ReconciliationReport> {
+    cluster.traffic.stop().await;
     let stopped = Instant::now();
     let stopped_ms = now_ms();
-    let statistics = until("every window is closed", CLOSED_WITHIN, || {
-        closed(stage, from, stopped_ms)
+    let statistics = until("every window is closed", WINDOW_CLOSE_TIMEOUT, || {
+        poll_windows_closed(cluster, from, stopped_ms)
     })
     .await?;
     let closed_ms = ms_since(stopped);
-    let entries = stage.ledger.entries();
-    let account = Account::new(&entries);
+    let entries = cluster.ledger.entries();
+    let sent_requests = SentRequests::new(&entries);
     let mut nodes = Vec::new();
-    let mut complaints = Vec::new();
-    for node in &stage.nodes {
-        match compare(&account, node, &statistics) {
-            Ok(figures) => nodes.push(figures),
-            Err(error) => complaints.push(format!("{}: {error:#}", node.target.name)),
+    let mut mismatches = Vec::new();
+    for node in &cluster.nodes {
+        match compare(&sent_requests, node, &statistics) {
+            Ok(report) => nodes.push(report),
+            Err(error) => mismatches.push(format!("{}: {error:#}", node.target.name)),
         }
     }
-    if !complaints.is_empty() {
-        bail!("{}", complaints.join("\n"));
+    if !mismatches.is_empty() {
+        bail!("{}", mismatches.join("\n"));
     }
-    let total = |key: fn(&NodeFigures) -> u64| nodes.iter().map(key).sum::<u64>();
-    let figures = Figures {
+    let total = |key: fn(&NodeReconciliation) -> u64| nodes.iter().map(key).sum::<u64>();
+    let report = ReconciliationReport {
         sent: total(|node| node.sent),
         reported: total(|node| node.reported),
-        backend_calls: stage.backend.calls().values().sum(),
+        backend_calls: cluster.backend.calls().values().sum(),
         backend_calls_reported: total(|node| node.backend_calls_reported),
         lost_with_kill: total(|node| node.sent - node.reported),
         closed_ms,
         nodes,
     };
     // The backend's own count agrees with the account of what was sent; otherwise the account is no measure for anything.
-    let expected = account.backend_calls();
+    let expected = sent_requests.backend_calls();
     ensure!(
-        figures.backend_calls == expected,
+        report.backend_calls == expected,
         "the backend counted {} calls, the requests sent make {expected}",
-        figures.backend_calls
+        report.backend_calls
     );
-    Ok(figures)
+    Ok(report)
 }
 
-async fn closed(stage: &Stage, from: &str, stopped_ms: u64) -> Result<Seen<Value>> {
+async fn poll_windows_closed(
+    cluster: &ScenarioCluster,
+    from: &str,
+    stopped_ms: u64,
+) -> Result<PollResult<Value>> {
     let to = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(60);
-    let statistics = stage
+    let statistics = cluster
         .api
         .get(&format!("/v1/statistics?fleet=default&from={from}&to={to}"))
         .await?;
@@ -99,10 +103,10 @@ async fn closed(stage: &Stage, from: &str, stopped_ms: u64) -> Result<Seen<Value
         .map(|node| format!("{} until {}", node["node_id"], node["reported_until"]))
         .collect();
     let known = statistics["nodes"].as_array().map_or(0, Vec::len);
-    if open == 0 && behind.is_empty() && known >= stage.nodes.len() && !points.is_empty() {
-        return Ok(Seen::Yes(statistics));
+    if open == 0 && behind.is_empty() && known >= cluster.nodes.len() && !points.is_empty() {
+        return Ok(PollResult::Ready(statistics));
     }
-    Ok(Seen::No(format!(
+    Ok(PollResult::Pending(format!(
         "{open} of {} windows are open; {known} nodes have reported; behind: {}",
         points.len(),
         behind.join(", ")

@@ -2,12 +2,12 @@
 //! IPv6 alone, and where the port is taken at first.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::{write_private, write_secret};
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::robustness::host::{Lab, LabError, ip_program};
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::robustness::host::{LabSetupError, NetworkLab, ip_program};
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,86 +16,93 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 
 use crate::common;
-use crate::group::{Group, LIMIT};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::pool::NodePool;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Gives a program a hosts file of its own. The process id stays that of the program.
-const WITH_HOSTS: &str =
+const HOSTS_FILE_WRAPPER: &str =
     "mount --bind \"$1\" /etc/hosts && exec \"$2\" netns exec \"$3\" \"$4\" --settings \"$5\"";
 
 /// Hosts with one manager, on the first, and nodes on the others.
-struct Hosts {
+struct NamespaceCluster {
     /// Before the hosts: it must not outlive them.
-    running: Vec<Process>,
-    lab: Lab,
+    running: Vec<ChildProcess>,
+    lab: NetworkLab,
     dir: tempfile::TempDir,
 }
 
-impl Hosts {
+impl NamespaceCluster {
     /// Nothing where this machine does not allow it, which is said.
     fn new(count: usize) -> Result<Option<Self>> {
-        let lab = match Lab::new(count) {
+        let lab = match NetworkLab::new(count) {
             Ok(lab) => lab,
-            Err(LabError::NotPermitted(reason)) => {
-                common::say_skipped(&format!("hosts in network namespaces: {reason}"));
+            Err(LabSetupError::NotPermitted(reason)) => {
+                common::report_skipped(&format!("hosts in network namespaces: {reason}"));
                 return Ok(None);
             }
-            Err(LabError::Broken(error)) => return Err(error),
+            Err(LabSetupError::Failed(error)) => return Err(error),
         };
         let (running, dir) = (Vec::new(), tempfile::tempdir()?);
         Ok(Some(Self { running, lab, dir }))
     }
 
-    fn ip(&self, host: usize, words: &str) -> Result<()> {
-        let program = ip_program().context("there is no `ip` program")?;
-        let mut command = Command::new(program);
+    fn ip(&self, host: usize, arguments: &str) -> Result<()> {
+        let binary = ip_program().context("there is no `ip` program")?;
+        let mut command = Command::new(binary);
         command.args(["-n", &self.lab.namespace(host)]);
-        let output = command.args(words.split_whitespace()).output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "ip {words}: {said}");
+        let output = command.args(arguments.split_whitespace()).output()?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "ip {arguments}: {stderr}");
         Ok(())
     }
 
-    fn start(&mut self, host: usize, program: &str, hosts: &str, settings: &str) -> Result<()> {
-        let home = self.home(host);
+    fn start(
+        &mut self,
+        host: usize,
+        binary_name: &str,
+        hosts_file: &str,
+        settings: &str,
+    ) -> Result<()> {
+        let home = self.host_dir(host);
         std::fs::create_dir_all(&home)?;
         let write = |name: &str, text: &str| -> Result<String> {
             let file = home.join(name);
             std::fs::write(&file, text)?;
             Ok(file.display().to_string())
         };
-        let hosts = write("hosts", &format!("127.0.0.1 localhost\n{hosts}\n"))?;
+        let hosts_file = write("hosts", &format!("127.0.0.1 localhost\n{hosts_file}\n"))?;
         let data = home.join("data");
         let settings = format!("{settings}\ndata_dir: {}\n", data.display());
         let settings = write("settings.yml", &settings)?;
         let ip = ip_program().context("there is no `ip` program")?;
-        let (ip, space) = (ip.display().to_string(), self.lab.namespace(host));
-        let binary = sibling_bin_dir()?.join(program).display().to_string();
-        let shell = ["--mount", "sh", "-c", WITH_HOSTS, "sh"];
-        let words = [&hosts, &ip, &space, &binary, &settings].map(String::as_str);
-        let arguments = [&shell[..], &words].concat();
+        let (ip, namespace) = (ip.display().to_string(), self.lab.namespace(host));
+        let binary = sibling_bin_dir()?.join(binary_name).display().to_string();
+        let shell = ["--mount", "sh", "-c", HOSTS_FILE_WRAPPER, "sh"];
+        let script_arguments =
+            [&hosts_file, &ip, &namespace, &binary, &settings].map(String::as_str);
+        let arguments = [&shell[..], &script_arguments].concat();
         let log = home.join("log");
-        let process = Process::start(program, Path::new("unshare"), &arguments, &log)?;
+        let process = ChildProcess::start(binary_name, Path::new("unshare"), &arguments, &log)?;
         self.running.push(process);
         Ok(())
     }
 
-    fn home(&self, host: usize) -> PathBuf {
+    fn host_dir(&self, host: usize) -> PathBuf {
         self.dir.path().join(format!("host-{host}"))
     }
 
     /// Starts the manager, and gives what nodes join with.
-    async fn start_manager(&mut self, hosts: &str, settings: &str) -> Result<PathBuf> {
-        self.start(0, "krakend-cluster-manager", hosts, settings)?;
+    async fn start_manager(&mut self, hosts_file: &str, settings: &str) -> Result<PathBuf> {
+        self.start(0, "krakend-cluster-manager", hosts_file, settings)?;
         let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 10 });
-        let token = until("a join token", LIMIT, || async {
-            let answer = self.ask(Ask::json("POST", "/v1/join-tokens", &body));
-            let token = answer.await?["token"]
+        let token = until("a join token", TIMEOUT, || async {
+            let response = self.request(HttpRequest::json("POST", "/v1/join-tokens", &body));
+            let token = response.await?["token"]
                 .as_str()
                 .context("a token")?
                 .to_owned();
-            Ok(Seen::Yes(token))
+            Ok(PollResult::Ready(token))
         });
         let file = self.dir.path().join("join-token");
         write_private(&file, &token.await?)?;
@@ -103,40 +110,56 @@ impl Hosts {
     }
 
     /// Asks the manager as its administrator.
-    async fn ask(&self, ask: Ask) -> Result<Value> {
-        let admin = std::fs::read_to_string(self.home(0).join("data/admin-token"))?;
-        let ask = ask.header("authorization", format!("Bearer {}", admin.trim()));
+    async fn request(&self, request: HttpRequest) -> Result<Value> {
+        let admin = std::fs::read_to_string(self.host_dir(0).join("data/admin-token"))?;
+        let request = request.header("authorization", format!("Bearer {}", admin.trim()));
         let server = SocketAddr::from((self.lab.address(0), 9897));
-        ask.send(server, ANSWER_WITHIN).await?.ok()?.json()
+        request.send(server, REQUEST_TIMEOUT).await?.ok()?.json()
     }
 
-    fn start_node(&mut self, host: usize, seed: &str, hosts: &str, token: &Path) -> Result<()> {
+    fn start_node(
+        &mut self,
+        host: usize,
+        seed: &str,
+        hosts_file: &str,
+        token: &Path,
+    ) -> Result<()> {
         let settings = format!(
             "name: node-{host}\nseed: \"{seed}:7000\"\napi_listen: \"[::]:7080\"\ngateway: embedded\nretry_max_s: 1\njoin_token_file: {}",
             token.display()
         );
-        self.start(host, "krakend-node", hosts, &settings)
+        self.start(host, "krakend-node", hosts_file, &settings)
     }
 
     /// Waits until the node at `api` knows exactly these as alive.
-    async fn knows(&self, api: Ipv4Addr, wanted: &[(&str, String)]) -> Result<()> {
-        let mut wanted: Vec<String> = wanted.iter().map(|(r, at)| format!("{r} {at}")).collect();
-        wanted.sort();
-        let what = format!("{api} knows {wanted:?}");
-        until(&what, LIMIT, || async {
-            let ask = Ask::get("/v1/members");
-            let answer = ask.send((api, 7080).into(), ANSWER_WITHIN).await?.ok()?;
-            let answer = answer.json()?;
-            let members = answer["members"].as_array().context("members")?;
+    async fn wait_for_alive_members(
+        &self,
+        api: Ipv4Addr,
+        expected: &[(&str, String)],
+    ) -> Result<()> {
+        let mut expected: Vec<String> = expected
+            .iter()
+            .map(|(r, address)| format!("{r} {address}"))
+            .collect();
+        expected.sort();
+        let description = format!("{api} knows {expected:?}");
+        until(&description, TIMEOUT, || async {
+            let request = HttpRequest::get("/v1/members");
+            let response = request
+                .send((api, 7080).into(), REQUEST_TIMEOUT)
+                .await?
+                .ok()?;
+            let response = response.json()?;
+            let members = response["members"].as_array().context("members")?;
             let alive = members.iter().filter(|it| it["state"] == "alive");
-            let word = |it: &Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
+            let field = |it: &Value, key: &str| it[key].as_str().unwrap_or_default().to_owned();
             let mut alive: Vec<String> = alive
-                .map(|it| format!("{} {}", word(it, "role"), word(it, "address")))
+                .map(|it| format!("{} {}", field(it, "role"), field(it, "address")))
                 .collect();
             alive.sort();
-            Ok(match alive == wanted {
-                true => Seen::Yes(()),
-                false => Seen::No(answer.to_string()),
+            Ok(match alive == expected {
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(response.to_string()),
             })
         })
         .await
@@ -146,15 +169,15 @@ impl Hosts {
 /// As Debian's installer writes the hosts file, with and without a way beyond the network when the manager starts. Then a
 /// node gets another address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_manager_whose_own_name_is_on_loopback_and_a_node_that_moves_are_known_where_they_are()
+async fn gossip_has_the_real_address_of_a_manager_named_on_loopback_and_of_a_moved_node()
 -> Result<()> {
     for has_route in [true, false] {
-        let Some(mut hosts) = Hosts::new(3)? else {
+        let Some(mut hosts) = NamespaceCluster::new(3)? else {
             return Ok(());
         };
         let [manager, first, second] = [0, 1, 2].map(|host| hosts.lab.address(host));
         if has_route {
-            let route = format!("route add default via {}", hosts.lab.outside());
+            let route = format!("route add default via {}", hosts.lab.bridge_address());
             hosts.ip(0, &route)?;
         }
         let own = "127.0.1.1 manager-1.example manager-1";
@@ -163,16 +186,16 @@ async fn a_manager_whose_own_name_is_on_loopback_and_a_node_that_moves_are_known
         for host in [1, 2] {
             hosts.start_node(host, "manager-1", &names, &token)?;
         }
-        let at = |address: Ipv4Addr| format!("{address}:7000");
+        let gossip_address = |address: Ipv4Addr| format!("{address}:7000");
         let all = |first| {
             [
-                ("manager", at(manager)),
-                ("node", at(first)),
-                ("node", at(second)),
+                ("manager", gossip_address(manager)),
+                ("node", gossip_address(first)),
+                ("node", gossip_address(second)),
             ]
         };
-        hosts.knows(first, &all(first)).await?;
-        hosts.knows(second, &all(first)).await?;
+        hosts.wait_for_alive_members(first, &all(first)).await?;
+        hosts.wait_for_alive_members(second, &all(first)).await?;
         if has_route {
             continue;
         }
@@ -182,8 +205,8 @@ async fn a_manager_whose_own_name_is_on_loopback_and_a_node_that_moves_are_known
         hosts.ip(1, &format!("addr del {first}/24 dev eth0"))?;
         // The other one goes with the first of a network.
         let _ = hosts.ip(1, &format!("addr add {moved}/24 dev eth0"));
-        hosts.knows(second, &all(moved)).await?;
-        hosts.knows(moved, &all(moved)).await?;
+        hosts.wait_for_alive_members(second, &all(moved)).await?;
+        hosts.wait_for_alive_members(moved, &all(moved)).await?;
     }
     Ok(())
 }
@@ -191,26 +214,29 @@ async fn a_manager_whose_own_name_is_on_loopback_and_a_node_that_moves_are_known
 /// A host that was renamed, or whose DNS is down while it boots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_whose_host_name_nobody_resolves_is_known_at_its_address() -> Result<()> {
-    let Some(mut hosts) = Hosts::new(2)? else {
+    let Some(mut hosts) = NamespaceCluster::new(2)? else {
         return Ok(());
     };
     let [manager, node] = [0, 1].map(|host| hosts.lab.address(host));
     let token = hosts.start_manager("", "").await?;
     hosts.start_node(1, &manager.to_string(), "", &token)?;
-    let at = |address: Ipv4Addr| format!("{address}:7000");
-    let all = [("manager", at(manager)), ("node", at(node))];
-    hosts.knows(node, &all).await?;
-    let managers = hosts.ask(Ask::get("/v1/managers")).await?;
-    let told = managers["managers"][0]["raft_address"].to_string();
-    ensure!(told.contains(&manager.to_string()), "{managers}");
-    let log = std::fs::read_to_string(hosts.home(0).join("log"))?;
+    let gossip_address = |address: Ipv4Addr| format!("{address}:7000");
+    let all = [
+        ("manager", gossip_address(manager)),
+        ("node", gossip_address(node)),
+    ];
+    hosts.wait_for_alive_members(node, &all).await?;
+    let managers = hosts.request(HttpRequest::get("/v1/managers")).await?;
+    let raft_address = managers["managers"][0]["raft_address"].to_string();
+    ensure!(raft_address.contains(&manager.to_string()), "{managers}");
+    let log = std::fs::read_to_string(hosts.host_dir(0).join("log"))?;
     ensure!(log.contains("cannot resolve") && log.contains("`advertise`"));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_ipv6_alone_gossips_and_serves_by_its_default_settings() -> Result<()> {
-    let Some(mut hosts) = Hosts::new(2)? else {
+    let Some(mut hosts) = NamespaceCluster::new(2)? else {
         return Ok(());
     };
     for host in [0, 1] {
@@ -223,18 +249,22 @@ async fn a_node_that_has_ipv6_alone_gossips_and_serves_by_its_default_settings()
     let token = hosts.start_manager("", both).await?;
     hosts.ip(1, &format!("addr del {}/24 dev eth0", hosts.lab.address(1)))?;
     hosts.start_node(1, "[fd00::1]", "", &token)?;
-    until("the manager's gossip hears it", LIMIT, || async {
-        let nodes = hosts.ask(Ask::get("/v1/nodes")).await?;
+    until("the manager's gossip hears it", TIMEOUT, || async {
+        let nodes = hosts.request(HttpRequest::get("/v1/nodes")).await?;
         let id = nodes["nodes"][0]["id"].as_str().context("a node")?;
-        let node = hosts.ask(Ask::get(format!("/v1/nodes/{id}"))).await?;
-        let heard = node["gossip"]["round_trip_ms"].is_u64();
-        Ok(match heard && node["gossip_address"] == "[fd00::2]:7000" {
-            true => Seen::Yes(()),
-            false => Seen::No(node.to_string()),
-        })
+        let node = hosts
+            .request(HttpRequest::get(format!("/v1/nodes/{id}")))
+            .await?;
+        let is_probed = node["gossip"]["round_trip_ms"].is_u64();
+        Ok(
+            match is_probed && node["gossip_address"] == "[fd00::2]:7000" {
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(node.to_string()),
+            },
+        )
     })
     .await?;
-    let log = std::fs::read_to_string(hosts.home(1).join("log"))?;
+    let log = std::fs::read_to_string(hosts.host_dir(1).join("log"))?;
     ensure!(log.contains("gateway listens on [::]:8080"), "{log}");
     Ok(())
 }
@@ -242,13 +272,13 @@ async fn a_node_that_has_ipv6_alone_gossips_and_serves_by_its_default_settings()
 /// Neither has an IPv4 address, nor is told where to listen. From one of them the other is asked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_that_have_ipv6_alone_form_a_group_by_their_default_settings() -> Result<()> {
-    let Some(mut hosts) = Hosts::new(2)? else {
+    let Some(mut hosts) = NamespaceCluster::new(2)? else {
         return Ok(());
     };
     let secret = hosts.dir.path().join("group-secret");
     write_secret(&secret)?;
     for host in [0, 1] {
-        let ip = |words: String| hosts.ip(host, &words);
+        let ip = |arguments: String| hosts.ip(host, &arguments);
         ip(format!("addr add fd00::{}/64 dev eth0 nodad", host + 1))?;
         ip(format!("addr del {}/24 dev eth0", hosts.lab.address(host)))?;
     }
@@ -260,37 +290,37 @@ async fn managers_that_have_ipv6_alone_form_a_group_by_their_default_settings() 
         );
         hosts.start(host, "krakend-cluster-manager", "", &settings)?;
     }
-    until("both vote, as the other one tells", LIMIT, || async {
+    until("both vote, as the other one tells", TIMEOUT, || async {
         let mut command = Command::new(ip_program().context("there is no `ip` program")?);
         command.args(["netns", "exec", &hosts.lab.namespace(1)]);
         command.arg(sibling_bin_dir()?.join("krakend-cluster-manager"));
         command.args(["managers", "list", "--output", "json"]);
         command.args(["--server", "http://[fd00::1]:9897", "--token-file"]);
         let output = command
-            .arg(hosts.home(0).join("data/admin-token"))
+            .arg(hosts.host_dir(0).join("data/admin-token"))
             .output()?;
         let list: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         let managers = list["managers"].as_array().cloned().unwrap_or_default();
         let voters = managers.iter().filter(|it| it["voter"] == true).count();
         Ok(match voters {
-            2 => Seen::Yes(()),
-            _ => Seen::No(format!("{output:?}")),
+            2 => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{output:?}")),
         })
     })
     .await?;
     for host in [0, 1] {
-        let log = std::fs::read_to_string(hosts.home(host).join("log"))?;
-        let runs = format!("gossip runs as [fd00::{}]:7000", host + 1);
-        ensure!(log.contains(&runs), "{log}");
+        let log = std::fs::read_to_string(hosts.host_dir(host).join("log"))?;
+        let expected_line = format!("gossip runs as [fd00::{}]:7000", host + 1);
+        ensure!(log.contains(&expected_line), "{log}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_gossip_port_was_taken_joins_gossip_while_its_session_goes_on() -> Result<()> {
-    let group = Group::start(1).await?;
-    let same = |_| Ipv4Addr::LOCALHOST;
-    let mut pool = Pool::start_on(&group, 1, same, |_| String::new(), 0).await?;
+    let group = ManagerGroup::start(1).await?;
+    let localhost = |_| Ipv4Addr::LOCALHOST;
+    let mut pool = NodePool::start_on(&group, 1, localhost, |_| String::new(), 0).await?;
     let settings = group.dir.path().join("nodes/node-1/service.yml");
     let settings = std::fs::read_to_string(settings)?;
     let port = settings
@@ -298,16 +328,16 @@ async fn a_node_whose_gossip_port_was_taken_joins_gossip_while_its_session_goes_
         .find_map(|it| it.strip_prefix("gossip_listen: "));
     let taken = UdpSocket::bind(port.context("a port")?).await?;
     pool.join(0).await?;
-    pool.all_joined(LIMIT).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     ensure!(pool.members(0).await?.is_empty(), "the port is taken");
     drop(taken);
-    until("it knows itself and the manager", LIMIT, || async {
+    until("it knows itself and the manager", TIMEOUT, || async {
         let members = pool.members(0).await?;
         Ok(match members.len() {
-            2 => Seen::Yes(()),
-            _ => Seen::No(format!("{members:?}")),
+            2 => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{members:?}")),
         })
     })
     .await?;
-    pool.all_joined(LIMIT).await
+    pool.wait_until_joined(TIMEOUT).await
 }

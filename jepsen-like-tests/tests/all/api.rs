@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use jepsen_like_tests::http::{Answer, Ask};
+use jepsen_like_tests::http::{HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;
 
-use crate::group::{Group, LIMIT, header, problem};
+use crate::group::{ManagerGroup, TIMEOUT, assert_problem, header};
 
 fn document(timeout: &str) -> Value {
     json!({"version": 3, "endpoints": [{
@@ -16,25 +16,33 @@ fn document(timeout: &str) -> Value {
     }]})
 }
 
-async fn publish(group: &Group, document: &Value, parent: Option<&str>) -> Result<Answer> {
-    let ask = Ask::json("POST", "/v1/fleets/default/versions", document);
-    let ask = match parent {
-        None => ask.header("if-none-match", "*"),
-        Some(digest) => ask.header("if-match", format!("\"{digest}\"")),
+async fn publish(
+    group: &ManagerGroup,
+    document: &Value,
+    parent: Option<&str>,
+) -> Result<HttpResponse> {
+    let request = HttpRequest::json("POST", "/v1/fleets/default/versions", document);
+    let request = match parent {
+        None => request.header("if-none-match", "*"),
+        Some(digest) => request.header("if-match", format!("\"{digest}\"")),
     };
-    group.ask(0, ask).await
+    group.request(0, request).await
 }
 
-async fn get(group: &Group, path: &str) -> Result<Value> {
-    group.ask(0, Ask::get(path)).await?.ok()?.json()
+async fn get(group: &ManagerGroup, path: &str) -> Result<Value> {
+    group.request(0, HttpRequest::get(path)).await?.ok()?.json()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readable() -> Result<()> {
-    let group = Group::start(1).await?;
+    let group = ManagerGroup::start(1).await?;
     let text = "{\"version\":3,\n\"endpoints\":[] }";
-    let ask = Ask::get("/v1/fleets/default/versions").with_body("POST", Bytes::from(text));
-    let first = group.ask(0, ask.header("if-none-match", "*")).await?.ok()?;
+    let request =
+        HttpRequest::get("/v1/fleets/default/versions").with_body("POST", Bytes::from(text));
+    let first = group
+        .request(0, request.header("if-none-match", "*"))
+        .await?
+        .ok()?;
     let first = first.json()?["digest"]
         .as_str()
         .context("a digest")?
@@ -53,23 +61,24 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
     assert_eq!(diff["changes"][0]["details"], json!(["timeout 2s → 3s"]));
     let unified = diff["unified"].as_str().context("text")?;
     ensure!(unified.contains("+      \"timeout\": \"3s\""), "{unified}");
-    let ask = Ask::json("POST", "/v1/fleets/default/diff", &document("9s"));
-    let diff = group.ask(0, ask).await?.ok()?.json()?;
+    let request = HttpRequest::json("POST", "/v1/fleets/default/diff", &document("9s"));
+    let diff = group.request(0, request).await?.ok()?.json()?;
     assert_eq!(diff["changes"][0]["details"], json!(["timeout 3s → 9s"]));
 
     let stale = publish(&group, &document("4s"), Some(&second)).await?;
-    problem(&stale, 409, "stale-parent")?;
-    let told = stale.json()?;
-    assert_eq!(told["changes"][0]["details"], json!(["timeout 2s → 3s"]));
-    assert_eq!(told["current"]["number"], 3);
+    assert_problem(&stale, 409, "stale-parent")?;
+    let body = stale.json()?;
+    assert_eq!(body["changes"][0]["details"], json!(["timeout 2s → 3s"]));
+    assert_eq!(body["current"]["number"], 3);
     ensure!(
-        told["diff"].as_str().is_some_and(|it| it.contains("3s")),
-        "{told}"
+        body["diff"].as_str().is_some_and(|it| it.contains("3s")),
+        "{body}"
     );
 
-    let back = |to: u64| Ask::json("POST", "/v1/fleets/default/rollback", &json!({ "to": to }));
+    let rollback =
+        |to: u64| HttpRequest::json("POST", "/v1/fleets/default/rollback", &json!({ "to": to }));
     let rolled = group
-        .ask(0, back(1).header("idempotency-key", "once"))
+        .request(0, rollback(1).header("idempotency-key", "once"))
         .await?
         .ok()?;
     let rolled = rolled.json()?;
@@ -77,23 +86,25 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
         (&rolled["number"], &rolled["digest"]),
         (&json!(4), &json!(first))
     );
-    let again = group
-        .ask(0, back(1).header("idempotency-key", "once"))
+    let retry = group
+        .request(0, rollback(1).header("idempotency-key", "once"))
         .await?
         .ok()?;
-    assert_eq!(again.json()?["number"], 4);
-    problem(&group.ask(0, back(4)).await?, 409, "already-newest")?;
-    let stale = back(2).header("if-match", format!("\"{second}\""));
-    problem(&group.ask(0, stale).await?, 409, "stale-parent")?;
-    problem(&group.ask(0, back(77)).await?, 404, "not-found")?;
+    assert_eq!(retry.json()?["number"], 4);
+    assert_problem(&group.request(0, rollback(4)).await?, 409, "already-newest")?;
+    let stale = rollback(2).header("if-match", format!("\"{second}\""));
+    assert_problem(&group.request(0, stale).await?, 409, "stale-parent")?;
+    assert_problem(&group.request(0, rollback(77)).await?, 404, "not-found")?;
     let list = get(&group, "/v1/fleets/default/versions").await?;
     assert_eq!(list["versions"][0]["message"], "Roll back to v1");
 
-    let export = Ask::get("/v1/fleets/default/versions/4/document");
-    let answer = group.ask(0, export.clone()).await?.ok()?;
-    assert_eq!(answer.body, text, "byte for byte");
-    let etag = header(&answer, "etag")?;
-    let same = group.ask(0, export.header("if-none-match", etag)).await?;
+    let export = HttpRequest::get("/v1/fleets/default/versions/4/document");
+    let response = group.request(0, export.clone()).await?.ok()?;
+    assert_eq!(response.body, text, "byte for byte");
+    let etag = header(&response, "etag")?;
+    let same = group
+        .request(0, export.header("if-none-match", etag))
+        .await?;
     assert_eq!(same.status.as_u16(), 304);
 
     let rollout = get(&group, "/v1/fleets/default/rollout?wait=5s").await?;
@@ -105,42 +116,45 @@ async fn versions_are_compared_rolled_back_and_exported_and_a_conflict_is_readab
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_answer_is_compressed_for_who_takes_it_so() -> Result<()> {
-    let group = Group::start(1).await?;
+async fn a_long_response_is_compressed_if_the_client_accepts_gzip() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
     for path in ["/v1/openapi.json", "/metrics"] {
-        let plain = group.ask(0, Ask::get(path)).await?.ok()?;
+        let plain = group.request(0, HttpRequest::get(path)).await?.ok()?;
         ensure!(!plain.headers.contains_key("content-encoding"), "{path}");
-        let ask = Ask::get(path).header("accept-encoding", "gzip, br");
-        let packed = group.ask(0, ask).await?.ok()?;
-        assert_eq!(header(&packed, "content-encoding")?, "gzip", "{path}");
-        ensure!(packed.body.starts_with(&[0x1f, 0x8b]), "{path} is no gzip");
-        let (long, short) = (plain.body.len(), packed.body.len());
+        let request = HttpRequest::get(path).header("accept-encoding", "gzip, br");
+        let compressed = group.request(0, request).await?.ok()?;
+        assert_eq!(header(&compressed, "content-encoding")?, "gzip", "{path}");
+        ensure!(
+            compressed.body.starts_with(&[0x1f, 0x8b]),
+            "{path} is no gzip"
+        );
+        let (long, short) = (plain.body.len(), compressed.body.len());
         ensure!(short * 3 < long, "{path}: {short} of {long} bytes");
     }
     Ok(())
 }
 
 /// Fields as the API's description says: netstrings, `-` for what is absent.
-fn chained(record: &Value) -> Result<String> {
+fn audit_record_hash(record: &Value) -> Result<String> {
     let mut text = String::new();
     let mut put = |value: Option<String>| match value {
         Some(value) => text.push_str(&format!("{}:{value},", value.len())),
         None => text.push('-'),
     };
-    let word = |value: &Value| value.as_str().map(str::to_owned);
+    let string = |value: &Value| value.as_str().map(str::to_owned);
     let time: jiff::Timestamp = record["time"].as_str().context("a time")?.parse()?;
     let actor = &record["actor"];
-    put(word(&record["previous_hash"]));
+    put(string(&record["previous_hash"]));
     put(Some(record["index"].to_string()));
     put(Some(time.as_millisecond().to_string()));
     for key in ["action", "subject", "fleet"] {
-        put(word(&record[key]));
+        put(string(&record[key]));
     }
     for key in ["token_id", "name", "role", "address", "via"] {
-        put(word(&actor[key]));
+        put(string(&actor[key]));
     }
     for key in ["request", "idempotency_key", "before", "after"] {
-        put(word(&record[key]));
+        put(string(&record[key]));
     }
     let hash = Sha256::digest(text.as_bytes());
     Ok(hash.iter().map(|byte| format!("{byte:02x}")).collect())
@@ -149,8 +163,8 @@ fn chained(record: &Value) -> Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_chain() -> Result<()>
 {
-    let group = Group::start(1).await?;
-    let json = |method, path: &str, body: Value| Ask::json(method, path, &body);
+    let group = ManagerGroup::start(1).await?;
+    let json = |method, path: &str, body: Value| HttpRequest::json(method, path, &body);
     let first = publish(&group, &document("1s"), None).await?.ok()?;
     let digest = first.json()?["digest"]
         .as_str()
@@ -160,16 +174,16 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         .await?
         .ok()?;
     let token = json("POST", "/v1/tokens", json!({"name": "t", "role": "viewer"}));
-    let token = group.ask(0, token).await?.ok()?.json()?;
+    let token = group.request(0, token).await?.ok()?.json()?;
     let id = token["id"].as_str().context("an id")?;
     let key = group
-        .ask(0, json("POST", "/v1/keyring", json!({})))
+        .request(0, json("POST", "/v1/keyring", json!({})))
         .await?
         .ok()?
         .json()?;
     let key = key["installed"].as_str().context("a key")?;
-    let empty = |method, path: String| Ask::get(path).with_body(method, Bytes::new());
-    for ask in [
+    let empty = |method, path: String| HttpRequest::get(path).with_body(method, Bytes::new());
+    for request in [
         empty("PUT", "/v1/fleets/shop".into()),
         json("POST", "/v1/fleets/default/rollback", json!({"to": 1})),
         empty("DELETE", format!("/v1/tokens/{id}")),
@@ -179,8 +193,8 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         empty("DELETE", format!("/v1/keyring/{key}")),
     ] {
         let before = get(&group, "/v1/audit").await?["total"].clone();
-        let line = format!("{} {}", ask.method, ask.path);
-        group.ask(0, ask).await?.ok()?;
+        let line = format!("{} {}", request.method, request.path);
+        group.request(0, request).await?.ok()?;
         let list = get(&group, "/v1/audit?limit=1").await?;
         let newest = &list["records"][0];
         assert_eq!(newest["request"], line.as_str());
@@ -195,7 +209,7 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
     }
     // Refused: nothing was changed, so nothing is told.
     let before = get(&group, "/v1/audit").await?["total"].clone();
-    problem(
+    assert_problem(
         &publish(&group, &document("3s"), None).await?,
         409,
         "stale-parent",
@@ -215,7 +229,10 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
         "{list}"
     );
 
-    let export = group.ask(0, Ask::get("/v1/audit/export")).await?.ok()?;
+    let export = group
+        .request(0, HttpRequest::get("/v1/audit/export"))
+        .await?
+        .ok()?;
     let export = String::from_utf8(export.body.to_vec())?;
     ensure!(
         !export.contains(&group.token),
@@ -231,7 +248,11 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
     let mut previous = "0".repeat(64);
     for record in &records {
         assert_eq!(record["previous_hash"], previous.as_str());
-        assert_eq!(record["hash"], chained(record)?.as_str(), "{record}");
+        assert_eq!(
+            record["hash"],
+            audit_record_hash(record)?.as_str(),
+            "{record}"
+        );
         previous = record["hash"].as_str().context("a hash")?.to_owned();
     }
     let verified = get(&group, "/v1/audit/verify").await?;
@@ -255,121 +276,154 @@ async fn every_write_is_in_the_audit_trail_once_and_an_outsider_can_verify_the_c
     Ok(())
 }
 
-async fn token(group: &Group, body: Value) -> Result<String> {
-    let ask = Ask::json("POST", "/v1/tokens", &body);
-    let made = group.ask(0, ask).await?.ok()?.json()?;
-    Ok(made["token"].as_str().context("a token")?.to_owned())
+async fn create_token(group: &ManagerGroup, body: Value) -> Result<String> {
+    let request = HttpRequest::json("POST", "/v1/tokens", &body);
+    let created = group.request(0, request).await?.ok()?.json()?;
+    Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
-async fn as_token(server: SocketAddr, token: &str, ask: Ask) -> Result<Answer> {
-    let ask = ask.header("authorization", format!("Bearer {token}"));
-    ask.send(server, LIMIT).await
+async fn send_with_token(
+    server: SocketAddr,
+    token: &str,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    let request = request.header("authorization", format!("Bearer {token}"));
+    request.send(server, TIMEOUT).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_held_to_its_fleets_and_its_rate() -> Result<()> {
-    let group = Group::start(1).await?;
+    let group = ManagerGroup::start(1).await?;
     let server = group.http(0);
-    let fleet = |name: &str| Ask::get(format!("/v1/fleets/{name}")).with_body("PUT", Bytes::new());
-    group.ask(0, fleet("shop")).await?.ok()?;
+    let fleet =
+        |name: &str| HttpRequest::get(format!("/v1/fleets/{name}")).with_body("PUT", Bytes::new());
+    group.request(0, fleet("shop")).await?.ok()?;
     let body = json!({"name": "shop", "role": "admin", "fleets": ["shop"]});
-    let shop = token(&group, body).await?;
+    let shop = create_token(&group, body).await?;
     let publish = |name: &str| {
         let path = format!("/v1/fleets/{name}/versions");
-        Ask::json("POST", path, &document("1s")).header("if-none-match", "*")
+        HttpRequest::json("POST", path, &document("1s")).header("if-none-match", "*")
     };
-    as_token(server, &shop, publish("shop")).await?.ok()?;
-    for ask in [
+    send_with_token(server, &shop, publish("shop"))
+        .await?
+        .ok()?;
+    for request in [
         publish("default"),
         fleet("other"),
-        Ask::json("POST", "/v1/tokens", &json!({"name": "x", "role": "admin"})),
-        Ask::json("POST", "/v1/leadership", &json!({})),
+        HttpRequest::json("POST", "/v1/tokens", &json!({"name": "x", "role": "admin"})),
+        HttpRequest::json("POST", "/v1/leadership", &json!({})),
     ] {
-        problem(&as_token(server, &shop, ask).await?, 403, "outside-scope")?;
+        assert_problem(
+            &send_with_token(server, &shop, request).await?,
+            403,
+            "outside-scope",
+        )?;
     }
-    let join = |fleet: &str| Ask::json("POST", "/v1/join-tokens", &json!({ "fleet": fleet }));
-    let revoke = |made: &Value| {
-        let id = made["id"].as_str().unwrap_or_default();
-        Ask::get(format!("/v1/tokens/{id}")).with_body("DELETE", Bytes::new())
+    let join =
+        |fleet: &str| HttpRequest::json("POST", "/v1/join-tokens", &json!({ "fleet": fleet }));
+    let revoke = |created: &Value| {
+        let id = created["id"].as_str().unwrap_or_default();
+        HttpRequest::get(format!("/v1/tokens/{id}")).with_body("DELETE", Bytes::new())
     };
-    let made = as_token(server, &shop, join("shop")).await?.ok()?.json()?;
-    as_token(server, &shop, revoke(&made)).await?.ok()?;
-    let other = group.ask(0, join("default")).await?.ok()?.json()?;
-    let refused = as_token(server, &shop, revoke(&other)).await?;
-    problem(&refused, 403, "outside-scope")?;
+    let created = send_with_token(server, &shop, join("shop"))
+        .await?
+        .ok()?
+        .json()?;
+    send_with_token(server, &shop, revoke(&created))
+        .await?
+        .ok()?;
+    let other = group.request(0, join("default")).await?.ok()?.json()?;
+    let rejected = send_with_token(server, &shop, revoke(&other)).await?;
+    assert_problem(&rejected, 403, "outside-scope")?;
     let unknown = json!({"name": "y", "role": "viewer", "fleets": ["nowhere"]});
-    let answer = group
-        .ask(0, Ask::json("POST", "/v1/tokens", &unknown))
+    let response = group
+        .request(0, HttpRequest::json("POST", "/v1/tokens", &unknown))
         .await?;
-    problem(&answer, 404, "no-such-fleet")?;
+    assert_problem(&response, 404, "no-such-fleet")?;
 
     let body = json!({"name": "slow", "role": "viewer", "requests_per_s": 2});
-    let slow = token(&group, body).await?;
-    let mut refused = 0;
+    let slow = create_token(&group, body).await?;
+    let mut rejected = 0;
     for _ in 0..12 {
-        let answer = as_token(server, &slow, Ask::get("/v1/session")).await?;
-        if answer.status.as_u16() == 429 {
-            problem(&answer, 429, "token-rate")?;
-            let wait: u64 = header(&answer, "retry-after")?.parse()?;
+        let response = send_with_token(server, &slow, HttpRequest::get("/v1/session")).await?;
+        if response.status.as_u16() == 429 {
+            assert_problem(&response, 429, "token-rate")?;
+            let wait: u64 = header(&response, "retry-after")?.parse()?;
             ensure!((1..=2).contains(&wait), "{wait}");
-            refused += 1;
+            rejected += 1;
         }
     }
     // Two at once, and two for each second that the twelve took.
-    ensure!(refused > 0, "no request was too many");
-    group.ask(0, Ask::get("/v1/session")).await?.ok()?;
+    ensure!(rejected > 0, "no request was too many");
+    group
+        .request(0, HttpRequest::get("/v1/session"))
+        .await?
+        .ok()?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_guesses_tokens_is_slowed_and_the_browser_s_session_is_guarded() -> Result<()> {
-    let group = Group::start(1).await?;
+async fn token_guessing_is_throttled_and_the_browser_session_is_protected() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
     let server = group.http(0);
-    let login = |token: &str| Ask::json("POST", "/v1/session", &json!({ "token": token }));
-    let answer = login(&group.token).send(server, LIMIT).await?.ok()?;
-    let cookie = header(&answer, "set-cookie")?;
-    for word in ["HttpOnly", "SameSite=Strict", "Path=/"] {
-        ensure!(cookie.contains(word), "{word} is missing: {cookie}");
+    let login = |token: &str| HttpRequest::json("POST", "/v1/session", &json!({ "token": token }));
+    let response = login(&group.token).send(server, TIMEOUT).await?.ok()?;
+    let cookie = header(&response, "set-cookie")?;
+    for attribute in ["HttpOnly", "SameSite=Strict", "Path=/"] {
+        ensure!(
+            cookie.contains(attribute),
+            "{attribute} is missing: {cookie}"
+        );
     }
     ensure!(
         !cookie.contains("Secure"),
         "a browser would drop it over HTTP: {cookie}"
     );
     let proxied = login(&group.token).header("x-forwarded-proto", "https");
-    let proxied = proxied.send(server, LIMIT).await?.ok()?;
+    let proxied = proxied.send(server, TIMEOUT).await?.ok()?;
     ensure!(
         header(&proxied, "set-cookie")?.contains("; Secure"),
         "Secure is missing"
     );
     let pair = cookie.split(';').next().context("a cookie")?.to_owned();
     let write = |name: &str| {
-        let ask = Ask::get(format!("/v1/fleets/{name}")).with_body("PUT", Bytes::new());
-        ask.header("cookie", pair.clone())
+        let request = HttpRequest::get(format!("/v1/fleets/{name}")).with_body("PUT", Bytes::new());
+        request.header("cookie", pair.clone())
     };
-    let forged = write("forged").send(server, LIMIT).await?;
-    problem(&forged, 403, "cross-site")?;
+    let forged = write("forged").send(server, TIMEOUT).await?;
+    assert_problem(&forged, 403, "cross-site")?;
     let own = write("own").header("x-requested-with", "krakend");
-    own.send(server, LIMIT).await?.ok()?;
+    own.send(server, TIMEOUT).await?.ok()?;
     let newest = get(&group, "/v1/audit?limit=1").await?;
     assert_eq!(newest["records"][0]["actor"]["via"], "web");
 
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 0..40 {
         let guess = match number % 2 {
             0 => {
                 login(&format!("guess-{number}"))
-                    .send(server, LIMIT)
+                    .send(server, TIMEOUT)
                     .await?
             }
-            _ => as_token(server, &format!("guess-{number}"), Ask::get("/v1/session")).await?,
+            _ => {
+                send_with_token(
+                    server,
+                    &format!("guess-{number}"),
+                    HttpRequest::get("/v1/session"),
+                )
+                .await?
+            }
         };
-        answers.push(guess);
+        responses.push(guess);
     }
-    problem(&answers[0], 401, "bad-token")?;
-    let last = answers.last().context("the last")?;
-    problem(last, 429, "too-many-guesses")?;
+    assert_problem(&responses[0], 401, "bad-token")?;
+    let last = responses.last().context("the last")?;
+    assert_problem(last, 429, "too-many-guesses")?;
     header(last, "retry-after")?;
     // Who has shown a right token from there before goes on.
-    group.ask(0, Ask::get("/v1/session")).await?.ok()?;
+    group
+        .request(0, HttpRequest::get("/v1/session"))
+        .await?
+        .ok()?;
     Ok(())
 }

@@ -8,60 +8,60 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use jepsen_like_tests::{
-    Gateway, Options, documents,
-    http::Ask,
-    managers::{Manager, write_private},
+    GatewayKind, ScenarioOptions, documents,
+    http::HttpRequest,
+    managers::{ManagerProcess, write_private},
     options::sibling_bin_dir,
-    stage::Stage,
-    steps::{form, join},
-    wait::{Seen, until},
+    scenario_cluster::ScenarioCluster,
+    steps::{form_group, join},
+    wait::{PollResult, until},
 };
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Three managers, a licence, one node, and two versions that it serves.
-async fn cluster(dir: &Path) -> Result<Stage> {
-    let options = Options {
-        gateway: Gateway::Embedded,
+async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
+    let options = ScenarioOptions {
+        gateway: GatewayKind::Embedded,
         nodes: 1,
         dir: dir.join("run"),
         bin_dir: sibling_bin_dir()?,
         krakend_bin: None,
     };
-    let mut stage = Stage::prepare(options, None).await?;
-    form::run(&mut stage).await?;
-    stage.license(7).await?;
-    let token = stage.api.join_token().await?;
-    write_private(&stage.join_token_file(), &format!("{token}\n"))?;
-    join::start_nodes(&mut stage).await?;
-    publish(&mut stage, 1).await?;
-    publish(&mut stage, 2).await?;
-    Ok(stage)
+    let mut cluster = ScenarioCluster::prepare(options, None).await?;
+    form_group::run(&mut cluster).await?;
+    cluster.install_license(7).await?;
+    let token = cluster.api.create_join_token().await?;
+    write_private(&cluster.join_token_file(), &format!("{token}\n"))?;
+    join::start_nodes(&mut cluster).await?;
+    publish(&mut cluster, 1).await?;
+    publish(&mut cluster, 2).await?;
+    Ok(cluster)
 }
 
 /// Publishes a version, whose number must be `number`, and waits until the node serves it.
-async fn publish(stage: &mut Stage, number: u64) -> Result<()> {
-    let list = stage.api.get("/v1/fleets/default/versions").await?;
+async fn publish(cluster: &mut ScenarioCluster, number: u64) -> Result<()> {
+    let list = cluster.api.get("/v1/fleets/default/versions").await?;
     let parent = list["versions"][0]["digest"].as_str().map(str::to_owned);
-    let document = documents::version(number, &stage.backend.url());
-    let published = stage
+    let document = documents::version(number, &cluster.backend.url());
+    let published = cluster
         .api
-        .publish(&document, parent.as_deref(), LIMIT)
+        .publish(&document, parent.as_deref(), TIMEOUT)
         .await?;
     ensure!(published.number == number, "published {published:?}");
-    stage.until_all_serve(number, LIMIT).await
+    cluster.wait_until_all_serve(number, TIMEOUT).await
 }
 
 /// Runs the manager's command line to its end: whether it ended well, standard output, standard error.
-async fn run(stage: &Stage, arguments: &[&str]) -> Result<(bool, String, String)> {
-    let mut command = Command::new(stage.options.program("krakend-cluster-manager")?);
+async fn run(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<(bool, String, String)> {
+    let mut command = Command::new(cluster.options.binary_path("krakend-cluster-manager")?);
     command
         .args(arguments)
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, command.output())
+    let output = tokio::time::timeout(TIMEOUT, command.output())
         .await
         .with_context(|| format!("{arguments:?} goes on"))??;
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
@@ -72,30 +72,37 @@ async fn run(stage: &Stage, arguments: &[&str]) -> Result<(bool, String, String)
     ))
 }
 
-async fn done(stage: &Stage, arguments: &[&str]) -> Result<String> {
-    match run(stage, arguments).await? {
+async fn run_ok(cluster: &ScenarioCluster, arguments: &[&str]) -> Result<String> {
+    match run(cluster, arguments).await? {
         (true, out, _) => Ok(out),
         (false, out, error) => bail!("{arguments:?} failed: {out}{error}"),
     }
 }
 
 /// What was not done, in its own words.
-async fn refused(stage: &Stage, arguments: &[&str], word: &str) -> Result<()> {
-    let (well, out, error) = run(stage, arguments).await?;
-    ensure!(!well, "{arguments:?} was done: {out}");
-    ensure!(error.contains(word), "{word:?} is missing in: {error}");
+async fn assert_fails_with(
+    cluster: &ScenarioCluster,
+    arguments: &[&str],
+    expected: &str,
+) -> Result<()> {
+    let (succeeded, out, error) = run(cluster, arguments).await?;
+    ensure!(!succeeded, "{arguments:?} was done: {out}");
+    ensure!(
+        error.contains(expected),
+        "{expected:?} is missing in: {error}"
+    );
     Ok(())
 }
 
-fn text(path: &Path) -> Result<&str> {
+fn path_str(path: &Path) -> Result<&str> {
     path.to_str().context("a path")
 }
 
 /// What must be the same before and after: versions with digest and author, tokens, licence.
-async fn kept(stage: &Stage) -> Result<Value> {
-    let versions = stage.api.get("/v1/fleets/default/versions").await?;
-    let tokens = stage.api.get("/v1/tokens").await?;
-    let license = stage.api.get("/v1/license").await?;
+async fn durable_state(cluster: &ScenarioCluster) -> Result<Value> {
+    let versions = cluster.api.get("/v1/fleets/default/versions").await?;
+    let tokens = cluster.api.get("/v1/tokens").await?;
+    let license = cluster.api.get("/v1/license").await?;
     Ok(json!({
         "versions": versions["versions"],
         "tokens": tokens["tokens"],
@@ -105,118 +112,127 @@ async fn kept(stage: &Stage) -> Result<Value> {
     }))
 }
 
-async fn group_id(stage: &Stage) -> Result<String> {
-    let status = stage.api.get("/v1/status").await?;
+async fn group_id(cluster: &ScenarioCluster) -> Result<String> {
+    let status = cluster.api.get("/v1/status").await?;
     Ok(status["group_id"].as_str().context("a group")?.to_owned())
 }
 
 /// Starts a manager and waits until the group that it is in takes writes.
-async fn start(stage: &mut Stage, index: usize) -> Result<()> {
-    stage.managers[index].start()?;
-    stage.until_leader(None, LIMIT).await.map(drop)
+async fn start(cluster: &mut ScenarioCluster, index: usize) -> Result<()> {
+    cluster.managers[index].start()?;
+    cluster.wait_for_leader(None, TIMEOUT).await.map(drop)
 }
 
 /// A manager with the addresses of `like` and a directory of its own.
-fn instead_of(like: &Manager, number: usize, dir: &Path, program: &Path) -> Result<Manager> {
-    let ports = [like.http, like.nodes, like.managers].map(|address| address.port());
-    Manager::new(number, dir, program, ports)
+fn replacement_manager(
+    original: &ManagerProcess,
+    number: usize,
+    dir: &Path,
+    binary: &Path,
+) -> Result<ManagerProcess> {
+    let ports =
+        [original.http, original.node_address, original.peer_address].map(|address| address.port());
+    ManagerProcess::new(number, dir, binary, ports)
 }
 
 /// Waits until one manager has these versions itself: the only one left must not be a follower that is behind.
-async fn has_versions(stage: &Stage, index: usize, wanted: usize) -> Result<()> {
-    let (api, server) = (&stage.api, stage.managers[index].http);
-    until("the manager has every version", LIMIT, || async {
+async fn wait_for_versions(cluster: &ScenarioCluster, index: usize, expected: usize) -> Result<()> {
+    let (api, server) = (&cluster.api, cluster.managers[index].http);
+    until("the manager has every version", TIMEOUT, || async {
         let path = "/v1/fleets/default/versions?consistency=stale";
         let list = api.get_from(server, path).await?;
         let count = list["versions"].as_array().map_or(0, Vec::len);
-        Ok(if count == wanted {
-            Seen::Yes(())
+        Ok(if count == expected {
+            PollResult::Ready(())
         } else {
-            Seen::No(list.to_string())
+            PollResult::Pending(list.to_string())
         })
     })
     .await
 }
 
-async fn the_admins_token_goes_on(manager: &Manager, token: &str) -> Result<()> {
+async fn wait_for_same_admin_token(manager: &ManagerProcess, token: &str) -> Result<()> {
     until(
         "the admin's token is in the new directory",
-        LIMIT,
+        TIMEOUT,
         || async {
-            let found = std::fs::read_to_string(manager.admin_token())?;
+            let found = std::fs::read_to_string(manager.admin_token_path())?;
             Ok(if found.trim() == token {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No("another one".into())
+                PollResult::Pending("another one".into())
             })
         },
     )
     .await
 }
 
-async fn has_event(stage: &Stage, kind: &str, word: &str) -> Result<()> {
-    let events = stage.api.get("/v1/events?history=true&limit=100").await?;
+async fn assert_has_event(cluster: &ScenarioCluster, kind: &str, expected: &str) -> Result<()> {
+    let events = cluster.api.get("/v1/events?history=true&limit=100").await?;
     let found = events["events"].as_array().into_iter().flatten();
-    let found = found
-        .filter(|event| event["kind"] == kind)
-        .any(|event| event["message"].as_str().unwrap_or_default().contains(word));
-    ensure!(found, "no event {kind} with {word:?} in {events}");
+    let found = found.filter(|event| event["kind"] == kind).any(|event| {
+        event["message"]
+            .as_str()
+            .unwrap_or_default()
+            .contains(expected)
+    });
+    ensure!(found, "no event {kind} with {expected:?} in {events}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_backup_is_the_cluster_again_and_nodes_obey_it() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut stage = cluster(dir.path()).await?;
+    let mut cluster = start_cluster(dir.path()).await?;
     let viewer = json!({"name": "watcher", "role": "viewer"});
-    let viewer = Ask::json("POST", "/v1/tokens", &viewer);
-    let viewer = stage.api.write(viewer, LIMIT).await?.json()?;
-    let before = kept(&stage).await?;
-    let old_group = group_id(&stage).await?;
-    let file = save(&stage, dir.path(), &old_group).await?;
-    only_the_admin_saves(&stage, &viewer).await?;
+    let viewer = HttpRequest::json("POST", "/v1/tokens", &viewer);
+    let viewer = cluster.api.write(viewer, TIMEOUT).await?.json()?;
+    let before = durable_state(&cluster).await?;
+    let old_group = group_id(&cluster).await?;
+    let file = save(&cluster, dir.path(), &old_group).await?;
+    only_the_admin_saves(&cluster, &viewer).await?;
 
     // The node goes on to a version that the backup does not have.
-    publish(&mut stage, 3).await?;
-    for manager in &mut stage.managers {
+    publish(&mut cluster, 3).await?;
+    for manager in &mut cluster.managers {
         manager.kill().await?;
     }
-    restore(&mut stage, dir.path(), &file, (4, None)).await?;
-    assert_eq!(kept(&stage).await?, before);
-    assert_ne!(group_id(&stage).await?, old_group);
-    the_admins_token_goes_on(&stage.managers[0], stage.api.token()).await?;
-    holds_as_much(&stage, dir.path(), &file).await?;
-    has_event(&stage, "group_restored", &old_group).await?;
-    stage.until_all_serve(2, LIMIT).await?;
-    publish(&mut stage, 3).await?;
-    publish(&mut stage, 4).await?;
-    let status = stage.api.get("/v1/status").await?;
+    restore(&mut cluster, dir.path(), &file, (4, None)).await?;
+    assert_eq!(durable_state(&cluster).await?, before);
+    assert_ne!(group_id(&cluster).await?, old_group);
+    wait_for_same_admin_token(&cluster.managers[0], cluster.api.token()).await?;
+    assert_no_records_lost(&cluster, dir.path(), &file).await?;
+    assert_has_event(&cluster, "group_restored", &old_group).await?;
+    cluster.wait_until_all_serve(2, TIMEOUT).await?;
+    publish(&mut cluster, 3).await?;
+    publish(&mut cluster, 4).await?;
+    let status = cluster.api.get("/v1/status").await?;
     assert_eq!(status["epoch"], 2);
-    an_epoch_that_nodes_know_is_noticed(&mut stage, dir.path(), &file).await?;
-    an_old_member_joins_empty(&mut stage, 1, &old_group).await
+    a_reused_epoch_raises_an_alarm(&mut cluster, dir.path(), &file).await?;
+    an_old_member_joins_empty(&mut cluster, 1, &old_group).await
 }
 
 /// Saves a backup, verifies it, and sees that it is not replaced unasked.
-async fn save(stage: &Stage, dir: &Path, group: &str) -> Result<PathBuf> {
+async fn save(cluster: &ScenarioCluster, dir: &Path, group: &str) -> Result<PathBuf> {
     let file = dir.join("cluster.backup");
-    let server = format!("http://{}", stage.managers[1].http);
-    let token = stage.managers[1].admin_token();
+    let server = format!("http://{}", cluster.managers[1].http);
+    let token = cluster.managers[1].admin_token_path();
     let arguments = [
         "snapshot",
         "save",
-        text(&file)?,
+        path_str(&file)?,
         "--server",
         &server,
         "--token-file",
-        text(&token)?,
+        path_str(&token)?,
     ];
-    done(stage, &arguments).await?;
-    refused(stage, &arguments, "--force").await?;
-    done(stage, &[&arguments[..], &["--force"]].concat()).await?;
+    run_ok(cluster, &arguments).await?;
+    assert_fails_with(cluster, &arguments, "--force").await?;
+    run_ok(cluster, &[&arguments[..], &["--force"]].concat()).await?;
     use std::os::unix::fs::PermissionsExt;
     let mode = std::fs::metadata(&file)?.permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
-    let inspected = inspect(stage, &file).await?;
+    let inspected = inspect(cluster, &file).await?;
     assert_eq!(inspected["group_id"], group);
     assert_eq!(inspected["epoch"], 1);
     for (kind, count) in [
@@ -228,84 +244,102 @@ async fn save(stage: &Stage, dir: &Path, group: &str) -> Result<PathBuf> {
         assert_eq!(inspected["kinds"][kind]["count"], count, "{kind}");
     }
     assert_eq!(inspected["max_nodes"], 7);
-    let table = done(stage, &["snapshot", "inspect", text(&file)?]).await?;
+    let table = run_ok(cluster, &["snapshot", "inspect", path_str(&file)?]).await?;
     assert!(
         table.contains(group) && table.contains("verified"),
         "{table}"
     );
-    damaged_files_are_refused(stage, dir, &file).await?;
+    damaged_files_are_refused(cluster, dir, &file).await?;
     Ok(file)
 }
 
-async fn inspect(stage: &Stage, file: &Path) -> Result<Value> {
-    let arguments = ["snapshot", "inspect", text(file)?, "--output", "json"];
-    Ok(serde_json::from_str(&done(stage, &arguments).await?)?)
+async fn inspect(cluster: &ScenarioCluster, file: &Path) -> Result<Value> {
+    let arguments = ["snapshot", "inspect", path_str(file)?, "--output", "json"];
+    Ok(serde_json::from_str(&run_ok(cluster, &arguments).await?)?)
 }
 
 /// A backup of the restored group has no record less than the one that it comes from, and what people alone write is as long.
 /// `server/raft/tests/all/offline.rs` compares every byte.
-async fn holds_as_much(stage: &Stage, dir: &Path, file: &Path) -> Result<()> {
-    let again = dir.join("again.backup");
-    let server = format!("http://{}", stage.managers[0].http);
-    let token = stage.managers[0].admin_token();
-    let save = ["snapshot", "save", text(&again)?, "--server", &server];
-    let by = ["--token-file", text(&token)?];
-    done(stage, &[&save[..], &by].concat()).await?;
-    let (had, has) = (inspect(stage, file).await?, inspect(stage, &again).await?);
-    for (kind, had) in had["kinds"].as_object().context("kinds")? {
-        let has = &has["kinds"][kind];
-        let whole = match kind.as_str() {
+async fn assert_no_records_lost(cluster: &ScenarioCluster, dir: &Path, file: &Path) -> Result<()> {
+    let second_backup = dir.join("again.backup");
+    let server = format!("http://{}", cluster.managers[0].http);
+    let token = cluster.managers[0].admin_token_path();
+    let save = [
+        "snapshot",
+        "save",
+        path_str(&second_backup)?,
+        "--server",
+        &server,
+    ];
+    let token_flags = ["--token-file", path_str(&token)?];
+    run_ok(cluster, &[&save[..], &token_flags].concat()).await?;
+    let (original, restored) = (
+        inspect(cluster, file).await?,
+        inspect(cluster, &second_backup).await?,
+    );
+    for (kind, original) in original["kinds"].as_object().context("kinds")? {
+        let restored = &restored["kinds"][kind];
+        let is_complete = match kind.as_str() {
             // Of a group of one, which has yet to say which secret it uses.
             "managers" | "group" => true,
-            "fleets" | "versions" | "tokens" | "join tokens" | "licences" => has == had,
-            _ => has["count"].as_u64() >= had["count"].as_u64(),
+            "fleets" | "versions" | "tokens" | "join tokens" | "licences" => restored == original,
+            _ => restored["count"].as_u64() >= original["count"].as_u64(),
         };
-        ensure!(whole, "{kind}: {has}, and had {had}");
+        ensure!(is_complete, "{kind}: {restored}, and had {original}");
     }
     Ok(())
 }
 
-async fn damaged_files_are_refused(stage: &Stage, dir: &Path, file: &Path) -> Result<()> {
+async fn damaged_files_are_refused(
+    cluster: &ScenarioCluster,
+    dir: &Path,
+    file: &Path,
+) -> Result<()> {
     let content = std::fs::read(file)?;
     let wrong = dir.join("wrong.backup");
     let mut flipped = content.clone();
     flipped[content.len() / 2] ^= 1;
-    for (content, word) in [
+    for (content, expected) in [
         (&content[..content.len() - 1], "incomplete"),
         (&flipped[..], "damaged"),
         (&b"{}"[..], "not a cluster backup"),
     ] {
         std::fs::write(&wrong, content)?;
-        refused(stage, &["snapshot", "inspect", text(&wrong)?], word).await?;
+        assert_fails_with(
+            cluster,
+            &["snapshot", "inspect", path_str(&wrong)?],
+            expected,
+        )
+        .await?;
         let target = dir.join("never");
-        let into = ["--data-dir", text(&target)?];
-        let restore = ["snapshot", "restore", text(&wrong)?];
-        refused(stage, &[&restore[..], &into[..]].concat(), word).await?;
+        let into = ["--data-dir", path_str(&target)?];
+        let restore = ["snapshot", "restore", path_str(&wrong)?];
+        assert_fails_with(cluster, &[&restore[..], &into[..]].concat(), expected).await?;
         assert!(!target.exists());
     }
     Ok(())
 }
 
-async fn only_the_admin_saves(stage: &Stage, viewer: &Value) -> Result<()> {
+async fn only_the_admin_saves(cluster: &ScenarioCluster, viewer: &Value) -> Result<()> {
     let bearer = format!("Bearer {}", viewer["token"].as_str().context("a token")?);
-    let ask = Ask::get("/v1/snapshot").header("authorization", bearer);
-    let answer = ask.send(stage.managers[0].http, LIMIT).await?;
-    assert_eq!(answer.status.as_u16(), 403, "{}", answer.excerpt());
+    let request = HttpRequest::get("/v1/snapshot").header("authorization", bearer);
+    let response = request.send(cluster.managers[0].http, TIMEOUT).await?;
+    assert_eq!(response.status.as_u16(), 403, "{}", response.excerpt());
     Ok(())
 }
 
 /// The same backup once more gives an epoch that the node has obeyed already.
-async fn an_epoch_that_nodes_know_is_noticed(
-    stage: &mut Stage,
+async fn a_reused_epoch_raises_an_alarm(
+    cluster: &mut ScenarioCluster,
     dir: &Path,
     file: &Path,
 ) -> Result<()> {
-    stage.managers[0].kill().await?;
-    restore(stage, dir, file, (5, None)).await?;
-    let api = &stage.api;
+    cluster.managers[0].kill().await?;
+    restore(cluster, dir, file, (5, None)).await?;
+    let api = &cluster.api;
     until(
         "an alarm says that nodes ignore this group",
-        LIMIT,
+        TIMEOUT,
         || async {
             let alarms = api.get("/v1/status").await?["alarms"].clone();
             let mut all = alarms.as_array().into_iter().flatten();
@@ -313,73 +347,82 @@ async fn an_epoch_that_nodes_know_is_noticed(
             let advice =
                 found.is_some_and(|alarm| alarm["message"].to_string().contains("--epoch 3"));
             Ok(if advice {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(alarms.to_string())
+                PollResult::Pending(alarms.to_string())
             })
         },
     )
     .await?;
-    stage.until_serves(&stage.nodes[0].target, 4, LIMIT).await?;
-    stage.managers[0].kill().await?;
-    restore(stage, dir, file, (6, Some("3"))).await?;
-    stage.until_all_serve(2, LIMIT).await
+    cluster
+        .wait_until_serves(&cluster.nodes[0].target, 4, TIMEOUT)
+        .await?;
+    cluster.managers[0].kill().await?;
+    restore(cluster, dir, file, (6, Some("3"))).await?;
+    cluster.wait_until_all_serve(2, TIMEOUT).await
 }
 
 /// Another manager, in a fresh directory, takes over the first one's addresses.
 async fn restore(
-    stage: &mut Stage,
+    cluster: &mut ScenarioCluster,
     dir: &Path,
     file: &Path,
     (number, epoch): (usize, Option<&str>),
 ) -> Result<()> {
-    let program = stage.options.program("krakend-cluster-manager")?;
-    let fresh = instead_of(&stage.managers[0], number, dir, &program)?;
-    let secret = stage.options.dir.join("group-secret");
-    fresh.configure(&[fresh.managers], &secret, 5)?;
-    let settings = fresh.settings();
+    let binary = cluster.options.binary_path("krakend-cluster-manager")?;
+    let fresh = replacement_manager(&cluster.managers[0], number, dir, &binary)?;
+    let secret = cluster.options.dir.join("group-secret");
+    fresh.configure(&[fresh.peer_address], &secret, 5)?;
+    let settings = fresh.settings_path();
     let mut arguments = vec![
         "snapshot",
         "restore",
-        text(file)?,
+        path_str(file)?,
         "--settings",
-        text(&settings)?,
+        path_str(&settings)?,
     ];
     arguments.extend(epoch.iter().flat_map(|epoch| ["--epoch", epoch]));
-    let said = done(stage, &arguments).await?;
-    let wanted = format!("epoch {}", epoch.unwrap_or("2"));
-    assert!(said.contains(&wanted), "{said}");
-    refused(stage, &arguments, "empty directory").await?;
-    stage.managers[0] = fresh;
-    start(stage, 0).await
+    let output = run_ok(cluster, &arguments).await?;
+    let expected = format!("epoch {}", epoch.unwrap_or("2"));
+    assert!(output.contains(&expected), "{output}");
+    assert_fails_with(cluster, &arguments, "empty directory").await?;
+    cluster.managers[0] = fresh;
+    start(cluster, 0).await
 }
 
 /// Refused by name with its old directory, taken in with an empty one.
-async fn an_old_member_joins_empty(stage: &mut Stage, index: usize, old_group: &str) -> Result<()> {
-    let secret = stage.options.dir.join("group-secret");
-    let peers = [stage.managers[0].managers, stage.managers[index].managers];
-    let old = &mut stage.managers[index];
+async fn an_old_member_joins_empty(
+    cluster: &mut ScenarioCluster,
+    index: usize,
+    old_group: &str,
+) -> Result<()> {
+    let secret = cluster.options.dir.join("group-secret");
+    let peers = [
+        cluster.managers[0].peer_address,
+        cluster.managers[index].peer_address,
+    ];
+    let old = &mut cluster.managers[index];
     old.configure(&peers, &secret, 5)?;
     old.start()?;
     let process = old.process.as_mut().context("started")?;
-    let ended = process.wait(LIMIT).await?;
-    assert_eq!(ended.code(), Some(1));
-    let log = std::fs::read_to_string(old.log())?;
-    let said = format!("belongs to group {old_group}");
-    ensure!(log.contains(&said), "{said:?} is not in {log}");
+    let exit_status = process.wait(TIMEOUT).await?;
+    assert_eq!(exit_status.code(), Some(1));
+    let log = std::fs::read_to_string(old.log_path())?;
+    let expected = format!("belongs to group {old_group}");
+    ensure!(log.contains(&expected), "{expected:?} is not in {log}");
     std::fs::rename(old.data_dir(), old.dir.join("data-before"))?;
     old.start()?;
-    let api = &stage.api;
+    let api = &cluster.api;
     until(
         "the manager joins with an empty directory",
-        LIMIT,
+        TIMEOUT,
         || async {
             let list = api.get("/v1/managers").await?;
             let all = list["managers"].as_array().cloned().unwrap_or_default();
             let voters = all.iter().filter(|one| one["voter"] == true).count();
             Ok(match voters {
-                2 => Seen::Yes(()),
-                _ => Seen::No(list.to_string()),
+                2 => PollResult::Ready(()),
+                _ => PollResult::Pending(list.to_string()),
             })
         },
     )
@@ -389,56 +432,59 @@ async fn an_old_member_joins_empty(stage: &mut Stage, index: usize, old_group: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_recovered_from_one_manager_and_nodes_obey_it() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut stage = cluster(dir.path()).await?;
-    let before = kept(&stage).await?;
-    let old_group = group_id(&stage).await?;
-    let settings = stage.managers[0].settings();
-    let recover = ["recover", "--settings", text(&settings)?];
+    let mut cluster = start_cluster(dir.path()).await?;
+    let before = durable_state(&cluster).await?;
+    let old_group = group_id(&cluster).await?;
+    let settings = cluster.managers[0].settings_path();
+    let recover = ["recover", "--settings", path_str(&settings)?];
     let dry_run = [&recover[..], &["--dry-run"]].concat();
-    refused(&stage, &dry_run, "in use by another process").await?;
-    has_versions(&stage, 0, 2).await?;
-    for manager in &mut stage.managers {
+    assert_fails_with(&cluster, &dry_run, "in use by another process").await?;
+    wait_for_versions(&cluster, 0, 2).await?;
+    for manager in &mut cluster.managers {
         manager.kill().await?;
     }
-    let plan = done(&stage, &dry_run).await?;
-    for word in [&*old_group, "manager-2", "manager-3", "Nothing was changed"] {
-        assert!(plan.contains(word), "{word:?} is missing in: {plan}");
+    let plan = run_ok(&cluster, &dry_run).await?;
+    for expected in [&*old_group, "manager-2", "manager-3", "Nothing was changed"] {
+        assert!(
+            plan.contains(expected),
+            "{expected:?} is missing in: {plan}"
+        );
     }
     let as_json = [&dry_run[..], &["--output", "json"]].concat();
-    let plan: Value = serde_json::from_str(&done(&stage, &as_json).await?)?;
+    let plan: Value = serde_json::from_str(&run_ok(&cluster, &as_json).await?)?;
     assert_eq!(plan["dropped"].as_array().map(Vec::len), Some(2));
     assert_eq!(plan["changed"], false);
-    refused(&stage, &recover, "--group-id").await?;
-    let stranger = ["--group-id", "6ba7b810-9dad-41d1-80b4-00c04fd430c8"];
-    let other = [&recover[..], &stranger].concat();
-    refused(&stage, &other, &old_group).await?;
+    assert_fails_with(&cluster, &recover, "--group-id").await?;
+    let wrong_group_id = ["--group-id", "6ba7b810-9dad-41d1-80b4-00c04fd430c8"];
+    let other = [&recover[..], &wrong_group_id].concat();
+    assert_fails_with(&cluster, &other, &old_group).await?;
     let right = [&recover[..], &["--group-id", &old_group]].concat();
-    let said = done(&stage, &right).await?;
+    let output = run_ok(&cluster, &right).await?;
     assert!(
-        said.contains("epoch 2") && said.contains("replaced-"),
-        "{said}"
+        output.contains("epoch 2") && output.contains("replaced-"),
+        "{output}"
     );
 
-    start(&mut stage, 0).await?;
-    assert_eq!(kept(&stage).await?, before);
-    has_event(&stage, "group_recovered", "manager-2, manager-3").await?;
-    publish(&mut stage, 3).await?;
-    an_old_member_joins_empty(&mut stage, 2, &old_group).await?;
-    publish(&mut stage, 4).await?;
-    a_member_makes_no_new_secret(&mut stage).await
+    start(&mut cluster, 0).await?;
+    assert_eq!(durable_state(&cluster).await?, before);
+    assert_has_event(&cluster, "group_recovered", "manager-2, manager-3").await?;
+    publish(&mut cluster, 3).await?;
+    an_old_member_joins_empty(&mut cluster, 2, &old_group).await?;
+    publish(&mut cluster, 4).await?;
+    a_member_makes_no_new_secret(&mut cluster).await
 }
 
 /// Another secret would be another certificate authority, which no node trusts.
-async fn a_member_makes_no_new_secret(stage: &mut Stage) -> Result<()> {
-    let secret = stage.options.dir.join("group-secret");
+async fn a_member_makes_no_new_secret(cluster: &mut ScenarioCluster) -> Result<()> {
+    let secret = cluster.options.dir.join("group-secret");
     std::fs::rename(&secret, secret.with_extension("away"))?;
-    let manager = &mut stage.managers[0];
+    let manager = &mut cluster.managers[0];
     manager.kill().await?;
     manager.start()?;
     let process = manager.process.as_mut().context("started")?;
-    let ended = process.wait(LIMIT).await?;
-    assert_eq!(ended.code(), Some(78));
-    let log = std::fs::read_to_string(manager.log())?;
+    let exit_status = process.wait(TIMEOUT).await?;
+    assert_eq!(exit_status.code(), Some(78));
+    let log = std::fs::read_to_string(manager.log_path())?;
     ensure!(log.contains("belongs to a group: copy"), "{log}");
     ensure!(!secret.exists(), "a new secret was made");
     Ok(())

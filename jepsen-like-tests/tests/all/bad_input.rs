@@ -5,36 +5,36 @@ use std::{net::SocketAddr, path::Path, process::Stdio, time::Duration};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use jepsen_like_tests::{
-    http::{Answer, Ask},
-    managers::{Manager, PORTS_EACH, write_private, write_secret},
+    http::{HttpRequest, HttpResponse},
+    managers::{ManagerProcess, PORTS_PER_MANAGER, write_private, write_secret},
     options::sibling_bin_dir,
     ports,
-    wait::{Seen, until},
+    wait::{PollResult, until},
 };
 use tokio::process::Command;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_SETTINGS: i32 = 78;
 
 /// A group of one in a directory of its own.
-struct Group {
+struct SingleManagerGroup {
     dir: tempfile::TempDir,
-    manager: Manager,
+    manager: ManagerProcess,
     token: String,
 }
 
-impl Group {
+impl SingleManagerGroup {
     async fn start() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let secret = dir.path().join("group-secret");
         write_secret(&secret)?;
-        let mut manager = manager(dir.path(), 1)?;
-        manager.configure(&[manager.managers], &secret, 5)?;
+        let mut manager = new_manager(dir.path(), 1)?;
+        manager.configure(&[manager.peer_address], &secret, 5)?;
         manager.start()?;
-        let token = until("the admin token", LIMIT, || async {
-            Ok(match std::fs::read_to_string(manager.admin_token()) {
-                Ok(token) => Seen::Yes(token.trim().to_owned()),
-                Err(error) => Seen::No(error.to_string()),
+        let token = until("the admin token", TIMEOUT, || async {
+            Ok(match std::fs::read_to_string(manager.admin_token_path()) {
+                Ok(token) => PollResult::Ready(token.trim().to_owned()),
+                Err(error) => PollResult::Pending(error.to_string()),
             })
         })
         .await?;
@@ -49,10 +49,11 @@ impl Group {
         self.manager.http
     }
 
-    async fn ask(&self, ask: Ask) -> Result<Answer> {
+    async fn request(&self, request: HttpRequest) -> Result<HttpResponse> {
         let bearer = format!("Bearer {}", self.token);
-        ask.header("authorization", bearer)
-            .send(self.http(), LIMIT)
+        request
+            .header("authorization", bearer)
+            .send(self.http(), TIMEOUT)
             .await
     }
 
@@ -60,98 +61,100 @@ impl Group {
         &self,
         document: &str,
         precondition: Option<(&'static str, &str)>,
-    ) -> Result<Answer> {
+    ) -> Result<HttpResponse> {
         let body = Bytes::from(document.to_owned());
-        let mut ask = Ask::get("/v1/fleets/default/versions").with_body("POST", body);
+        let mut request = HttpRequest::get("/v1/fleets/default/versions").with_body("POST", body);
         if let Some((name, value)) = precondition {
-            ask = ask.header(name, value);
+            request = request.header(name, value);
         }
-        self.ask(ask).await
+        self.request(request).await
     }
 
-    async fn versions(&self) -> Result<usize> {
-        let list = self.ask(Ask::get("/v1/fleets/default/versions")).await?;
+    async fn version_count(&self) -> Result<usize> {
+        let list = self
+            .request(HttpRequest::get("/v1/fleets/default/versions"))
+            .await?;
         let list = list.ok()?.json()?;
         Ok(list["versions"].as_array().map_or(0, Vec::len))
     }
 }
 
-fn manager(dir: &Path, number: usize) -> Result<Manager> {
-    let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let ports = ports::reserve_many(PORTS_EACH)?;
-    Manager::new(number, dir, &program, [ports[0], ports[1], ports[2]])
+fn new_manager(dir: &Path, number: usize) -> Result<ManagerProcess> {
+    let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
+    let ports = ports::reserve_many(PORTS_PER_MANAGER)?;
+    ManagerProcess::new(number, dir, &binary, [ports[0], ports[1], ports[2]])
 }
 
 /// Runs a program to its end: exit code and everything it printed.
-async fn run(program: &str, arguments: &[&str]) -> Result<(i32, String)> {
-    let program = sibling_bin_dir()?.join(program);
-    let mut command = Command::new(&program);
+async fn run(binary: &str, arguments: &[&str]) -> Result<(i32, String)> {
+    let binary = sibling_bin_dir()?.join(binary);
+    let mut command = Command::new(&binary);
     command
         .args(arguments)
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = tokio::time::timeout(LIMIT, command.output())
+    let output = tokio::time::timeout(TIMEOUT, command.output())
         .await
-        .with_context(|| format!("{} {arguments:?} goes on", program.display()))??;
+        .with_context(|| format!("{} {arguments:?} goes on", binary.display()))??;
     let text = [output.stdout, output.stderr].concat();
     let code = output.status.code().context("ended by a signal")?;
     Ok((code, String::from_utf8_lossy(&text).into_owned()))
 }
 
-async fn refused(manager: &Manager, words: &[&str]) -> Result<()> {
-    let settings = manager.settings();
+async fn assert_settings_rejected(manager: &ManagerProcess, fragments: &[&str]) -> Result<()> {
+    let settings = manager.settings_path();
     let settings = settings.to_str().context("a path")?;
     let (code, text) = run("krakend-cluster-manager", &["--settings", settings]).await?;
     if code != EXIT_SETTINGS {
         bail!("exit code {code} instead of {EXIT_SETTINGS}: {text}");
     }
-    says(&text, words)
+    assert_contains_all(&text, fragments)
 }
 
-fn says(text: &str, words: &[&str]) -> Result<()> {
-    match words.iter().find(|word| !text.contains(*word)) {
-        Some(word) => bail!("{word:?} is missing in: {text}"),
+fn assert_contains_all(text: &str, fragments: &[&str]) -> Result<()> {
+    match fragments.iter().find(|fragment| !text.contains(*fragment)) {
+        Some(fragment) => bail!("{fragment:?} is missing in: {text}"),
         None => Ok(()),
     }
 }
 
-fn problem(answer: &Answer, status: u16, words: &[&str]) -> Result<()> {
-    if answer.status.as_u16() != status {
+fn assert_problem(response: &HttpResponse, status: u16, fragments: &[&str]) -> Result<()> {
+    if response.status.as_u16() != status {
         bail!(
             "{} instead of {status}: {}",
-            answer.status,
-            answer.excerpt()
+            response.status,
+            response.excerpt()
         );
     }
-    let problem = answer.json()?;
+    let problem = response.json()?;
     if problem["status"] != status || !problem["type"].is_string() {
         bail!("no problem details: {problem}");
     }
-    says(problem["detail"].as_str().unwrap_or_default(), words)
+    assert_contains_all(problem["detail"].as_str().unwrap_or_default(), fragments)
 }
 
-const GOOD: &str = r#"{"version": 3, "endpoints": [
+const VALID_DOCUMENT: &str = r#"{"version": 3, "endpoints": [
   {"endpoint": "/a", "backend": [{"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]}
 ]}"#;
 
 #[tokio::test]
 async fn a_broken_settings_file_ends_with_78_and_names_file_and_key() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let manager = manager(dir.path(), 1)?;
-    std::fs::write(manager.settings(), "bootstrap_expct: 3\n")?;
-    refused(
+    let manager = new_manager(dir.path(), 1)?;
+    std::fs::write(manager.settings_path(), "bootstrap_expct: 3\n")?;
+    assert_settings_rejected(
         &manager,
         &["cluster-manager.yml", "bootstrap_expct", "bootstrap_expect"],
     )
     .await?;
-    std::fs::write(manager.settings(), "name: [\n")?;
-    refused(&manager, &["cluster-manager.yml", "line"]).await?;
+    std::fs::write(manager.settings_path(), "name: [\n")?;
+    assert_settings_rejected(&manager, &["cluster-manager.yml", "line"]).await?;
     let service = dir.path().join("service.yml");
     std::fs::write(&service, "sed: 127.0.0.1:7000\n")?;
     let service = service.to_str().context("a path")?;
     let (code, text) = run("krakend-node", &["--settings", service]).await?;
     assert_eq!(code, EXIT_SETTINGS, "{text}");
-    says(&text, &["sed", "seed"])?;
+    assert_contains_all(&text, &["sed", "seed"])?;
     let (code, _) = run("krakend-cluster-manager", &["--no-such-flag"]).await?;
     assert_eq!(code, 2);
     Ok(())
@@ -160,27 +163,27 @@ async fn a_broken_settings_file_ends_with_78_and_names_file_and_key() -> Result<
 #[tokio::test]
 async fn a_port_in_use_a_missing_and_an_open_secret_say_what_to_do() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let manager = manager(dir.path(), 1)?;
+    let manager = new_manager(dir.path(), 1)?;
     let secret = dir.path().join("group-secret");
-    manager.configure(&[manager.managers], &secret, 5)?;
-    refused(&manager, &["group-secret", "openssl rand -hex 32"]).await?;
+    manager.configure(&[manager.peer_address], &secret, 5)?;
+    assert_settings_rejected(&manager, &["group-secret", "openssl rand -hex 32"]).await?;
     write_private(&secret, "not hexadecimal\n")?;
-    refused(&manager, &["group-secret", "64 hexadecimal digits"]).await?;
+    assert_settings_rejected(&manager, &["group-secret", "64 hexadecimal digits"]).await?;
     std::fs::remove_file(&secret)?;
     write_secret(&secret)?;
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o644))?;
-    refused(&manager, &["group-secret", "chmod 600"]).await?;
+    assert_settings_rejected(&manager, &["group-secret", "chmod 600"]).await?;
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600))?;
     let _taken = std::net::TcpListener::bind(manager.http)?;
     let address = manager.http.to_string();
     // What passes is worth another start, so it is no wrong setting: a port that is taken, and an address that is missing while
     // the machine boots.
-    let settings = manager.settings();
+    let settings = manager.settings_path();
     let settings = settings.to_str().context("a path")?;
     let (code, text) = run("krakend-cluster-manager", &["--settings", settings]).await?;
     assert_eq!(code, 1, "{text}");
-    says(&text, &["listen_http", &address, "in use"])?;
+    assert_contains_all(&text, &["listen_http", &address, "in use"])?;
     let unknown = [
         "--settings",
         settings,
@@ -192,13 +195,13 @@ async fn a_port_in_use_a_missing_and_an_open_secret_say_what_to_do() -> Result<(
     let missing = ["--settings", settings, "--listen-http", "192.0.2.1:9897"];
     let (code, text) = run("krakend-cluster-manager", &missing).await?;
     assert_eq!(code, 1, "{text}");
-    says(&text, &["192.0.2.1:9897", "not an address of this machine"])
+    assert_contains_all(&text, &["192.0.2.1:9897", "not an address of this machine"])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_configuration_is_refused_with_line_and_column_and_changes_nothing() -> Result<()>
 {
-    let group = Group::start().await?;
+    let group = SingleManagerGroup::start().await?;
     let first = Some(("if-none-match", "*"));
     let cases: [(&str, &[&str]); 6] = [
         (
@@ -210,7 +213,7 @@ async fn a_broken_configuration_is_refused_with_line_and_column_and_changes_noth
             r#"{"version": 3, "endpoints": [{"endpoint": "/a", "backend": []}]}"#,
             &["backend"],
         ),
-        (&GOOD.replace("/b", "/b/{id}"), &["line 2", "id"]),
+        (&VALID_DOCUMENT.replace("/b", "/b/{id}"), &["line 2", "id"]),
         (
             r#"{"version": 3, "endpoints": [
               {"endpoint": "/a", "backend": [{"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]},
@@ -223,43 +226,45 @@ async fn a_broken_configuration_is_refused_with_line_and_column_and_changes_noth
             &["health_path"],
         ),
     ];
-    for (document, words) in cases {
-        let answer = group.publish(document, first).await?;
-        problem(&answer, 422, words)?;
-        let findings = &answer.json()?["findings"];
+    for (document, fragments) in cases {
+        let response = group.publish(document, first).await?;
+        assert_problem(&response, 422, fragments)?;
+        let findings = &response.json()?["findings"];
         assert!(findings[0]["line"].is_u64() && findings[0]["code"].is_string());
     }
-    assert_eq!(group.versions().await?, 0);
+    assert_eq!(group.version_count().await?, 0);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_parent_an_oversized_body_and_a_bad_token_change_nothing() -> Result<()> {
-    let group = Group::start().await?;
-    problem(
-        &group.publish(GOOD, None).await?,
+    let group = SingleManagerGroup::start().await?;
+    assert_problem(
+        &group.publish(VALID_DOCUMENT, None).await?,
         428,
         &["If-None-Match: *"],
     )?;
     let first = group
-        .publish(GOOD, Some(("if-none-match", "*")))
+        .publish(VALID_DOCUMENT, Some(("if-none-match", "*")))
         .await?
         .ok()?;
     let digest = first.json()?["digest"]
         .as_str()
         .context("a digest")?
         .to_owned();
-    let changed = GOOD.replace("/b", "/c");
+    let changed = VALID_DOCUMENT.replace("/b", "/c");
     let etag = format!("\"{digest}\"");
     group
         .publish(&changed, Some(("if-match", &etag)))
         .await?
         .ok()?;
-    let stale = group.publish(GOOD, Some(("if-match", &etag))).await?;
-    problem(&stale, 409, &["admin published version 2"])?;
+    let stale = group
+        .publish(VALID_DOCUMENT, Some(("if-match", &etag)))
+        .await?;
+    assert_problem(&stale, 409, &["admin published version 2"])?;
     let stale = stale.json()?;
     assert_eq!(stale["current"]["number"], 2);
-    says(
+    assert_contains_all(
         stale["diff"].as_str().unwrap_or_default(),
         &["-", "/b", "+", "/c"],
     )?;
@@ -267,64 +272,72 @@ async fn a_stale_parent_an_oversized_body_and_a_bad_token_change_nothing() -> Re
         "{{\"version\": 3, \"name\": \"{}\"}}",
         "x".repeat(16_900_000)
     );
-    problem(
+    assert_problem(
         &group.publish(&large, Some(("if-match", &etag))).await?,
         413,
         &["16777216", "max_document_bytes"],
     )?;
-    let bad = Ask::get("/v1/nodes").header("authorization", "Bearer kcm_wrong");
-    problem(&bad.send(group.http(), LIMIT).await?, 401, &["admin-token"])?;
-    let none = Ask::get("/v1/nodes").send(group.http(), LIMIT).await?;
-    problem(&none, 401, &["Authorization: Bearer"])?;
-    assert_eq!(group.versions().await?, 2);
+    let bad = HttpRequest::get("/v1/nodes").header("authorization", "Bearer kcm_wrong");
+    assert_problem(
+        &bad.send(group.http(), TIMEOUT).await?,
+        401,
+        &["admin-token"],
+    )?;
+    let none = HttpRequest::get("/v1/nodes")
+        .send(group.http(), TIMEOUT)
+        .await?;
+    assert_problem(&none, 401, &["Authorization: Bearer"])?;
+    assert_eq!(group.version_count().await?, 2);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retried_publication_with_the_same_key_is_done_once() -> Result<()> {
-    let group = Group::start().await?;
-    let ask = |document: &str| {
-        Ask::get("/v1/fleets/default/versions")
+    let group = SingleManagerGroup::start().await?;
+    let request = |document: &str| {
+        HttpRequest::get("/v1/fleets/default/versions")
             .with_body("POST", Bytes::from(document.to_owned()))
             .header("if-none-match", "*")
             .header("idempotency-key", "7f1e")
     };
-    let first = group.ask(ask(GOOD)).await?.ok()?.json()?;
-    let again = group.ask(ask(GOOD)).await?.ok()?.json()?;
-    assert_eq!(first, again);
-    let other = group.ask(ask(&GOOD.replace("/b", "/c"))).await?;
-    problem(&other, 422, &["Idempotency-Key"])?;
-    assert_eq!(group.versions().await?, 1);
+    let first = group.request(request(VALID_DOCUMENT)).await?.ok()?.json()?;
+    let retry = group.request(request(VALID_DOCUMENT)).await?.ok()?.json()?;
+    assert_eq!(first, retry);
+    let other = group
+        .request(request(&VALID_DOCUMENT.replace("/b", "/c")))
+        .await?;
+    assert_problem(&other, 422, &["Idempotency-Key"])?;
+    assert_eq!(group.version_count().await?, 1);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_manager_cannot_open_the_same_data_directory() -> Result<()> {
-    let group = Group::start().await?;
-    let ports = ports::reserve_many(PORTS_EACH)?;
+    let group = SingleManagerGroup::start().await?;
+    let ports = ports::reserve_many(PORTS_PER_MANAGER)?;
     let flags = [
         ("--listen-http", ports[0]),
         ("--listen-nodes", ports[1]),
         ("--listen-managers", ports[2]),
     ]
     .map(|(flag, port)| format!("{flag}=127.0.0.1:{port}"));
-    let settings = group.manager.settings();
+    let settings = group.manager.settings_path();
     let mut arguments = vec!["--settings", settings.to_str().context("a path")?];
     arguments.extend(flags.iter().map(String::as_str));
     let (code, text) = run("krakend-cluster-manager", &arguments).await?;
     assert_eq!(code, 1, "{text}");
-    says(&text, &["data"])?;
+    assert_contains_all(&text, &["data"])?;
     drop(group.dir);
     Ok(())
 }
 
 /// Waits until a manager's log says all of `words`.
-async fn logs(manager: &Manager, words: &[&str]) -> Result<()> {
-    until("a line in the log", LIMIT, || async {
-        let log = std::fs::read_to_string(manager.log())?;
-        Ok(match says(&log, words) {
-            Ok(()) => Seen::Yes(()),
-            Err(error) => Seen::No(error.to_string()),
+async fn wait_for_log(manager: &ManagerProcess, fragments: &[&str]) -> Result<()> {
+    until("a line in the log", TIMEOUT, || async {
+        let log = std::fs::read_to_string(manager.log_path())?;
+        Ok(match assert_contains_all(&log, fragments) {
+            Ok(()) => PollResult::Ready(()),
+            Err(error) => PollResult::Pending(error.to_string()),
         })
     })
     .await
@@ -333,8 +346,8 @@ async fn logs(manager: &Manager, words: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_with_different_secrets_do_not_form_a_group_and_say_why() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut managers = [manager(dir.path(), 1)?, manager(dir.path(), 2)?];
-    let peers = [managers[0].managers, managers[1].managers];
+    let mut managers = [new_manager(dir.path(), 1)?, new_manager(dir.path(), 2)?];
+    let peers = [managers[0].peer_address, managers[1].peer_address];
     for manager in &mut managers {
         let secret = manager.dir.join("group-secret");
         write_secret(&secret)?;
@@ -343,45 +356,49 @@ async fn managers_with_different_secrets_do_not_form_a_group_and_say_why() -> Re
     }
     for (manager, other) in [(&managers[0], peers[1]), (&managers[1], peers[0])] {
         let other = other.to_string();
-        logs(
+        wait_for_log(
             manager,
             &["1 of 2 managers are up", &other, "another group secret"],
         )
         .await?;
-        assert!(!manager.admin_token().exists());
+        assert!(!manager.admin_token_path().exists());
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_of_another_group_is_named_and_the_manager_stops() -> Result<()> {
-    let group = Group::start().await?;
+    let group = SingleManagerGroup::start().await?;
     let other = group.dir.path().join("other");
     std::fs::create_dir_all(&other)?;
-    let mut second = manager(&other, 2)?;
+    let mut second = new_manager(&other, 2)?;
     let secret = group.dir.path().join("group-secret");
-    second.configure(&[second.managers], &secret, 5)?;
+    second.configure(&[second.peer_address], &secret, 5)?;
     second.start()?;
-    until("a second group", LIMIT, || async {
-        Ok(match second.admin_token().exists() {
-            true => Seen::Yes(()),
-            false => Seen::No("no admin token".into()),
+    until("a second group", TIMEOUT, || async {
+        Ok(match second.admin_token_path().exists() {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending("no admin token".into()),
         })
     })
     .await?;
     let process = second.process.as_mut().context("started")?;
     process.terminate()?;
-    process.wait(LIMIT).await?;
-    second.configure(&[second.managers, group.manager.managers], &secret, 5)?;
+    process.wait(TIMEOUT).await?;
+    second.configure(
+        &[second.peer_address, group.manager.peer_address],
+        &secret,
+        5,
+    )?;
     second.start()?;
     let process = second.process.as_mut().context("started")?;
-    let status = process.wait(LIMIT).await?;
+    let status = process.wait(TIMEOUT).await?;
     assert_eq!(status.code(), Some(1));
-    logs(
+    wait_for_log(
         &second,
         &[
             "belongs to group",
-            &group.manager.managers.to_string(),
+            &group.manager.peer_address.to_string(),
             "data_dir",
         ],
     )

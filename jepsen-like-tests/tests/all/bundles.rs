@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 
 use crate::common;
-use crate::group::LIMIT;
+use crate::group::TIMEOUT;
 use crate::operator::command;
-use crate::staged::{NODES, Staged};
+use crate::test_fleet::{NODES, TestFleet};
 
 const SECRET: &str = "s3cr3t-of-the-first-day";
 
@@ -23,28 +23,28 @@ fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
 }
 
 /// The first node runs KrakenD, the others the embedded gateway. Each has a region and a directory for secrets.
-async fn mixed(home: &Path) -> Result<Option<(Staged, PathBuf)>> {
+async fn start_mixed_fleet(home: &Path) -> Result<Option<(TestFleet, PathBuf)>> {
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(None);
     };
-    let staged = Staged::start_each(1, |at| {
-        let gateway = if at == 0 { "krakend" } else { "embedded" };
-        let (krakend, secrets) = (krakend.display(), home.join(format!("secrets-{at}")));
+    let fleet = TestFleet::start_with_each_settings(1, |index| {
+        let gateway = if index == 0 { "krakend" } else { "embedded" };
+        let (krakend, secrets) = (krakend.display(), home.join(format!("secrets-{index}")));
         format!(
-            "gateway: {gateway}\nkrakend_bin: {krakend}\nsecrets_dir: {}\nvariables:\n  REGION: region-{at}",
+            "gateway: {gateway}\nkrakend_bin: {krakend}\nsecrets_dir: {}\nvariables:\n  REGION: region-{index}",
             secrets.display()
         )
     });
-    Ok(Some((staged.await?, krakend)))
+    Ok(Some((fleet.await?, krakend)))
 }
 
-async fn answers(staged: &Staged, path: &str) -> Result<Vec<Value>> {
+async fn get_from_all_nodes(fleet: &TestFleet, path: &str) -> Result<Vec<Value>> {
     let mut all = Vec::new();
-    for at in 0..NODES {
+    for index in 0..NODES {
         all.push(
-            Ask::get(path)
-                .send(staged.pool.public(at), LIMIT)
+            HttpRequest::get(path)
+                .send(fleet.pool.public(index), TIMEOUT)
                 .await?
                 .ok()?
                 .json()?,
@@ -53,8 +53,8 @@ async fn answers(staged: &Staged, path: &str) -> Result<Vec<Value>> {
     Ok(all)
 }
 
-fn script(word: &str) -> String {
-    format!("function mark(answer) answer:data():set('script', '{word}') end\n")
+fn script(marker: &str) -> String {
+    format!("function mark(answer) answer:data():set('script', '{marker}') end\n")
 }
 
 fn spec(status: u16) -> String {
@@ -63,10 +63,10 @@ fn spec(status: u16) -> String {
 }
 
 /// Fails where any file below the directory has the secret. Those of Raft's log are not compressed.
-fn is_nowhere_in(dir: &Path) -> Result<()> {
+fn assert_secret_absent(dir: &Path) -> Result<()> {
     for entry in std::fs::read_dir(dir)?.flatten().map(|it| it.path()) {
         if entry.is_dir() && !entry.ends_with("gateway") {
-            is_nowhere_in(&entry)?;
+            assert_secret_absent(&entry)?;
         } else if let Ok(bytes) = std::fs::read(&entry) {
             ensure!(
                 !String::from_utf8_lossy(&bytes).contains(SECRET),
@@ -82,7 +82,7 @@ fn is_nowhere_in(dir: &Path) -> Result<()> {
 async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_reaches_a_manager()
 -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Some((mut staged, _)) = mixed(home.path()).await? else {
+    let Some((mut fleet, _)) = start_mixed_fleet(home.path()).await? else {
         return Ok(());
     };
     let dir = home.path().join("gateway");
@@ -97,25 +97,25 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
     let publish = format!(
         "config publish {} --var BACKEND={} --yes --wait",
         dir.display(),
-        staged.backend.url()
+        fleet.backend.url()
     );
-    let set_secret = |at: usize, value: &str| {
+    let set_secret = |index: usize, value: &str| {
         write(
             home.path(),
-            &format!("secrets-{at}/api-key"),
+            &format!("secrets-{index}/api-key"),
             &format!("{value}\n"),
         )
     };
 
-    let said = staged.run(&publish, 3).await?;
-    ensure!(said.contains("${secret:api-key} is missing"), "{said}");
-    (0..NODES).try_for_each(|at| set_secret(at, SECRET))?;
-    let said = staged.run(&publish, 3).await?;
+    let output = fleet.run(&publish, 3).await?;
+    ensure!(output.contains("${secret:api-key} is missing"), "{output}");
+    (0..NODES).try_for_each(|index| set_secret(index, SECRET))?;
+    let output = fleet.run(&publish, 3).await?;
     ensure!(
-        said.contains("specs/echo.json fails: status 200, expected 201"),
-        "{said}"
+        output.contains("specs/echo.json fails: status 200, expected 201"),
+        "{output}"
     );
-    ensure!(staged.serving().await? == [1; NODES]);
+    ensure!(fleet.serving_versions().await? == [1; NODES]);
 
     write(&dir, "specs/echo.json", &spec(200))?;
     write(
@@ -123,37 +123,43 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
         "specs/api.json",
         &json!({"openapi": "3.1.0"}).to_string(),
     )?;
-    staged.run(&publish, 0).await?;
+    fleet.run(&publish, 0).await?;
     write(&dir, "lua/mark.lua", &script("second"))?;
-    let said = staged.run(&publish, 0).await?;
-    ensure!(said.contains("~ file ./lua/mark.lua"), "{said}");
-    for (at, answer) in answers(&staged, "/echo").await?.iter().enumerate() {
+    let output = fleet.run(&publish, 0).await?;
+    ensure!(output.contains("~ file ./lua/mark.lua"), "{output}");
+    for (index, response) in get_from_all_nodes(&fleet, "/echo")
+        .await?
+        .iter()
+        .enumerate()
+    {
         ensure!(
-            answer["name"] == format!("region-{at}-{SECRET}") && answer["script"] == "second",
-            "{answer}"
+            response["name"] == format!("region-{index}-{SECRET}")
+                && response["script"] == "second",
+            "{response}"
         );
-        Ask::get("/down")
-            .send(staged.pool.public(at), LIMIT)
+        HttpRequest::get("/down")
+            .send(fleet.pool.public(index), TIMEOUT)
             .await?;
     }
     until(
         "the backends are counted under their references",
-        LIMIT,
+        TIMEOUT,
         || async {
-            let counted = staged.get("/v1/statistics?range_s=600").await?["backends"].to_string();
-            ensure!(!counted.contains(SECRET), "{counted}");
-            let is_there = |at| counted.contains(&format!("region-{at}-${{secret:api-key}}"));
-            Ok(if (0..NODES).all(is_there) {
-                Seen::Yes(())
+            let backends = fleet.get("/v1/statistics?range_s=600").await?["backends"].to_string();
+            ensure!(!backends.contains(SECRET), "{backends}");
+            let is_listed =
+                |index| backends.contains(&format!("region-{index}-${{secret:api-key}}"));
+            Ok(if (0..NODES).all(is_listed) {
+                PollResult::Ready(())
             } else {
-                Seen::No(counted)
+                PollResult::Pending(backends)
             })
         },
     )
     .await?;
 
     // A file that was edited on the machine is adopted with its references.
-    let rendered = std::fs::read_dir(staged.pool.data(0).join("gateway"))?.flatten();
+    let rendered = std::fs::read_dir(fleet.pool.data_dir(0).join("gateway"))?.flatten();
     for file in rendered
         .map(|it| it.path())
         .filter(|it| it.to_string_lossy().ends_with(".json"))
@@ -163,8 +169,8 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
             std::fs::read_to_string(&file)?.replace("\"/down\"", "\"/edited\""),
         )?;
     }
-    staged.run("config adopt node-1 --yes --wait", 0).await?;
-    let adopted = staged.run("config export", 0).await?;
+    fleet.run("config adopt node-1 --yes --wait", 0).await?;
+    let adopted = fleet.run("config export", 0).await?;
     for part in [
         "/edited",
         "${REGION}-${secret:api-key}",
@@ -176,28 +182,26 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
             "{adopted}"
         );
     }
-    is_nowhere_in(staged.group.dir.path())?;
+    assert_secret_absent(fleet.group.dir.path())?;
 
-    (0..NODES).try_for_each(|at| set_secret(at, "rotated"))?;
-    ensure!(answers(&staged, "/echo").await?[1]["name"] == format!("region-1-{SECRET}"));
-    staged
-        .run("nodes restart --fleet default --wait", 0)
-        .await?;
-    staged.run("config rollback 4 --wait", 0).await?;
-    staged.group.kill(0).await?;
-    staged.pool.restart(1).await?;
+    (0..NODES).try_for_each(|index| set_secret(index, "rotated"))?;
+    ensure!(get_from_all_nodes(&fleet, "/echo").await?[1]["name"] == format!("region-1-{SECRET}"));
+    fleet.run("nodes restart --fleet default --wait", 0).await?;
+    fleet.run("config rollback 4 --wait", 0).await?;
+    fleet.group.kill(0).await?;
+    fleet.pool.restart(1).await?;
     until(
         "all serve the first script with the new secret, also without a manager",
-        LIMIT,
+        TIMEOUT,
         || async {
-            let all = answers(&staged, "/echo").await?;
-            let is_right = |(at, it): (usize, &Value)| {
-                it["name"] == format!("region-{at}-rotated") && it["script"] == "one"
+            let all = get_from_all_nodes(&fleet, "/echo").await?;
+            let is_right = |(index, it): (usize, &Value)| {
+                it["name"] == format!("region-{index}-rotated") && it["script"] == "one"
             };
             Ok(if all.iter().enumerate().all(is_right) {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(format!("{all:?}"))
+                PollResult::Pending(format!("{all:?}"))
             })
         },
     )
@@ -205,53 +209,56 @@ async fn files_variables_secrets_and_specs_reach_both_gateways_and_no_secret_rea
 }
 
 /// Runs the example pipeline as it is written, with these directories on its `PATH`.
-async fn pipeline(
-    staged: &Staged,
+async fn run_pipeline(
+    fleet: &TestFleet,
     (command_line, dir): (&str, &Path),
     path: &[&Path],
     code: i32,
 ) -> Result<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/pipeline/gateway.sh");
     let mut pipeline = tokio::process::Command::new(script);
-    for (name, value) in command(&staged.group, &[])?.get_envs() {
+    for (name, value) in command(&fleet.group, &[])?.get_envs() {
         match value {
             Some(value) => pipeline.env(name, value),
             None => pipeline.env_remove(name),
         };
     }
-    let programs = sibling_bin_dir()?;
-    let usual = [programs.as_path(), Path::new("/usr/bin"), Path::new("/bin")];
-    pipeline.env("PATH", std::env::join_paths(path.iter().chain(&usual))?);
-    let mut words = command_line.split(' ');
+    let bin_dir = sibling_bin_dir()?;
+    let default_path = [bin_dir.as_path(), Path::new("/usr/bin"), Path::new("/bin")];
+    pipeline.env(
+        "PATH",
+        std::env::join_paths(path.iter().chain(&default_path))?,
+    );
+    let mut arguments = command_line.split(' ');
     let output = pipeline
-        .args(words.next())
+        .args(arguments.next())
         .arg(dir)
-        .args(words)
+        .args(arguments)
         .env("TIMEOUT", "60s")
         .env("STAGE", "prod")
         .output()
         .await?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(
         output.status.code() == Some(code),
-        "{command_line}: {}: {said}",
+        "{command_line}: {}: {text}",
         output.status
     );
-    Ok(said)
+    Ok(text)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_one_back()
 -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Some((staged, krakend)) = mixed(home.path()).await? else {
+    let Some((fleet, krakend)) = start_mixed_fleet(home.path()).await? else {
         return Ok(());
     };
     let (dir, tools) = (home.path().join("gateway"), home.path().join("tools"));
     let main = r#"{"version": 3, "name": "{{ semverCompare "^1" "1.2.0" }}", "port": {{ env "PORT_OF_SHOP" | default 8080 }}, "host": {{ marshal .service.hosts }}, {{ include "timeout.txt" }},
         "endpoints": [{{ if eq (env "STAGE") "prod" }}{{ template "endpoint.tmpl" .service }}{{ end }}]}"#;
     let endpoint = r#"{"endpoint": "/users/{id}", "backend": [{"url_pattern": "{{ .path }}/{{ env "REGION" }}"}]}"#;
-    let settings = |path: &str| json!({"hosts": [staged.backend.url()], "path": path}).to_string();
+    let settings = |path: &str| json!({"hosts": [fleet.backend.url()], "path": path}).to_string();
     write(&dir, "krakend.tmpl", main)?;
     write(&dir, "templates/endpoint.tmpl", endpoint)?;
     write(&dir, "partials/timeout.txt", r#""timeout": "20s""#)?;
@@ -264,60 +271,63 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
     };
     git("init")?;
     git("-c user.name=maria -c user.email=maria@example.org commit --allow-empty -m Regions")?;
-    staged
+    fleet
         .run("fleets policy --canary 1 --verify 2s --on-failure halt", 0)
         .await?;
-    let _clients = crate::staged::clients::Clients::start(
-        &staged.pool,
-        &[crate::staged::clients::Habit::KeepAlive("/users/{id}", 20)],
+    let _clients = crate::test_fleet::clients::LoadClients::start(
+        &fleet.pool,
+        &[crate::test_fleet::clients::ClientBehaviour::KeepAlive(
+            "/users/{id}",
+            20,
+        )],
     );
 
     // For a function that only KrakenD has, a pipeline without one has a node render the template.
-    let said = pipeline(&staged, ("check", &dir), &[], 0).await?;
+    let output = run_pipeline(&fleet, ("check", &dir), &[], 0).await?;
     ensure!(
-        said.contains("~ endpoint GET /users/{id}") && said.contains("+ source krakend.tmpl"),
-        "{said}"
+        output.contains("~ endpoint GET /users/{id}") && output.contains("+ source krakend.tmpl"),
+        "{output}"
     );
     ensure!(
-        said.contains("on node-1") || Path::new("/usr/bin/krakend").exists(),
-        "{said}"
+        output.contains("on node-1") || Path::new("/usr/bin/krakend").exists(),
+        "{output}"
     );
     std::fs::create_dir(&tools)?;
     std::os::unix::fs::symlink(krakend, tools.join("krakend"))?;
-    pipeline(&staged, ("publish", &dir), &[&tools], 0).await?;
-    ensure!(answers(&staged, "/users/1").await?[2]["name"] == "region-2");
-    ensure!(staged.run("config list", 0).await?.contains("Regions"));
+    run_pipeline(&fleet, ("publish", &dir), &[&tools], 0).await?;
+    ensure!(get_from_all_nodes(&fleet, "/users/1").await?[2]["name"] == "region-2");
+    ensure!(fleet.run("config list", 0).await?.contains("Regions"));
 
     let copy = home.path().join("copy");
-    staged
+    fleet
         .run(&format!("config export --dir {}", copy.display()), 0)
         .await?;
-    let said = staged
+    let output = fleet
         .run(
             &format!("config diff --file {} --var STAGE=prod", copy.display()),
             0,
         )
         .await?;
     ensure!(
-        said.contains("0 endpoints added, 0 changed") && !said.contains("source "),
-        "{said}"
+        output.contains("0 endpoints added, 0 changed") && !output.contains("source "),
+        "{output}"
     );
 
     write(&dir, "settings/service.json", &settings("/nothing"))?;
-    let said = pipeline(&staged, ("publish", &dir), &[&tools], 3).await?;
-    ensure!(said.contains("100 % fail"), "{said}");
-    ensure!(staged.serving().await? == [2; NODES]);
-    pipeline(&staged, ("publish", &dir), &[&tools], 1).await?;
+    let output = run_pipeline(&fleet, ("publish", &dir), &[&tools], 3).await?;
+    ensure!(output.contains("100 % fail"), "{output}");
+    ensure!(fleet.serving_versions().await? == [2; NODES]);
+    run_pipeline(&fleet, ("publish", &dir), &[&tools], 1).await?;
 
     // The job runs again while a colleague's version is on its way.
-    let token = staged.run("token create jonas --role operator -o json", 0);
+    let token = fleet.run("token create jonas --role operator -o json", 0);
     let token: Value = serde_json::from_str(&token.await?)?;
     let token_file = home.path().join("token");
     write_private(&token_file, token["token"].as_str().unwrap_or_default())?;
     let flags = format!("--verify 1h --yes --token-file {}", token_file.display());
-    staged.publish(&staged.document("own"), &flags, 0).await?;
-    pipeline(&staged, ("publish --if-changed", &dir), &[&tools], 3).await?;
-    let newest = staged.get("/v1/fleets/default/rollouts?limit=1").await?;
+    fleet.publish(&fleet.document("own"), &flags, 0).await?;
+    run_pipeline(&fleet, ("publish --if-changed", &dir), &[&tools], 3).await?;
+    let newest = fleet.get("/v1/fleets/default/rollouts?limit=1").await?;
     ensure!(!newest.to_string().contains("aborted"), "{newest}");
     Ok(())
 }
@@ -325,7 +335,7 @@ async fn the_example_pipeline_checks_and_publishes_a_template_and_takes_a_bad_on
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_script_or_query_is_refused_by_both_gateways() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let Some((staged, _)) = mixed(home.path()).await? else {
+    let Some((fleet, _)) = start_mixed_fleet(home.path()).await? else {
         return Ok(());
     };
     let graphql = json!({"backend/graphql": {"type": "query", "query_path": "a.graphql"}});
@@ -337,17 +347,16 @@ async fn a_missing_script_or_query_is_refused_by_both_gateways() -> Result<()> {
     for (extra_config, file) in [(graphql, "a.graphql"), (lua, "a.lua")] {
         let backend = json!({"url_pattern": "/", "extra_config": extra_config});
         let endpoints = json!([{"endpoint": "/a", "backend": [backend]}]);
-        let document =
-            json!({"version": 3, "host": [staged.backend.url()], "endpoints": endpoints});
+        let document = json!({"version": 3, "host": [fleet.backend.url()], "endpoints": endpoints});
         write(home.path(), "gateway/krakend.json", &document.to_string())?;
-        let output = staged.run(&publish("krakend.json"), 3).await?;
+        let output = fleet.run(&publish("krakend.json"), 3).await?;
         ensure!(output.contains(file), "{output}");
-        ensure!(staged.serving().await? == [1; NODES]);
+        ensure!(fleet.serving_versions().await? == [1; NODES]);
     }
 
     write(home.path(), "gateway/a.lua", "local json = require('json')")?;
     write(home.path(), "gateway/json.lua", "return {}")?;
-    let output = staged.run(&publish(""), 1).await?;
+    let output = fleet.run(&publish(""), 1).await?;
     ensure!(output.contains("loads json.lua"), "{output}");
     Ok(())
 }

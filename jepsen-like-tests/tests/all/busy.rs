@@ -1,7 +1,7 @@
 //! A machine that has no processor to spare is no reason for an election.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::{Answer, Ask};
+use jepsen_like_tests::http::{HttpRequest, HttpResponse};
 use serde_json::json;
 use std::{
     net::SocketAddr,
@@ -12,21 +12,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::group::{Group, LIMIT};
+use crate::group::{ManagerGroup, TIMEOUT};
 
 /// In every test run. `KRAKEND_BUSY_S` says for how many seconds else.
-const USUAL_S: u64 = 40;
+const DEFAULT_DURATION_S: u64 = 40;
 
-fn busy_for() -> Result<Duration> {
-    let asked = std::env::var("KRAKEND_BUSY_S").ok();
-    let seconds = asked.map_or(Ok(USUAL_S), |text| text.parse());
+fn test_duration() -> Result<Duration> {
+    let configured = std::env::var("KRAKEND_BUSY_S").ok();
+    let seconds = configured.map_or(Ok(DEFAULT_DURATION_S), |text| text.parse());
     Ok(Duration::from_secs(seconds.context("KRAKEND_BUSY_S")?))
 }
 
 /// Keeps every processor at work until it is dropped.
-struct Burners(Arc<AtomicBool>);
+struct CpuBurners(Arc<AtomicBool>);
 
-impl Burners {
+impl CpuBurners {
     fn start() -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         for _ in 0..std::thread::available_parallelism()?.get() {
@@ -41,63 +41,65 @@ impl Burners {
     }
 }
 
-impl Drop for Burners {
+impl Drop for CpuBurners {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-struct Writer {
+struct TokenWriter {
     manager: SocketAddr,
     token: String,
     count: usize,
     slowest: Duration,
 }
 
-impl Writer {
+impl TokenWriter {
     /// Makes tokens and revokes them: writes that leave nothing behind.
-    async fn write(mut self, until: Instant) -> Result<Self> {
-        while Instant::now() < until {
+    async fn write(mut self, deadline: Instant) -> Result<Self> {
+        while Instant::now() < deadline {
             let name = format!("{}-{}", self.manager, self.count);
             let body = json!({ "name": name, "role": "viewer" });
-            let made = self.ask(Ask::json("POST", "/v1/tokens", &body)).await?;
-            let id = made.json()?["id"].as_str().context("an id")?.to_owned();
-            let revoke = Ask {
+            let created = self
+                .request(HttpRequest::json("POST", "/v1/tokens", &body))
+                .await?;
+            let id = created.json()?["id"].as_str().context("an id")?.to_owned();
+            let revoke = HttpRequest {
                 method: "DELETE",
                 path: format!("/v1/tokens/{id}"),
-                ..Ask::default()
+                ..HttpRequest::default()
             };
-            self.ask(revoke).await?;
+            self.request(revoke).await?;
         }
         Ok(self)
     }
 
-    async fn ask(&mut self, ask: Ask) -> Result<Answer> {
-        let begun = Instant::now();
-        let ask = ask.header("authorization", format!("Bearer {}", self.token));
-        let answer = ask.send(self.manager, LIMIT).await?.ok()?;
-        self.slowest = self.slowest.max(begun.elapsed());
+    async fn request(&mut self, request: HttpRequest) -> Result<HttpResponse> {
+        let started = Instant::now();
+        let request = request.header("authorization", format!("Bearer {}", self.token));
+        let response = request.send(self.manager, TIMEOUT).await?.ok()?;
+        self.slowest = self.slowest.max(started.elapsed());
         self.count += 1;
-        Ok(answer)
+        Ok(response)
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_whose_processors_are_all_busy_keeps_its_leader_and_term() -> Result<()> {
-    let busy = busy_for()?;
-    let group = Group::start(3).await?;
-    let leader = group.whole().await?;
+    let duration = test_duration()?;
+    let group = ManagerGroup::start(3).await?;
+    let leader = group.wait_until_converged().await?;
     let term = group.status(leader).await?["term"].clone();
-    let burners = Burners::start()?;
-    let until = Instant::now() + busy;
+    let burners = CpuBurners::start()?;
+    let deadline = Instant::now() + duration;
     let writers = group.managers.iter().map(|manager| {
-        let writer = Writer {
+        let writer = TokenWriter {
             manager: manager.http,
             token: group.token.clone(),
             count: 0,
             slowest: Duration::ZERO,
         };
-        tokio::spawn(writer.write(until))
+        tokio::spawn(writer.write(deadline))
     });
     let (mut count, mut slowest) = (0, Duration::ZERO);
     for writer in writers.collect::<Vec<_>>() {
@@ -106,10 +108,10 @@ async fn a_group_whose_processors_are_all_busy_keeps_its_leader_and_term() -> Re
         slowest = slowest.max(writer.slowest);
     }
     drop(burners);
-    println!("{count} writes in {busy:?}, the slowest took {slowest:?}");
-    for at in 0..group.managers.len() {
-        let now = group.status(at).await?["term"].clone();
-        ensure!(now == term, "from term {term} to {now}");
+    println!("{count} writes in {duration:?}, the slowest took {slowest:?}");
+    for index in 0..group.managers.len() {
+        let current_term = group.status(index).await?["term"].clone();
+        ensure!(current_term == term, "from term {term} to {current_term}");
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The API keeps to its own description, as tools see it that know nothing else of it.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -11,15 +11,15 @@ use std::{
 use tokio::process::Command;
 
 use crate::common;
-use crate::group::{Group, LIMIT, header};
+use crate::group::{ManagerGroup, TIMEOUT, header};
 
 /// Tools in Python that `cargo xtask setup` puts into a virtual environment in the user's cache.
-fn tool(name: &str) -> Option<PathBuf> {
-    let named = std::env::var_os("KRAKEND_CM_CONTRACT_TOOLS").map(PathBuf::from);
+fn find_tool(name: &str) -> Option<PathBuf> {
+    let configured = std::env::var_os("KRAKEND_CM_CONTRACT_TOOLS").map(PathBuf::from);
     let cache = std::env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
         .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
-    let dir = named.or_else(|| Some(cache?.join("krakend-cluster-manager/contract-venv")))?;
+    let dir = configured.or_else(|| Some(cache?.join("krakend-cluster-manager/contract-venv")))?;
     let tool = dir.join("bin").join(name);
     if !tool.is_file() {
         common::skip(&format!(
@@ -31,9 +31,9 @@ fn tool(name: &str) -> Option<PathBuf> {
     Some(tool)
 }
 
-async fn run(mut command: Command, limit: Duration) -> Result<(bool, String)> {
+async fn run(mut command: Command, timeout: Duration) -> Result<(bool, String)> {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(limit, command.output())
+    let output = tokio::time::timeout(timeout, command.output())
         .await
         .with_context(|| format!("{command:?} goes on"))??;
     let text = [output.stdout, output.stderr].concat();
@@ -41,8 +41,11 @@ async fn run(mut command: Command, limit: Duration) -> Result<(bool, String)> {
     Ok((output.status.success(), text))
 }
 
-async fn describe(group: &Group) -> Result<PathBuf> {
-    let document = group.ask(0, Ask::get("/v1/openapi.json")).await?.ok()?;
+async fn save_openapi_document(group: &ManagerGroup) -> Result<PathBuf> {
+    let document = group
+        .request(0, HttpRequest::get("/v1/openapi.json"))
+        .await?
+        .ok()?;
     let file = group.dir.path().join("openapi.json");
     std::fs::write(&file, &document.body)?;
     Ok(file)
@@ -51,18 +54,18 @@ async fn describe(group: &Group) -> Result<PathBuf> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_description_is_valid_openapi_and_makes_a_client_that_works() -> Result<()> {
     let (Some(validator), Some(generator), Some(python)) = (
-        tool("openapi-spec-validator"),
-        tool("openapi-python-client"),
-        tool("python"),
+        find_tool("openapi-spec-validator"),
+        find_tool("openapi-python-client"),
+        find_tool("python"),
     ) else {
         return Ok(());
     };
-    let group = Group::start(1).await?;
-    let file = describe(&group).await?;
+    let group = ManagerGroup::start(1).await?;
+    let file = save_openapi_document(&group).await?;
     let mut command = Command::new(validator);
     command.arg(&file);
-    let (valid, said) = run(command, Duration::from_secs(120)).await?;
-    ensure!(valid, "{said}");
+    let (valid, output) = run(command, Duration::from_secs(120)).await?;
+    ensure!(valid, "{output}");
 
     let client = group.dir.path().join("client");
     let mut command = Command::new(&generator);
@@ -72,8 +75,8 @@ async fn the_description_is_valid_openapi_and_makes_a_client_that_works() -> Res
         .arg(&file)
         .arg("--output-path")
         .arg(&client);
-    let (made, said) = run(command, Duration::from_secs(300)).await?;
-    ensure!(made, "{said}");
+    let (generated, output) = run(command, Duration::from_secs(300)).await?;
+    ensure!(generated, "{output}");
     const CALLS: &str = r#"
 import sys
 from client import AuthenticatedClient
@@ -90,25 +93,29 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
     command.current_dir(group.dir.path()).args(["-c", CALLS]);
     command.arg(format!("http://{}", group.http(0)));
     command.arg(&group.token);
-    let (worked, said) = run(command, Duration::from_secs(120)).await?;
-    ensure!(worked, "{said}");
-    assert_eq!(said.trim(), "1 ['default']");
+    let (worked, output) = run(command, Duration::from_secs(120)).await?;
+    ensure!(worked, "{output}");
+    assert_eq!(output.trim(), "1 ['default']");
     Ok(())
 }
 
 /// Waits for minutes, as it should.
-const BLOCKING: &str = "#/components/parameters/Index";
+const BLOCKING_READ_PARAMETER: &str = "#/components/parameters/Index";
 
 /// Leaves parameters out, wherever they are referred to.
-fn without(value: &mut Value, references: &[String]) {
+fn remove_parameters(value: &mut Value, references: &[String]) {
     match value {
-        Value::Object(map) => map.values_mut().for_each(|it| without(it, references)),
+        Value::Object(map) => map
+            .values_mut()
+            .for_each(|it| remove_parameters(it, references)),
         Value::Array(items) => {
             items.retain(|it| {
                 let to = it["$ref"].as_str();
                 to.is_none_or(|to| !references.iter().any(|it| it == to))
             });
-            items.iter_mut().for_each(|it| without(it, references));
+            items
+                .iter_mut()
+                .for_each(|it| remove_parameters(it, references));
         }
         _ => {}
     }
@@ -117,7 +124,7 @@ fn without(value: &mut Value, references: &[String]) {
 /// What may be right by the description and refused all the same: by the content of a configuration or a licence (422), by what is
 /// gone (410), or for want of the headers that are left out (428). A list of log levels, a range of time and an index that the group
 /// has not reached are too much for a schema. Of the event stream, which has no end, the first messages are read.
-const EXPECTED: &str = r#"
+const SCHEMATHESIS_CONFIG: &str = r#"
 max-stream-events = 2
 
 [checks]
@@ -151,24 +158,29 @@ fn describe_messages(document: &mut Value) -> Result<()> {
 }
 
 /// Operations that are tried in vain from one address: after twenty wrong tokens it is slowed.
-const FROM_ONE_ADDRESS: usize = 15;
+const MAX_OPERATIONS_PER_ADDRESS: usize = 15;
 
 /// Asks the group as the description says, with a fixed seed.
-async fn schemathesis(group: &Group, program: &Path, file: &Path, more: &[&str]) -> Result<()> {
-    let mut command = Command::new(program);
+async fn run_schemathesis(
+    group: &ManagerGroup,
+    binary: &Path,
+    file: &Path,
+    flags: &[&str],
+) -> Result<()> {
+    let mut command = Command::new(binary);
     command.arg("run").arg(file);
     command
         .arg("--url")
         .arg(format!("http://{}", group.http(0)));
     command.arg("--header");
     command.arg(format!("Authorization: Bearer {}", group.token));
-    command.args(["--seed", "1", "--workers", "1"]).args(more);
+    command.args(["--seed", "1", "--workers", "1"]).args(flags);
     command.args(["--suppress-health-check", "all", "--no-color"]);
     command.env("NO_COLOR", "1").current_dir(group.dir.path());
-    let (nothing, said) = run(command, Duration::from_secs(900)).await?;
-    let end: String = said.chars().rev().take(12_000).collect();
-    let end: String = end.chars().rev().collect();
-    ensure!(nothing, "{end}");
+    let (passed, output) = run(command, Duration::from_secs(900)).await?;
+    let tail: String = output.chars().rev().take(12_000).collect();
+    let tail: String = tail.chars().rev().collect();
+    ensure!(passed, "{tail}");
     Ok(())
 }
 
@@ -176,15 +188,15 @@ async fn schemathesis(group: &Group, program: &Path, file: &Path, more: &[&str])
 /// nobody knows for a wrong one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemathesis_finds_nothing() -> Result<()> {
-    let Some(program) = tool("schemathesis") else {
+    let Some(binary) = find_tool("schemathesis") else {
         return Ok(());
     };
-    let group = Group::start_saying(1, "trusted_proxies: [127.0.0.1]\n").await?;
-    let file = describe(&group).await?;
+    let group = ManagerGroup::start_with_settings(1, "trusted_proxies: [127.0.0.1]\n").await?;
+    let file = save_openapi_document(&group).await?;
     let mut document: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     let parameters = &document["components"]["parameters"];
     let headers: Vec<String> = parameters.as_object().context("parameters")?.iter().fold(
-        vec![BLOCKING.to_owned()],
+        vec![BLOCKING_READ_PARAMETER.to_owned()],
         |mut names, (name, parameter)| {
             if parameter["in"] == "header" {
                 names.push(format!("#/components/parameters/{name}"));
@@ -192,7 +204,7 @@ async fn schemathesis_finds_nothing() -> Result<()> {
             names
         },
     );
-    without(&mut document, &headers);
+    remove_parameters(&mut document, &headers);
     describe_messages(&mut document)?;
     let paths = document["paths"].as_object().context("paths")?;
     let operations = paths.values().filter_map(Value::as_object);
@@ -200,33 +212,36 @@ async fn schemathesis_finds_nothing() -> Result<()> {
     let names = operations.filter_map(|it| it["operationId"].as_str());
     let names: Vec<String> = names.map(str::to_owned).collect();
     std::fs::write(&file, document.to_string())?;
-    std::fs::write(group.dir.path().join("schemathesis.toml"), EXPECTED)?;
+    std::fs::write(
+        group.dir.path().join("schemathesis.toml"),
+        SCHEMATHESIS_CONFIG,
+    )?;
 
-    let everything = [
+    let all_checks = [
         "--max-examples=15",
         "--phases=examples,coverage,fuzzing",
         "--exclude-checks=ignored_auth",
     ];
-    schemathesis(&group, &program, &file, &everything).await?;
-    for (at, names) in names.chunks(FROM_ONE_ADDRESS).enumerate() {
-        let from = format!("--header=X-Forwarded-For: 198.51.100.{at}");
-        let mut more = vec![
+    run_schemathesis(&group, &binary, &file, &all_checks).await?;
+    for (index, names) in names.chunks(MAX_OPERATIONS_PER_ADDRESS).enumerate() {
+        let from = format!("--header=X-Forwarded-For: 198.51.100.{index}");
+        let mut flags = vec![
             from.as_str(),
             "--checks=ignored_auth",
             "--phases=examples,coverage",
             "--mode=positive",
         ];
         for name in names {
-            more.extend(["--include-operation-id", name]);
+            flags.extend(["--include-operation-id", name]);
         }
-        schemathesis(&group, &program, &file, &more).await?;
+        run_schemathesis(&group, &binary, &file, &flags).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_route_that_wants_a_token_refuses_who_has_none() -> Result<()> {
-    const OPEN: [&str; 5] = [
+async fn every_protected_route_rejects_a_request_without_a_token() -> Result<()> {
+    const PUBLIC_ROUTES: [&str; 5] = [
         "/livez",
         "/readyz",
         "/v1/openapi.json",
@@ -234,102 +249,117 @@ async fn every_route_that_wants_a_token_refuses_who_has_none() -> Result<()> {
         "POST /v1/session",
         "DELETE /v1/session",
     ];
-    let group = Group::start(1).await?;
-    let document = Ask::get("/v1/openapi.json")
-        .send(group.http(0), LIMIT)
+    let group = ManagerGroup::start(1).await?;
+    let document = HttpRequest::get("/v1/openapi.json")
+        .send(group.http(0), TIMEOUT)
         .await?;
     let document: Value = document.ok()?.json()?;
-    let mut asked = 0;
+    let mut checked_routes = 0;
     for (path, methods) in document["paths"].as_object().context("paths")? {
         for method in methods.as_object().context("methods")?.keys() {
             let method = method.to_uppercase();
-            if OPEN.contains(&path.as_str()) || OPEN.contains(&&*format!("{method} {path}")) {
+            if PUBLIC_ROUTES.contains(&path.as_str())
+                || PUBLIC_ROUTES.contains(&&*format!("{method} {path}"))
+            {
                 continue;
             }
-            let real = path
+            let concrete_path = path
                 .replace("{fleet}", "default")
                 .replace("{number}", "1")
                 .replace("{id}", "3f20a44d-3d93-4bc9-829b-b76b22055142")
                 .replace("{manager}", "manager-1")
                 .replace("{key}", "initial");
-            let ask = match method.as_str() {
-                "GET" => Ask::get(real),
-                "DELETE" => Ask::get(real).with_body("DELETE", Vec::new().into()),
-                "PUT" => Ask::get(real).with_body("PUT", b"{}".to_vec().into()),
-                _ => Ask::get(real).with_body("POST", b"{}".to_vec().into()),
+            let request = match method.as_str() {
+                "GET" => HttpRequest::get(concrete_path),
+                "DELETE" => HttpRequest::get(concrete_path).with_body("DELETE", Vec::new().into()),
+                "PUT" => HttpRequest::get(concrete_path).with_body("PUT", b"{}".to_vec().into()),
+                _ => HttpRequest::get(concrete_path).with_body("POST", b"{}".to_vec().into()),
             };
-            let answer = ask.send(group.http(0), LIMIT).await?;
+            let response = request.send(group.http(0), TIMEOUT).await?;
             ensure!(
-                answer.status.as_u16() == 401,
+                response.status.as_u16() == 401,
                 "{method} {path} without a token: {} {}",
-                answer.status,
-                answer.excerpt()
+                response.status,
+                response.excerpt()
             );
-            asked += 1;
+            checked_routes += 1;
         }
     }
-    ensure!(asked > 40, "only {asked} routes were asked");
+    ensure!(
+        checked_routes > 40,
+        "only {checked_routes} routes were asked"
+    );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_caller_has_is_not_sent_again_until_it_changes() -> Result<()> {
+async fn a_conditional_get_returns_304_until_the_resource_changes() -> Result<()> {
     const LIST: &str = "/v1/fleets/default/versions";
     const FIRST: &str = "/v1/fleets/default/versions/1";
-    let group = Group::start(1).await?;
+    let group = ManagerGroup::start(1).await?;
     group.publish(0).await?;
     let tag = async |path: &str| {
-        let answer = group.ask(0, Ask::get(path)).await?.ok()?;
-        header(&answer, "etag")
+        let response = group.request(0, HttpRequest::get(path)).await?.ok()?;
+        header(&response, "etag")
     };
-    let has = async |path: &str, tag: &str| {
-        let ask = Ask::get(path).header("if-none-match", format!("\"other\", W/{tag}"));
-        let answer = group.ask(0, ask).await?;
-        let is_empty = answer.body.is_empty();
-        ensure!(is_empty == (answer.status == 304), "{}", answer.excerpt());
-        header(&answer, "x-cluster-index")?;
-        Ok::<_, anyhow::Error>(answer.status == 304)
+    let is_not_modified = async |path: &str, tag: &str| {
+        let request = HttpRequest::get(path).header("if-none-match", format!("\"other\", W/{tag}"));
+        let response = group.request(0, request).await?;
+        let is_empty = response.body.is_empty();
+        ensure!(
+            is_empty == (response.status == 304),
+            "{}",
+            response.excerpt()
+        );
+        header(&response, "x-cluster-index")?;
+        Ok::<_, anyhow::Error>(response.status == 304)
     };
     let (list, first) = (tag(LIST).await?, tag(FIRST).await?);
-    ensure!(has(LIST, &list).await? && has(FIRST, &first).await?);
-    ensure!(!has(LIST, &first).await?);
+    ensure!(is_not_modified(LIST, &list).await? && is_not_modified(FIRST, &first).await?);
+    ensure!(!is_not_modified(LIST, &first).await?);
 
     // Nor is it at the end of a wait in which nothing happened.
-    let fleets = group.ask(0, Ask::get("/v1/fleets")).await?.ok()?;
+    let fleets = group
+        .request(0, HttpRequest::get("/v1/fleets"))
+        .await?
+        .ok()?;
     let known = header(&fleets, "etag")?;
     let index = header(&fleets, "x-cluster-index")?;
     let next = format!("/v1/fleets?index={index}&wait=10ms");
-    ensure!(has(&next, &known).await?);
-    let edge = Ask::get("/v1/fleets/edge").with_body("PUT", Vec::new().into());
-    group.ask(0, edge).await?.ok()?;
-    ensure!(!has(&next, &known).await?);
+    ensure!(is_not_modified(&next, &known).await?);
+    let edge = HttpRequest::get("/v1/fleets/edge").with_body("PUT", Vec::new().into());
+    group.request(0, edge).await?.ok()?;
+    ensure!(!is_not_modified(&next, &known).await?);
 
     // A list's tag names the version that a publication starts from.
     let empty = br#"{"version": 3, "endpoints": []}"#;
-    let next = Ask::get(LIST).with_body("POST", empty.to_vec().into());
+    let next = HttpRequest::get(LIST).with_body("POST", empty.to_vec().into());
     let next = next.header("if-match", list.clone());
-    group.ask(0, next).await?.ok()?;
-    ensure!(!has(LIST, &list).await?);
-    let back = serde_json::json!({"to": 1});
-    let back = Ask::json("POST", "/v1/fleets/default/rollback", &back);
-    group.ask(0, back).await?.ok()?;
+    group.request(0, next).await?.ok()?;
+    ensure!(!is_not_modified(LIST, &list).await?);
+    let rollback = serde_json::json!({"to": 1});
+    let rollback = HttpRequest::json("POST", "/v1/fleets/default/rollback", &rollback);
+    group.request(0, rollback).await?.ok()?;
     // The newest has the digest of the first again, and the list is another one.
-    ensure!(!has(LIST, &list).await?);
+    ensure!(!is_not_modified(LIST, &list).await?);
     ensure!(tag(LIST).await?[..60] == list[..60]);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_have_a_tag_where_the_description_says_so_and_nowhere_else() -> Result<()> {
-    let group = Group::start(1).await?;
+async fn responses_have_an_etag_exactly_where_openapi_documents_one() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
     group.publish(0).await?;
-    let document = group.ask(0, Ask::get("/v1/openapi.json")).await?.ok()?;
+    let document = group
+        .request(0, HttpRequest::get("/v1/openapi.json"))
+        .await?
+        .ok()?;
     let document = document.json()?;
     let mut tagged = 0;
     for (path, operations) in document["paths"].as_object().context("paths")? {
-        let told = &operations["get"]["responses"]["200"];
+        let documented = &operations["get"]["responses"]["200"];
         let path = path.replace("{fleet}", "default").replace("{number}", "1");
-        if told.is_null() {
+        if documented.is_null() {
             continue;
         }
         let path = match path.as_str() {
@@ -338,12 +368,12 @@ async fn answers_have_a_tag_where_the_description_says_so_and_nowhere_else() -> 
             path if path.contains('{') => continue,
             path => path,
         };
-        let answer = group.ask(0, Ask::get(path)).await?.ok()?;
-        let has_tag = told["headers"]["ETag"].is_object();
-        ensure!(answer.headers.contains_key("etag") == has_tag, "{path}");
+        let response = group.request(0, HttpRequest::get(path)).await?.ok()?;
+        let has_tag = documented["headers"]["ETag"].is_object();
+        ensure!(response.headers.contains_key("etag") == has_tag, "{path}");
         // Whatever is there now.
-        let any = Ask::get(path).header("if-none-match", "*");
-        let any = group.ask(0, any).await?;
+        let any = HttpRequest::get(path).header("if-none-match", "*");
+        let any = group.request(0, any).await?;
         ensure!((any.status == 304) == has_tag, "{path}: {}", any.status);
         ensure!(any.body.is_empty() || !has_tag, "{path}: {}", any.excerpt());
         tagged += usize::from(has_tag);

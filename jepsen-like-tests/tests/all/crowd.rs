@@ -3,37 +3,37 @@
 
 use std::time::Duration;
 
-use jepsen_like_tests::robustness::workload::Workload;
-use jepsen_like_tests::robustness::{CrowdSize, Crowded, crowd};
+use jepsen_like_tests::robustness::workload::WorkloadKind;
+use jepsen_like_tests::robustness::{LargeFleetOutcome, LargeFleetSize, run_large_fleet};
 
 use crate::common;
 
-const SIZE: CrowdSize = CrowdSize {
+const SIZE: LargeFleetSize = LargeFleetSize {
     nodes: 12,
     flaps: 2,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_told_of_nodes_but_what_happened_to_them() {
-    let seed = common::seed();
+async fn only_real_state_changes_of_nodes_are_reported() {
+    let seed = common::random_seed();
     println!("seed {seed}");
-    let life = vec![Workload::Lifecycle];
-    let (options, dir) = common::options((Duration::ZERO, seed), life, Vec::new());
-    let crowded = crowd(&options, SIZE, &mut |finding| println!("{finding:?}")).await;
-    let findings = match crowded {
-        Ok(Crowded::Skipped(reason)) => {
+    let workloads = vec![WorkloadKind::Lifecycle];
+    let (options, dir) = common::run_options((Duration::ZERO, seed), workloads, Vec::new());
+    let result = run_large_fleet(&options, SIZE, &mut |finding| println!("{finding:?}")).await;
+    let findings = match result {
+        Ok(LargeFleetOutcome::Skipped(reason)) => {
             common::skip(&format!(
                 "a crowd of nodes: hosts are not permitted here ({reason})"
             ));
             return;
         }
-        Ok(Crowded::Done(findings)) => findings,
+        Ok(LargeFleetOutcome::Done(findings)) => findings,
         Err(error) => panic!("{error:#}\nfiles kept in {}", dir.keep().display()),
     };
-    let wrong: Vec<_> = findings.iter().filter(|it| !it.ok).collect();
+    let failures: Vec<_> = findings.iter().filter(|it| !it.ok).collect();
     assert!(
-        wrong.is_empty(),
-        "{wrong:#?}\nfiles kept in {}",
+        failures.is_empty(),
+        "{failures:#?}\nfiles kept in {}",
         dir.keep().display()
     );
 }

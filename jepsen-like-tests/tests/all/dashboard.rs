@@ -3,18 +3,18 @@
 //! is in `dashboard_actions.rs`.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
+use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::browser::Browser;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
 use serde_json::{Value, json};
 use std::path::Path;
 
-use crate::demand::{Demand, TILL_SEEN};
-use crate::group::Group;
-use crate::page::{Page, pictures};
-use crate::pool::Pool;
-use crate::{demand, page, traffic};
+use crate::group::ManagerGroup;
+use crate::load::{LoadGenerator, MIN_RESPONSES_FOR_CHARTS};
+use crate::page::{DashboardPage, screenshot_dir};
+use crate::pool::NodePool;
+use crate::{load, page, traffic_checks};
 
 const NODES: usize = 2;
 /// Address, and the title that the page must show.
@@ -31,15 +31,15 @@ const PAGES: [(&str, &str, &str); 10] = [
     ("tokens", "/tokens", "Tokens"),
 ];
 
-async fn newest(page: &Page<'_>) -> Result<Value> {
+async fn newest_version(page: &DashboardPage<'_>) -> Result<Value> {
     let list = page.api("/v1/fleets/default/versions").await?;
     Ok(list["versions"][0].clone())
 }
 
-async fn publish(page: &Page<'_>, text: &str, number: u64) -> Result<()> {
+async fn publish(page: &DashboardPage<'_>, text: &str, number: u64) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     // The draft has been read once it knows its parent.
-    page.holds(
+    page.wait_until(
         "the editor has a text",
         "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
     )
@@ -50,10 +50,10 @@ async fn publish(page: &Page<'_>, text: &str, number: u64) -> Result<()> {
     )
     .await?;
     page.click("check").await?;
-    page.shows("findings", ":").await?;
+    page.wait_for_text("findings", ":").await?;
     let blocked = page
         .browser
-        .run("return document.querySelector('[data-testid=\"publish\"]').getAttribute('aria-disabled')")
+        .run_script("return document.querySelector('[data-testid=\"publish\"]').getAttribute('aria-disabled')")
         .await?;
     ensure!(blocked == "true", "a text with errors can be published");
     page.paste("editor", text).await?;
@@ -62,16 +62,16 @@ async fn publish(page: &Page<'_>, text: &str, number: u64) -> Result<()> {
         .await?;
     page.click("publish").await?;
     page.click("confirm").await?;
-    page.shows("toast", &format!("v{number} is published"))
+    page.wait_for_text("toast", &format!("v{number} is published"))
         .await?;
-    page.holds(
+    page.wait_until(
         "every node has applied it, as the page says",
         &format!(
             "const p = document.querySelector('[data-testid=\"progress\"]'); return !!p && p.dataset.version === '{number}' && p.dataset.applied === '{NODES}' && p.dataset.total === '{NODES}'"
         ),
     )
     .await?;
-    let newest = newest(page).await?;
+    let newest = newest_version(page).await?;
     ensure!(
         newest["number"] == number && newest["message"] == format!("Version {number}"),
         "{newest}"
@@ -79,13 +79,13 @@ async fn publish(page: &Page<'_>, text: &str, number: u64) -> Result<()> {
     Ok(())
 }
 
-async fn roll_back(page: &Page<'_>) -> Result<()> {
+async fn roll_back(page: &DashboardPage<'_>) -> Result<()> {
     let first = page.api("/v1/fleets/default/versions/1").await?;
     page.open("/configuration/1", "Configuration").await?;
     page.click("roll-back").await?;
     page.click("confirm").await?;
-    page.shows("toast", "Rolled back to v1").await?;
-    let newest = newest(page).await?;
+    page.wait_for_text("toast", "Rolled back to v1").await?;
+    let newest = newest_version(page).await?;
     ensure!(
         newest["number"] == 3 && newest["digest"] == first["digest"],
         "version 3 is not the content of version 1: {newest}"
@@ -94,16 +94,16 @@ async fn roll_back(page: &Page<'_>) -> Result<()> {
 }
 
 /// The figures of the managers, which take some seconds to be told by all.
-async fn managers_are_measured(page: &Page<'_>) -> Result<()> {
+async fn manager_metrics_are_displayed(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/managers", "Managers").await?;
-    page.shows("commit-p99", " ms, p99").await?;
-    page.holds(
+    page.wait_for_text("commit-p99", " ms, p99").await?;
+    page.wait_until(
         "each manager has a lag, the time of its fsyncs, and was heard",
         "const rows = [...document.querySelectorAll('[data-testid=\"manager\"]')].map(r => [...r.cells].slice(4, 7).map(c => c.innerText.trim()));
          return rows.length === 3 && rows.every(([lag, fsync, heard]) => / m?s$/.test(lag) && / ms$/.test(fsync) && /^itself$| ago$/.test(heard))",
     )
     .await?;
-    page.holds(
+    page.wait_until(
         "commits and entries behind the leader have lines, and gossip has its round trip",
         "const lines = [...document.querySelectorAll('.chart')].map(c => [...c.querySelectorAll('path.line')].filter(l => l.getAttribute('d')).length);
          return lines.join() === '1,2' && /p50 [0-9.]+ ms, p99 [0-9.]+ ms/.test(document.querySelector('#sheet').innerText)",
@@ -111,24 +111,24 @@ async fn managers_are_measured(page: &Page<'_>) -> Result<()> {
     .await
 }
 
-async fn keys(page: &Page<'_>) -> Result<()> {
+async fn keyboard_shortcuts_work(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/", "Overview").await?;
     let press = |key: &str| {
         format!(
             "document.body.dispatchEvent(new KeyboardEvent('keydown', {{key: '{key}', bubbles: true}})); return location.pathname"
         )
     };
-    page.browser.run(&press("g")).await?;
-    page.browser.run(&press("m")).await?;
-    page.shows("page-title", "Managers").await?;
+    page.browser.run_script(&press("g")).await?;
+    page.browser.run_script(&press("m")).await?;
+    page.wait_for_text("page-title", "Managers").await?;
     ensure!(
-        page.browser.run("return location.pathname").await? == "/managers",
+        page.browser.run_script("return location.pathname").await? == "/managers",
         "the address stayed"
     );
-    page.browser.run("history.back()").await?;
-    page.shows("page-title", "Overview").await?;
-    page.browser.run(&press("?")).await?;
-    page.holds(
+    page.browser.run_script("history.back()").await?;
+    page.wait_for_text("page-title", "Overview").await?;
+    page.browser.run_script(&press("?")).await?;
+    page.wait_until(
         "the list of keys is open",
         "return !!document.querySelector('dialog[open] .keys')",
     )
@@ -136,17 +136,21 @@ async fn keys(page: &Page<'_>) -> Result<()> {
 }
 
 /// A node's page has the steps of its version and what it sends; the licence's page has the seats of the past.
-async fn steps_and_seats_are_seen(page: &Page<'_>, id: &str, name: &str) -> Result<()> {
+async fn apply_steps_and_seat_history_are_displayed(
+    page: &DashboardPage<'_>,
+    id: &str,
+    name: &str,
+) -> Result<()> {
     page.open(&format!("/nodes/{id}"), name).await?;
-    page.holds(
+    page.wait_until(
         "the steps of the version are done",
         "const steps = [...document.querySelectorAll('[data-testid=\"apply-step\"]')].map(s => s.innerText); return steps.length >= 3 && steps[0].startsWith('Received') && steps.some(s => s.startsWith('Serving'))",
     )
     .await?;
-    page.shows("node-sent", "/s").await?;
-    page.shows("node-failed", "failed").await?;
+    page.wait_for_text("node-sent", "/s").await?;
+    page.wait_for_text("node-failed", "failed").await?;
     page.open("/licence", "Licence").await?;
-    page.holds(
+    page.wait_until(
         "the seats of the past are drawn",
         "return document.querySelector('[data-testid=\"seats-over-time\"] path.line.s-seats')?.getAttribute('d').length > 10",
     )
@@ -154,16 +158,18 @@ async fn steps_and_seats_are_seen(page: &Page<'_>, id: &str, name: &str) -> Resu
 }
 
 /// Whoever may only look is told so before the node is asked for its file, also where a link leads past the button.
-async fn viewers_may_look_only(page: &Page<'_>) -> Result<()> {
+async fn viewers_cannot_adopt(page: &DashboardPage<'_>) -> Result<()> {
     let body = json!({"name": "looks", "role": "viewer"});
-    let made = page.group.ask(0, Ask::json("POST", "/v1/tokens", &body));
-    let made = made.await?.ok()?.json()?;
+    let created = page
+        .group
+        .request(0, HttpRequest::json("POST", "/v1/tokens", &body));
+    let created = created.await?.ok()?.json()?;
     let node = page.api("/v1/nodes").await?["nodes"][0]["id"].clone();
     page.sign_out().await?;
-    page.sign_in_with(made["token"].as_str().context("a token")?)
+    page.sign_in_with(created["token"].as_str().context("a token")?)
         .await?;
     page.open("/configuration/drift", "Configuration").await?;
-    page.holds(
+    page.wait_until(
         "a viewer is told why there is no adopting",
         "const e = document.querySelector('[data-testid=\"adopt\"]'); return e?.getAttribute('aria-disabled') === 'true' && /operator/.test(e.title)",
     )
@@ -174,45 +180,48 @@ async fn viewers_may_look_only(page: &Page<'_>) -> Result<()> {
         "Configuration",
     )
     .await?;
-    page.shows("toast", "This needs the operator role").await?;
+    page.wait_for_text("toast", "This needs the operator role")
+        .await?;
     page.sign_out().await?;
     page.sign_in().await
 }
 
 /// The version stands in the side also while it cannot be read itself.
-async fn the_badge_tells_the_version_at_once(page: &Page<'_>) -> Result<()> {
-    let lose = "const real = window.fetch; window.fetch = (...a) => /versions/.test(a[0].url ?? a[0]) ? Promise.reject(new TypeError('lost')) : real(...a)";
-    let key = page.browser.before_pages(lose).await?;
+async fn the_version_badge_needs_no_version_request(page: &DashboardPage<'_>) -> Result<()> {
+    let fail_version_requests = "const real = window.fetch; window.fetch = (...a) => /versions/.test(a[0].url ?? a[0]) ? Promise.reject(new TypeError('lost')) : real(...a)";
+    let key = page.browser.add_init_script(fail_version_requests).await?;
     page.open("/", "Overview").await?;
     let badge = "return document.querySelector('[data-testid=\"nav-c\"] .badge')?.innerText.trim() === 'v2'";
-    page.holds("the badge tells the version", badge).await?;
-    page.browser.not_before_pages(key).await
+    page.wait_until("the badge tells the version", badge)
+        .await?;
+    page.browser.remove_init_script(key).await
 }
 
 /// What the reader chose stays when the page is loaded anew.
-async fn columns_are_kept(page: &Page<'_>) -> Result<()> {
-    let shown = "return !!document.querySelector('[data-testid=\"sort-address\"]') && !document.querySelector('[data-testid=\"sort-cpu\"]')";
+async fn columns_survive_a_reload(page: &DashboardPage<'_>) -> Result<()> {
+    let has_chosen_columns = "return !!document.querySelector('[data-testid=\"sort-address\"]') && !document.querySelector('[data-testid=\"sort-cpu\"]')";
     page.open("/nodes", "Nodes").await?;
     page.click("columns").await?;
     page.click("column-address").await?;
     page.click("column-cpu").await?;
     page.click("columns-done").await?;
-    page.holds("the columns are the chosen ones", shown).await?;
+    page.wait_until("the columns are the chosen ones", has_chosen_columns)
+        .await?;
     page.open("/nodes", "Nodes").await?;
-    page.holds("the columns are still the chosen ones", shown)
+    page.wait_until("the columns are still the chosen ones", has_chosen_columns)
         .await
 }
 
 /// New figures are written over the old ones: a row keeps its place and its focus.
-async fn figures_disturb_no_reader(page: &Page<'_>) -> Result<()> {
+async fn live_updates_preserve_focus(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/nodes", "Nodes").await?;
-    page.holds(
+    page.wait_until(
         "a row has the focus",
         "const row = document.querySelector('[data-testid=\"node-row\"] .row-link'); row?.focus(); window.kept = row;
          window.before = document.querySelector('.nodes-table tbody').innerText; return !!row && document.activeElement === row",
     )
     .await?;
-    page.holds(
+    page.wait_until(
         "the same row has it among new figures",
         "return document.querySelector('.nodes-table tbody').innerText !== window.before && document.activeElement === window.kept",
     )
@@ -220,15 +229,15 @@ async fn figures_disturb_no_reader(page: &Page<'_>) -> Result<()> {
 }
 
 /// A word that names no node leads to the endpoint that has it.
-async fn endpoints_are_found(page: &Page<'_>) -> Result<()> {
+async fn search_finds_endpoints(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/", "Overview").await?;
-    page.is_loaded().await?;
+    page.wait_until_loaded().await?;
     page.paste("search", "documents").await?;
     page.browser
-        .run("document.querySelector('[data-testid=\"search\"]').dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter', bubbles: true}))")
+        .run_script("document.querySelector('[data-testid=\"search\"]').dispatchEvent(new KeyboardEvent('keydown', {key: 'Enter', bubbles: true}))")
         .await?;
-    page.shows("page-title", "Traffic").await?;
-    page.holds(
+    page.wait_for_text("page-title", "Traffic").await?;
+    page.wait_until(
         "its traffic is shown, and of the backends its own",
         "const rows = id => [...document.querySelectorAll(`[data-testid=\"${id}\"]`)].map(r => r.innerText);
          return rows('endpoint').length === 1 && rows('endpoint')[0].includes('/documents/') && rows('backend').length === 1 && rows('backend')[0].includes('/documents/')",
@@ -237,7 +246,7 @@ async fn endpoints_are_found(page: &Page<'_>) -> Result<()> {
 }
 
 /// What each number of the overview opens, reached by the keyboard as well.
-async fn numbers_open_where_they_come_from(page: &Page<'_>) -> Result<()> {
+async fn overview_numbers_link_to_their_pages(page: &DashboardPage<'_>) -> Result<()> {
     const NUMBERS: [(&str, &str); 8] = [
         ("[data-testid=requests-per-s] a", "/traffic"),
         ("[data-testid=errors-share]", "/traffic?order=errors"),
@@ -251,21 +260,24 @@ async fn numbers_open_where_they_come_from(page: &Page<'_>) -> Result<()> {
         (".status-line .nodes", "/nodes"),
         (".status-line .generation", "/configuration"),
     ];
-    for (number, opens) in NUMBERS {
+    for (number, target) in NUMBERS {
         page.open("/", "Overview").await?;
-        page.is_loaded().await?;
+        page.wait_until_loaded().await?;
         let find = format!("const e = document.querySelector('{number}');");
-        page.holds(
+        page.wait_until(
             &format!("{number} takes the focus"),
             &format!("{find} e?.focus(); return !!e && document.activeElement === e"),
         )
         .await?;
-        let there = format!("{find} e.click(); return location.pathname + location.search");
-        let there = page.browser.run(&there).await?;
-        ensure!(there == opens, "{number} opens {there}, not {opens}");
+        let location = format!("{find} e.click(); return location.pathname + location.search");
+        let location = page.browser.run_script(&location).await?;
+        ensure!(
+            location == target,
+            "{number} opens {location}, not {target}"
+        );
     }
     page.open("/traffic?order=errors", "Traffic").await?;
-    page.holds(
+    page.wait_until(
         "endpoints are ordered by errors",
         "return [...document.querySelectorAll('.head-sort')].find(b => b.innerText.trim() === 'Errors')?.getAttribute('aria-pressed') === 'true'",
     )
@@ -273,95 +285,102 @@ async fn numbers_open_where_they_come_from(page: &Page<'_>) -> Result<()> {
 }
 
 /// A file that somebody edited becomes the draft of the next version.
-async fn adopt(page: &Page<'_>, dir: &Path, pool: &Pool) -> Result<()> {
+async fn adopt(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<()> {
     let file = pool.stored_version(0)?;
     let mut edited: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     edited["timeout"] = Value::from("9s");
     std::fs::write(&file, serde_json::to_vec(&edited)?)?;
     page.open("/configuration/drift", "Configuration").await?;
-    page.holds(
+    page.wait_until(
         "the drift is shown",
         "return !!document.querySelector('[data-testid=\"adopt\"]')",
     )
     .await?;
-    page.snap(&dir.join("drift-found-light.png"), (1440, 900), "light")
+    page.screenshot(&dir.join("drift-found-light.png"), (1440, 900), "light")
         .await?;
-    viewers_may_look_only(page).await?;
+    viewers_cannot_adopt(page).await?;
     page.open("/configuration/drift", "Configuration").await?;
     page.click("adopt").await?;
-    page.holds(
+    page.wait_until(
         "the editor has the node's file, and its address is plain again",
         "return location.search === '' && /\"timeout\": \"9s\"/.test(document.querySelector('[data-testid=\"editor\"]')?.value ?? '')",
     )
     .await
 }
 
-async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backends: [&str; 2]) -> Result<()> {
+async fn run_all_checks(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+    pool: &NodePool,
+    backends: [&str; 2],
+) -> Result<()> {
     page.sign_in().await?;
-    publish(page, &demand::document(backends, "2s"), 1).await?;
-    let demand = Demand::start(pool, NODES);
-    publish(page, &demand::document(backends, "3s"), 2).await?;
-    demand.has_run(TILL_SEEN).await?;
-    traffic::traffic_is_seen(page).await?;
+    publish(page, &load::document(backends, "2s"), 1).await?;
+    let load_generator = LoadGenerator::start(pool, NODES);
+    publish(page, &load::document(backends, "3s"), 2).await?;
+    load_generator
+        .wait_for_responses(MIN_RESPONSES_FOR_CHARTS)
+        .await?;
+    traffic_checks::traffic_is_displayed(page).await?;
     let nodes = page.api("/v1/nodes").await?;
     let node = nodes["nodes"][0].clone();
     for (name, path, title) in PAGES {
         page.open(path, title)
             .await
             .with_context(|| path.to_owned())?;
-        page.is_loaded().await?;
-        page.picture(dir, name).await?;
+        page.wait_until_loaded().await?;
+        page.screenshot_and_audit(dir, name).await?;
     }
     let (id, name) = (
         node["id"].as_str().context("an id")?,
         node["name"].as_str().context("a name")?,
     );
     page.open(&format!("/nodes/{id}"), name).await?;
-    page.is_loaded().await?;
-    page.picture(dir, "node-detail").await?;
-    traffic::backends_are_told_apart(page, &format!("/nodes/{id}"), name).await?;
-    traffic::backends_are_told_apart(page, "/traffic", "Traffic").await?;
-    traffic::bytes_are_seen(page, dir).await?;
-    traffic::this_moment_is_compared_with_yesterday(page).await?;
-    traffic::lines_of_nodes_have_the_range(page).await?;
-    traffic::rows_open_their_traffic(page).await?;
-    steps_and_seats_are_seen(page, id, name).await?;
-    the_badge_tells_the_version_at_once(page).await?;
-    columns_are_kept(page).await?;
-    figures_disturb_no_reader(page).await?;
-    endpoints_are_found(page).await?;
-    managers_are_measured(page).await?;
-    numbers_open_where_they_come_from(page).await?;
-    traffic::charts_as_tables_and_between_times(page, dir).await?;
+    page.wait_until_loaded().await?;
+    page.screenshot_and_audit(dir, "node-detail").await?;
+    traffic_checks::truncated_backend_names_differ(page, &format!("/nodes/{id}"), name).await?;
+    traffic_checks::truncated_backend_names_differ(page, "/traffic", "Traffic").await?;
+    traffic_checks::bytes_are_displayed(page, dir).await?;
+    traffic_checks::the_rate_is_compared_with_yesterday(page).await?;
+    traffic_checks::sparklines_follow_the_range(page).await?;
+    traffic_checks::rows_open_their_traffic(page).await?;
+    apply_steps_and_seat_history_are_displayed(page, id, name).await?;
+    the_version_badge_needs_no_version_request(page).await?;
+    columns_survive_a_reload(page).await?;
+    live_updates_preserve_focus(page).await?;
+    search_finds_endpoints(page).await?;
+    manager_metrics_are_displayed(page).await?;
+    overview_numbers_link_to_their_pages(page).await?;
+    traffic_checks::charts_have_tables_and_custom_ranges(page, dir).await?;
     adopt(page, dir, pool).await?;
-    demand.end().await?;
-    keys(page).await?;
+    load_generator.stop().await?;
+    keyboard_shortcuts_work(page).await?;
     roll_back(page).await?;
-    page.was_accessible()
+    page.assert_accessible()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_page_opens_and_configurations_are_published_in_a_browser() -> Result<()> {
-    let Some(programs) = page::programs() else {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let axe = page::axe()?;
-    let dir = pictures()?;
-    let group = Group::start(3).await?;
-    let pool = Pool::start(&group, NODES).await?;
+    let axe = page::load_axe()?;
+    let dir = screenshot_dir()?;
+    let group = ManagerGroup::start(3).await?;
+    let pool = NodePool::start(&group, NODES).await?;
     let ports = ports::reserve_many(2)?;
     let (orders, users) = (
-        Backend::start(ports[0]).await?,
-        Backend::start(ports[1]).await?,
+        SampleBackend::start(ports[0]).await?,
+        SampleBackend::start(ports[1]).await?,
     );
-    let browser = Browser::start(&programs, group.dir.path()).await?;
-    let mut page = Page::new(&browser, &group, 0);
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
+    let mut page = DashboardPage::new(&browser, &group, 0);
     page.axe = axe;
-    let done = everything(&page, &dir, &pool, [&orders.url(), &users.url()]).await;
-    if done.is_err() {
+    let result = run_all_checks(&page, &dir, &pool, [&orders.url(), &users.url()]).await;
+    if result.is_err() {
         // Whatever the page shows now tells more than the error.
         let _ = browser.screenshot(&dir.join("failure.png")).await;
     }
     browser.quit().await;
-    done
+    result
 }

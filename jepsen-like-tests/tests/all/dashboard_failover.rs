@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::browser::{Browser, has_certutil};
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 use std::time::Duration;
 
-use crate::group::{Group, LIMIT};
-use crate::page::{Page, pictures};
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::page::{DashboardPage, screenshot_dir};
 use crate::{common, page};
 
 const DOCUMENT: &str = r#"{
@@ -16,40 +16,40 @@ const DOCUMENT: &str = r#"{
   ]
 }"#;
 
-async fn state_is(browser: &Browser, wanted: &str) -> Result<()> {
+async fn wait_for_connection_state(browser: &Browser, expected: &str) -> Result<()> {
     let script = "return document.querySelector('[data-testid=\"live\"]')?.dataset.state ?? 'none'";
-    until(&format!("the page is {wanted}"), LIMIT, || async {
-        let state = browser.run(script).await?;
-        Ok(match state == wanted {
-            true => Seen::Yes(()),
-            false => Seen::No(state.to_string()),
+    until(&format!("the page is {expected}"), TIMEOUT, || async {
+        let state = browser.run_script(script).await?;
+        Ok(match state == expected {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(state.to_string()),
         })
     })
     .await
 }
 
 async fn host(browser: &Browser) -> Result<String> {
-    let host = browser.run("return location.host").await?;
+    let host = browser.run_script("return location.host").await?;
     Ok(host.as_str().context("a host")?.to_owned())
 }
 
 /// Where the page is once it has left `first` by itself.
-async fn followed(browser: &Browser, first: &str) -> Result<String> {
-    until("the page is at another manager", LIMIT, || async {
-        let now = host(browser).await.unwrap_or_default();
-        Ok(match now != first && !now.is_empty() {
-            true => Seen::Yes(now),
-            false => Seen::No(now),
+async fn wait_for_failover(browser: &Browser, first: &str) -> Result<String> {
+    until("the page is at another manager", TIMEOUT, || async {
+        let current = host(browser).await.unwrap_or_default();
+        Ok(match current != first && !current.is_empty() {
+            true => PollResult::Ready(current),
+            false => PollResult::Pending(current),
         })
     })
     .await
 }
 
 /// The page that is open publishes, and the group that is left has it.
-async fn publish(browser: &Browser, group: &Group, at: usize, number: u64) -> Result<()> {
-    let page = Page::new(browser, group, at);
+async fn publish(browser: &Browser, group: &ManagerGroup, index: usize, number: u64) -> Result<()> {
+    let page = DashboardPage::new(browser, group, index);
     page.open("/configuration/editor", "Configuration").await?;
-    page.holds(
+    page.wait_until(
         "the editor has a text",
         "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
     )
@@ -60,10 +60,10 @@ async fn publish(browser: &Browser, group: &Group, at: usize, number: u64) -> Re
     page.paste("publish-message", "After the failover").await?;
     page.click("publish").await?;
     page.click("confirm").await?;
-    page.shows("toast", &format!("v{number} is published"))
+    page.wait_for_text("toast", &format!("v{number} is published"))
         .await?;
     let path = "/v1/fleets/default/versions";
-    let list = group.ask(at, jepsen_like_tests::http::Ask::get(path));
+    let list = group.request(index, jepsen_like_tests::http::HttpRequest::get(path));
     let list = list.await?.ok()?.json()?;
     ensure!(list["versions"][0]["number"] == number, "{list}");
     Ok(())
@@ -71,50 +71,57 @@ async fn publish(browser: &Browser, group: &Group, at: usize, number: u64) -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_open_page_follows_to_another_manager_when_its_own_is_killed() -> Result<()> {
-    let Some(programs) = page::programs() else {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let dir = pictures()?;
-    let mut group = Group::start(3).await?;
-    let at = group.leader().await?;
-    let browser = Browser::start(&programs, group.dir.path()).await?;
+    let dir = screenshot_dir()?;
+    let mut group = ManagerGroup::start(3).await?;
+    let index = group.leader().await?;
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
     let first = {
-        let page = Page::new(&browser, &group, at);
+        let page = DashboardPage::new(&browser, &group, index);
         page.sign_in().await?;
-        publish(&browser, &group, at, 1).await?;
+        publish(&browser, &group, index, 1).await?;
         page.open("/nodes?state=active", "Nodes").await?;
-        browser.run("localStorage.setItem('theme', 'dark')").await?;
+        browser
+            .run_script("localStorage.setItem('theme', 'dark')")
+            .await?;
         // Whatever stays of this page stays in this window.
-        browser.run("window.name = 'the same window'").await?;
-        state_is(&browser, "live").await?;
-        group.http(at).to_string()
+        browser
+            .run_script("window.name = 'the same window'")
+            .await?;
+        wait_for_connection_state(&browser, "live").await?;
+        group.http(index).to_string()
     };
     ensure!(host(&browser).await? == first, "it began elsewhere");
-    group.kill(at).await?;
-    state_is(&browser, "reconnecting").await?;
+    group.kill(index).await?;
+    wait_for_connection_state(&browser, "reconnecting").await?;
     browser
         .screenshot(&dir.join("failover-reconnecting.png"))
         .await?;
     // Nobody reloads anything.
-    let second = followed(&browser, &first).await?;
-    state_is(&browser, "live").await?;
-    let place = browser
-        .run("return location.pathname + location.search + location.hash + ' ' + localStorage.getItem('theme')")
+    let second = wait_for_failover(&browser, &first).await?;
+    wait_for_connection_state(&browser, "live").await?;
+    let location = browser
+        .run_script("return location.pathname + location.search + location.hash + ' ' + localStorage.getItem('theme')")
         .await?;
     ensure!(
-        place == "/nodes?state=active dark",
-        "it did not bring its place along: {place}"
+        location == "/nodes?state=active dark",
+        "it did not bring its place along: {location}"
     );
-    let now_at = (0..3)
-        .find(|at| group.http(*at).to_string() == second)
+    let new_index = (0..3)
+        .find(|index| group.http(*index).to_string() == second)
         .context("a manager of the group")?;
-    let page = Page::new(&browser, &group, now_at);
-    page.shows("page-title", "Nodes").await?;
-    page.shows("status-line", &format!("Live from manager-{}", now_at + 1))
+    let page = DashboardPage::new(&browser, &group, new_index);
+    page.wait_for_text("page-title", "Nodes").await?;
+    page.wait_for_text(
+        "status-line",
+        &format!("Live from manager-{}", new_index + 1),
+    )
+    .await?;
+    page.screenshot(&dir.join("failover-followed.png"), (1440, 900), "light")
         .await?;
-    page.snap(&dir.join("failover-followed.png"), (1440, 900), "light")
-        .await?;
-    publish(&browser, &group, now_at, 2).await?;
+    publish(&browser, &group, new_index, 2).await?;
     browser.quit().await;
     Ok(())
 }
@@ -122,77 +129,83 @@ async fn the_open_page_follows_to_another_manager_when_its_own_is_killed() -> Re
 /// Browsers keep cookies by host name: `127.0.0.1` gets none of `localhost`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_stays_signed_in_at_a_manager_with_another_host_name() -> Result<()> {
-    let Some(programs) = page::programs() else {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let mut group = Group::start(3).await?;
-    let browser = Browser::start(&programs, group.dir.path()).await?;
+    let mut group = ManagerGroup::start(3).await?;
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
     let first = format!("localhost:{}", group.http(0).port());
     {
-        let mut page = Page::new(&browser, &group, 0);
-        page.base = format!("http://{first}");
+        let mut page = DashboardPage::new(&browser, &group, 0);
+        page.base_url = format!("http://{first}");
         page.sign_in().await?;
-        state_is(&browser, "live").await?;
+        wait_for_connection_state(&browser, "live").await?;
     }
     group.kill(0).await?;
-    let page = Page::new(&browser, &group, 1);
-    page.is_there("elsewhere").await?;
-    let shown = "return document.documentElement.outerHTML.includes('ticket=')";
-    ensure!(browser.run(shown).await? == false, "the ticket is shown");
+    let page = DashboardPage::new(&browser, &group, 1);
+    page.wait_for_element("elsewhere").await?;
+    let contains_ticket = "return document.documentElement.outerHTML.includes('ticket=')";
+    ensure!(
+        browser.run_script(contains_ticket).await? == false,
+        "the ticket is shown"
+    );
     page.click("elsewhere").await?;
-    let second = followed(&browser, &first).await?;
+    let second = wait_for_failover(&browser, &first).await?;
     ensure!(second.starts_with("127.0.0.1:"), "{second}");
-    state_is(&browser, "live").await?;
-    page.shows("page-title", "Nodes").await?;
-    let left = "return location.hash + (window.followed ?? '') + JSON.stringify([{...localStorage}, {...sessionStorage}])";
-    let left = browser.run(left).await?;
-    let left = left.as_str().context("what is left")?;
-    ensure!(left.starts_with("[{") && !left.contains("ticket"), "{left}");
+    wait_for_connection_state(&browser, "live").await?;
+    page.wait_for_text("page-title", "Nodes").await?;
+    let leftovers = "return location.hash + (window.followed ?? '') + JSON.stringify([{...localStorage}, {...sessionStorage}])";
+    let leftovers = browser.run_script(leftovers).await?;
+    let leftovers = leftovers.as_str().context("what is left")?;
+    ensure!(
+        leftovers.starts_with("[{") && !leftovers.contains("ticket"),
+        "{leftovers}"
+    );
     browser.quit().await;
     Ok(())
 }
 
 /// With the group's own certificates and nothing but its authority trusted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_https_one_signs_in_sees_it_live_and_is_taken_along() -> Result<()> {
-    let Some(programs) = page::programs() else {
+async fn sign_in_live_updates_and_failover_work_over_https() -> Result<()> {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
     if !has_certutil() {
         common::skip("certutil is not there (Debian: apt-get install libnss3-tools)");
         return Ok(());
     }
-    let mut group = Group::start_secure(3).await?;
-    let browser = Browser::start_trusting(&programs, group.dir.path(), &group.ca_file()).await?;
+    let mut group = ManagerGroup::start_https(3).await?;
+    let browser = Browser::start_trusting(&binaries, group.dir.path(), &group.ca_file()).await?;
     let first = group.http(0).to_string();
-    Page::new(&browser, &group, 0).sign_in().await?;
-    state_is(&browser, "live").await?;
+    DashboardPage::new(&browser, &group, 0).sign_in().await?;
+    wait_for_connection_state(&browser, "live").await?;
     group.kill(0).await?;
-    let second = followed(&browser, &first).await?;
+    let second = wait_for_failover(&browser, &first).await?;
     // Still signed in, and its event stream is open.
-    state_is(&browser, "live").await?;
-    let page = Page::new(&browser, &group, 0);
-    page.shows("page-title", "Nodes").await?;
-    let at = browser
-        .run("return location.protocol + location.host")
+    wait_for_connection_state(&browser, "live").await?;
+    let page = DashboardPage::new(&browser, &group, 0);
+    page.wait_for_text("page-title", "Nodes").await?;
+    let origin = browser
+        .run_script("return location.protocol + location.host")
         .await?;
-    ensure!(at == format!("https:{second}"), "{at}");
+    ensure!(origin == format!("https:{second}"), "{origin}");
     browser.quit().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_draft_keeps_the_page_where_it_is_and_the_way_is_shown() -> Result<()> {
-    let Some(programs) = page::programs() else {
+async fn a_draft_prevents_automatic_failover_and_a_switch_is_offered() -> Result<()> {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let mut group = Group::start(3).await?;
-    let browser = Browser::start(&programs, group.dir.path()).await?;
+    let mut group = ManagerGroup::start(3).await?;
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
     let first = {
-        let page = Page::new(&browser, &group, 0);
+        let page = DashboardPage::new(&browser, &group, 0);
         page.sign_in().await?;
         page.open("/configuration/editor", "Configuration").await?;
-        page.holds(
+        page.wait_until(
             "the editor has a text",
             "return (document.querySelector('[data-testid=\"editor\"]')?.value ?? '').length > 2",
         )
@@ -200,81 +213,83 @@ async fn a_draft_keeps_the_page_where_it_is_and_the_way_is_shown() -> Result<()>
         page.paste("editor", DOCUMENT).await?;
         // On every page: another address has a storage of its own.
         page.open("/nodes", "Nodes").await?;
-        state_is(&browser, "live").await?;
+        wait_for_connection_state(&browser, "live").await?;
         host(&browser).await?
     };
     group.kill(0).await?;
-    let way = browser.text("elsewhere", LIMIT).await?;
-    ensure!(way.contains("Switch to"), "{way}");
+    let switch_link = browser.text("elsewhere", TIMEOUT).await?;
+    ensure!(switch_link.contains("Switch to"), "{switch_link}");
     let alert = "return document.querySelector('.status-line [role=alert]')?.innerText ?? ''";
-    let alert = browser.run(alert).await?.to_string();
+    let alert = browser.run_script(alert).await?.to_string();
     ensure!(alert.contains("No response from"), "{alert}");
     ensure!(host(&browser).await? == first, "the draft was left behind");
     let draft = "return localStorage.getItem('draft:default')";
-    let draft = browser.run(draft).await?;
+    let draft = browser.run_script(draft).await?;
     ensure!(draft == DOCUMENT, "{draft}");
     {
-        let page = Page::new(&browser, &group, 0);
+        let page = DashboardPage::new(&browser, &group, 0);
         page.click("elsewhere").await?;
-        page.holds(
+        page.wait_until(
             "it is asked before the draft stays behind",
             "const d = document.querySelector('dialog[open]'); const asks = (d?.innerText ?? '').includes('Switch without your draft?'); if (asks) d.querySelector('.dialog-foot .button').click(); return asks",
         )
         .await?;
     }
     group.restart(0)?;
-    state_is(&browser, "live").await?;
-    let way = browser
-        .run("return document.querySelector('[data-testid=\"elsewhere\"]') === null")
+    wait_for_connection_state(&browser, "live").await?;
+    let switch_link = browser
+        .run_script("return document.querySelector('[data-testid=\"elsewhere\"]') === null")
         .await?;
-    ensure!(way == true, "the way is still shown");
+    ensure!(switch_link == true, "the way is still shown");
     browser.quit().await;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_the_page_says_so_and_recovers_by_itself() -> Result<()> {
-    let Some(programs) = page::programs() else {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let dir = pictures()?;
-    let mut group = Group::start(3).await?;
-    let browser = Browser::start(&programs, group.dir.path()).await?;
+    let dir = screenshot_dir()?;
+    let mut group = ManagerGroup::start(3).await?;
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
     // A former leader knows more of the others than one that never led, and must say the same.
-    let stays = group.leader().await?;
-    let others = [(stays + 1) % 3, (stays + 2) % 3];
-    Page::new(&browser, &group, stays).sign_in().await?;
-    Page::new(&browser, &group, stays)
+    let survivor = group.leader().await?;
+    let others = [(survivor + 1) % 3, (survivor + 2) % 3];
+    DashboardPage::new(&browser, &group, survivor)
+        .sign_in()
+        .await?;
+    DashboardPage::new(&browser, &group, survivor)
         .open("/", "Overview")
         .await?;
-    state_is(&browser, "live").await?;
+    wait_for_connection_state(&browser, "live").await?;
     for other in others {
         group.kill(other).await?;
     }
     {
-        let page = Page::new(&browser, &group, stays);
-        page.shows("status-line", "No leader").await?;
-        page.holds(
+        let page = DashboardPage::new(&browser, &group, survivor);
+        page.wait_for_text("status-line", "No leader").await?;
+        page.wait_until(
             "the first sentence says it",
             "return /leader/i.test(document.querySelector('[data-testid=\"verdict\"]')?.innerText ?? '')",
         )
         .await?;
-        for (size, width, height) in page::SIZES {
+        for (size, width, height) in page::VIEWPORTS {
             let file = dir.join(format!("no-leader{size}-light.png"));
-            page.snap(&file, (width, height), "light").await?;
+            page.screenshot(&file, (width, height), "light").await?;
         }
-        page.snap(&dir.join("no-leader-dark.png"), (1440, 900), "dark")
+        page.screenshot(&dir.join("no-leader-dark.png"), (1440, 900), "dark")
             .await?;
-        page.snap(&dir.join("no-leader-light.png"), (1440, 900), "light")
+        page.screenshot(&dir.join("no-leader-light.png"), (1440, 900), "light")
             .await?;
         page.open("/managers", "Managers").await?;
-        page.holds(
+        page.wait_until(
             "who does not answer is named, and why",
             "return document.querySelectorAll('[data-role=\"unreachable\"] [data-testid=\"said\"]').length === 2",
         )
         .await?;
         page.open("/tokens", "Tokens").await?;
-        page.holds(
+        page.wait_until(
             "nothing can be changed, and why is said",
             "const b = document.querySelector('[data-testid=\"create-token\"]'); return !!b && (b.disabled || b.getAttribute('aria-disabled') === 'true') && /leader/i.test((b.title || '') + (b.parentElement.innerText || ''))",
         )
@@ -282,9 +297,9 @@ async fn without_a_leader_the_page_says_so_and_recovers_by_itself() -> Result<()
         page.open("/", "Overview").await?;
     }
     group.restart(others[0])?;
-    let page = Page::new(&browser, &group, stays);
-    page.shows("status-line", "Leader manager").await?;
-    page.holds(
+    let page = DashboardPage::new(&browser, &group, survivor);
+    page.wait_for_text("status-line", "Leader manager").await?;
+    page.wait_until(
         "the red band is gone",
         "return !document.querySelector('.status-line.no-leader')",
     )
@@ -292,5 +307,5 @@ async fn without_a_leader_the_page_says_so_and_recovers_by_itself() -> Result<()
     page.open("/tokens", "Tokens").await?;
     page.click("create-token").await?;
     browser.quit().await;
-    tokio::time::timeout(Duration::from_secs(30), group.kill(stays)).await?
+    tokio::time::timeout(Duration::from_secs(30), group.kill(survivor)).await?
 }

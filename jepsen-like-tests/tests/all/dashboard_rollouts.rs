@@ -1,22 +1,22 @@
 //! A staged rollout in a real browser: labels are seen, a policy is set, and a version is published, paused, approved and taken back.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
+use jepsen_like_tests::backend::SampleBackend;
 use jepsen_like_tests::browser::Browser;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use crate::demand::Demand;
-use crate::group::Group;
+use crate::group::ManagerGroup;
+use crate::load::LoadGenerator;
 use crate::page;
-use crate::page::{Page, pictures};
-use crate::pool::Pool;
+use crate::page::{DashboardPage, screenshot_dir};
+use crate::pool::NodePool;
 
 const ZONES: [&str; 3] = ["fra", "ams", "fra"];
-const WIDE: (u32, u32) = (1440, 900);
+const DESKTOP_SIZE: (u32, u32) = (1440, 900);
 
 /// Of what the clients ask nothing fails: a rollout would blame the backend, and pause.
 fn document(host: &str, timeout: &str) -> String {
@@ -36,59 +36,62 @@ fn document(host: &str, timeout: &str) -> String {
 }
 
 /// Waits until what `selector` finds, joined by `|`, matches a regular expression.
-async fn says(page: &Page<'_>, selector: &str, pattern: &str) -> Result<()> {
-    let (find, wanted) = (Value::from(selector), Value::from(pattern));
+async fn wait_for_match(page: &DashboardPage<'_>, selector: &str, pattern: &str) -> Result<()> {
+    let (find, expected) = (Value::from(selector), Value::from(pattern));
     let script = format!(
-        "const text = [...document.querySelectorAll({find})].map(e => e.innerText.trim().replace(/\\s+/g, ' ')).join('|'); return new RegExp({wanted}).test(text) || text"
+        "const text = [...document.querySelectorAll({find})].map(e => e.innerText.trim().replace(/\\s+/g, ' ')).join('|'); return new RegExp({expected}).test(text) || text"
     );
-    page.holds(&format!("{selector} says {pattern}"), &script)
+    page.wait_until(&format!("{selector} says {pattern}"), &script)
         .await
 }
 
-async fn labels_are_seen(page: &Page<'_>, dir: &Path, pool: &Pool) -> Result<()> {
+async fn labels_are_displayed(page: &DashboardPage<'_>, dir: &Path, pool: &NodePool) -> Result<()> {
     page.open("/nodes?group=zone", "Nodes").await?;
     let labels = "tbody .c-labels";
-    says(page, labels, r"^zone=ams\|zone=fra\|zone=fra$").await?;
-    page.snap(&dir.join("labels-nodes.png"), WIDE, "light")
+    wait_for_match(page, labels, r"^zone=ams\|zone=fra\|zone=fra$").await?;
+    page.screenshot(&dir.join("labels-nodes.png"), DESKTOP_SIZE, "light")
         .await?;
     page.open(&format!("/nodes/{}", pool.id(1)), "node-2")
         .await?;
-    page.shows("labels", "zone=ams").await?;
-    page.snap(&dir.join("labels-node.png"), WIDE, "light")
+    page.wait_for_text("labels", "zone=ams").await?;
+    page.screenshot(&dir.join("labels-node.png"), DESKTOP_SIZE, "light")
         .await?;
     let follow = "document.querySelector('[data-testid=\"labels\"] a:last-child').click()";
-    page.browser.run(follow).await?;
-    says(page, "tbody .c-host", "^node-2$").await
+    page.browser.run_script(follow).await?;
+    wait_for_match(page, "tbody .c-host", "^node-2$").await
 }
 
-async fn a_policy_is_set_and_the_fleet_frozen(page: &Page<'_>, dir: &Path) -> Result<()> {
+async fn a_policy_is_set_and_the_fleet_frozen(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
     page.click("policy").await?;
-    page.shows("policy-preview", "all nodes at once").await?;
-    let own = "document.querySelector('dialog[open] .segments button:last-child').click()";
-    page.browser.run(own).await?;
-    page.is_there("canary").await?;
+    page.wait_for_text("policy-preview", "all nodes at once")
+        .await?;
+    let select_custom =
+        "document.querySelector('dialog[open] .segments button:last-child').click()";
+    page.browser.run_script(select_custom).await?;
+    page.wait_for_element("canary").await?;
     page.paste("canary", "many").await?;
     page.click("policy-save").await?;
-    page.shows("policy-wrong", "many").await?;
+    page.wait_for_text("policy-wrong", "many").await?;
     for (field, text) in [("canary", "1"), ("verify_s", "4"), ("approval", "true")] {
         page.paste(field, text).await?;
     }
     page.click("policy-save").await?;
-    page.shows("toast", "policy is saved").await?;
+    page.wait_for_text("toast", "policy is saved").await?;
     page.click("policy").await?;
-    page.shows("policy-preview", "3 nodes in 2 steps").await?;
-    page.picture(dir, "rollout-policy").await?;
+    page.wait_for_text("policy-preview", "3 nodes in 2 steps")
+        .await?;
+    page.screenshot_and_audit(dir, "rollout-policy").await?;
     page.paste("freeze-reason", "Sale").await?;
     page.click("freeze").await?;
-    page.shows("policy", "frozen").await
+    page.wait_for_text("policy", "frozen").await
 }
 
 /// Up to the question before a draft is published.
-async fn ask_to_publish(page: &Page<'_>, text: &str) -> Result<()> {
+async fn open_publish_dialog(page: &DashboardPage<'_>, text: &str) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
     let has_text = "return document.querySelector('[data-testid=\"editor\"]')?.value.length > 2";
-    page.holds("the editor has a text", has_text).await?;
+    page.wait_until("the editor has a text", has_text).await?;
     page.paste("editor", text).await?;
     page.click("check").await?;
     page.paste("publish-message", "More time for orders")
@@ -96,82 +99,98 @@ async fn ask_to_publish(page: &Page<'_>, text: &str) -> Result<()> {
     page.click("publish").await
 }
 
-async fn a_rollout_is_steered(page: &Page<'_>, dir: &Path, text: &str) -> Result<()> {
-    ask_to_publish(page, text).await?;
-    let told = "froze this fleet.*Sale.*3 nodes in 2 steps, and takes at least .*approval";
-    says(page, "dialog[open]", told).await?;
-    page.snap(&dir.join("rollout-question.png"), WIDE, "light")
+async fn a_rollout_is_paused_and_approved(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+    text: &str,
+) -> Result<()> {
+    open_publish_dialog(page, text).await?;
+    let expected = "froze this fleet.*Sale.*3 nodes in 2 steps, and takes at least .*approval";
+    wait_for_match(page, "dialog[open]", expected).await?;
+    page.screenshot(&dir.join("rollout-question.png"), DESKTOP_SIZE, "light")
         .await?;
     page.click("confirm").await?;
     page.click("pause").await?;
-    page.shows("track-title", "v2 is paused").await?;
+    page.wait_for_text("track-title", "v2 is paused").await?;
     page.click("resume").await?;
-    page.shows("track-title", "v2 awaits approval").await?;
+    page.wait_for_text("track-title", "v2 awaits approval")
+        .await?;
     let batches = r"^Canary 1 node.*applied.*\|Batch 1 2 nodes.*pending.*pending$";
-    says(page, "[data-testid=batch]", batches).await?;
-    says(page, ".compared", "errors .* on v2, .* on v1").await?;
-    says(page, ".version", r"to approve, 1 of 3.*\|v1 on 2 of 3").await?;
-    page.picture(dir, "rollout").await?;
+    wait_for_match(page, "[data-testid=batch]", batches).await?;
+    wait_for_match(page, ".compared", "errors .* on v2, .* on v1").await?;
+    wait_for_match(page, ".version", r"to approve, 1 of 3.*\|v1 on 2 of 3").await?;
+    page.screenshot_and_audit(dir, "rollout").await?;
     page.click("nav-o").await?;
-    says(page, ".attention li", "v2 awaits approval 1 of 3").await?;
-    page.snap(&dir.join("rollout-overview.png"), WIDE, "light")
+    wait_for_match(page, ".attention li", "v2 awaits approval 1 of 3").await?;
+    page.screenshot(&dir.join("rollout-overview.png"), DESKTOP_SIZE, "light")
         .await?;
     page.click("nav-c").await?;
     page.click("approve").await?;
     page.click("confirm").await?;
-    says(page, ".staged .cell-head", "3 applied").await
+    wait_for_match(page, ".staged .cell-head", "3 applied").await
 }
 
-async fn what_went_back_is_not_publishing(page: &Page<'_>, dir: &Path) -> Result<()> {
+async fn an_aborted_version_appears_rolled_back(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+) -> Result<()> {
     page.click("abort").await?;
-    says(page, "dialog[open]", "will return to v1").await?;
+    wait_for_match(page, "dialog[open]", "will return to v1").await?;
     page.click("confirm").await?;
-    page.shows("track-title", "v2 was rolled back").await?;
-    page.is_there("retry").await?;
-    says(page, ".version", r"^v2 rolled back .*\|v1 on 3 of 3").await?;
-    page.snap(&dir.join("rollout-back.png"), WIDE, "dark")
+    page.wait_for_text("track-title", "v2 was rolled back")
+        .await?;
+    page.wait_for_element("retry").await?;
+    wait_for_match(page, ".version", r"^v2 rolled back .*\|v1 on 3 of 3").await?;
+    page.screenshot(&dir.join("rollout-back.png"), DESKTOP_SIZE, "dark")
         .await?;
     page.click("nav-o").await?;
     let cell = "[aria-labelledby=configuration-title]";
-    says(page, cell, "^Configuration.*v1 on 3 of 3 nodes").await?;
-    page.snap(&dir.join("rollout-back-overview.png"), WIDE, "light")
-        .await?;
+    wait_for_match(page, cell, "^Configuration.*v1 on 3 of 3 nodes").await?;
+    page.screenshot(
+        &dir.join("rollout-back-overview.png"),
+        DESKTOP_SIZE,
+        "light",
+    )
+    .await?;
     page.open("/events?tab=audit&kind=configuration", "Events and audit")
         .await?;
     let trail = "aborted the rollout of v2.*approved.*resumed.*paused.*froze fleet default";
-    says(page, "[data-testid=event-row]", trail).await
+    wait_for_match(page, "[data-testid=event-row]", trail).await
 }
 
-async fn the_editor_starts_from_the_serving_version(page: &Page<'_>, dir: &Path) -> Result<()> {
+async fn the_editor_starts_from_the_serving_version(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+) -> Result<()> {
     page.open("/configuration/editor", "Configuration").await?;
-    says(page, ".editor-head", "based on the serving v1, not on v2").await?;
+    wait_for_match(page, ".editor-head", "based on the serving v1, not on v2").await?;
     let has_old_timeout =
         r#"return /"timeout": "2s"/.test(document.querySelector('[data-testid="editor"]')?.value)"#;
-    page.holds("the editor has the text of v1", has_old_timeout)
+    page.wait_until("the editor has the text of v1", has_old_timeout)
         .await?;
-    page.picture(dir, "rollout-back-editor").await
+    page.screenshot_and_audit(dir, "rollout-back-editor").await
 }
 
-async fn failed_content_is_refused(page: &Page<'_>, dir: &Path, text: &str) -> Result<()> {
+async fn failed_content_is_refused(page: &DashboardPage<'_>, dir: &Path, text: &str) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
     page.click("roll-back").await?;
-    says(
+    wait_for_match(
         page,
         "dialog[open]",
         "v1 is published again.*serve it already",
     )
     .await?;
     page.click("confirm").await?;
-    page.shows("progress", "Published v3").await?;
-    ask_to_publish(page, text).await?;
+    page.wait_for_text("progress", "Published v3").await?;
+    open_publish_dialog(page, text).await?;
     page.click("confirm").await?;
-    says(page, "dialog[open] [role=alert]", "rollout retry").await?;
-    page.snap(&dir.join("rollout-refused.png"), WIDE, "light")
+    wait_for_match(page, "dialog[open] [role=alert]", "rollout retry").await?;
+    page.screenshot(&dir.join("rollout-refused.png"), DESKTOP_SIZE, "light")
         .await
 }
 
 /// Makes a hundred batches of ten nodes out of the answer about a rollout; one node of the batch at work is in trouble.
-const CROWD: &str = "const real = window.fetch; window.fetch = async (...a) => {
+const LARGE_ROLLOUT_SCRIPT: &str = "const real = window.fetch; window.fetch = async (...a) => {
     const answer = await real(...a);
     if (!/rollouts\\/\\d+\\?/.test(a[0].url ?? a[0])) return answer;
     const it = await answer.json(), first = it.batches[0];
@@ -182,27 +201,27 @@ const CROWD: &str = "const real = window.fetch; window.fetch = async (...a) => {
 }";
 
 /// The rollout of an older version is kept, and a thousand nodes make the page no longer.
-async fn a_large_track_is_bounded(page: &Page<'_>, dir: &Path) -> Result<()> {
-    let key = page.browser.before_pages(CROWD).await?;
+async fn a_large_rollout_is_collapsed(page: &DashboardPage<'_>, dir: &Path) -> Result<()> {
+    let key = page.browser.add_init_script(LARGE_ROLLOUT_SCRIPT).await?;
     page.open("/configuration/2", "Configuration").await?;
     let columns = r"^Canary[^|]*\|Batches 1 to 39[^|]*and 384 applied\|Batch 40 [^|]*?-40-9 held[^|]*\|Batches 41 to 99[^|]*$";
-    says(page, "[data-testid=batch]", columns).await?;
-    page.picture(dir, "rollout-large").await?;
-    page.browser.not_before_pages(key).await
+    wait_for_match(page, "[data-testid=batch]", columns).await?;
+    page.screenshot_and_audit(dir, "rollout-large").await?;
+    page.browser.remove_init_script(key).await
 }
 
-async fn a_restart_has_the_same_track(page: &Page<'_>) -> Result<()> {
+async fn a_restart_appears_as_a_rollout(page: &DashboardPage<'_>) -> Result<()> {
     page.open("/configuration", "Configuration").await?;
-    page.shows("policy", "frozen").await?;
+    page.wait_for_text("policy", "frozen").await?;
     page.click("policy").await?;
     page.click("freeze").await?;
-    page.shows("toast", "unfrozen").await?;
+    page.wait_for_text("toast", "unfrozen").await?;
     let path = "/v1/fleets/default/rollouts?verify_s=0&approval=false";
     page.group
-        .ask(0, Ask::json("POST", path, &json!({})))
+        .request(0, HttpRequest::json("POST", path, &json!({})))
         .await?
         .ok()?;
-    says(
+    wait_for_match(
         page,
         ".staged .cell-head",
         "^Restarted all gateways 3 applied",
@@ -211,19 +230,23 @@ async fn a_restart_has_the_same_track(page: &Page<'_>) -> Result<()> {
 }
 
 /// Two endpoints go, and only the ticked one is excused.
-async fn only_ticked_changes_are_declared(page: &Page<'_>, dir: &Path, text: &str) -> Result<()> {
+async fn only_ticked_changes_are_declared(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+    text: &str,
+) -> Result<()> {
     let renamed = text.replace("/slow", "/fast").replace("/home/", "/homes/");
-    ask_to_publish(page, &renamed).await?;
-    says(
+    open_publish_dialog(page, &renamed).await?;
+    wait_for_match(
         page,
         "dialog[open] .choice",
         r"^[^|]*/home/[^|]*\|[^|]*/slow[^|]*$",
     )
     .await?;
     page.click("choice").await?;
-    page.picture(dir, "rollout-intended").await?;
+    page.screenshot_and_audit(dir, "rollout-intended").await?;
     page.click("confirm").await?;
-    page.shows("track-title", "v4").await?;
+    page.wait_for_text("track-title", "v4").await?;
     let rollout = page.api("/v1/fleets/default/rollouts/3").await?;
     ensure!(
         rollout["expected"] == json!(["removed:GET /home/{id}"]),
@@ -232,49 +255,54 @@ async fn only_ticked_changes_are_declared(page: &Page<'_>, dir: &Path, text: &st
     Ok(())
 }
 
-async fn everything(page: &Page<'_>, dir: &Path, pool: &Pool, backend: &str) -> Result<()> {
+async fn run_all_checks(
+    page: &DashboardPage<'_>,
+    dir: &Path,
+    pool: &NodePool,
+    backend: &str,
+) -> Result<()> {
     let document = |timeout| document(backend, timeout);
     let first = serde_json::from_str(&document("2s"))?;
     pool.publish_document(page.group, &first).await?;
-    let demand = Demand::start(pool, ZONES.len());
+    let load_generator = LoadGenerator::start(pool, ZONES.len());
     page.sign_in().await?;
-    labels_are_seen(page, dir, pool).await?;
+    labels_are_displayed(page, dir, pool).await?;
     a_policy_is_set_and_the_fleet_frozen(page, dir).await?;
-    a_rollout_is_steered(page, dir, &document("3s")).await?;
-    what_went_back_is_not_publishing(page, dir).await?;
-    demand.end().await?;
+    a_rollout_is_paused_and_approved(page, dir, &document("3s")).await?;
+    an_aborted_version_appears_rolled_back(page, dir).await?;
+    load_generator.stop().await?;
     let nodes = page.api("/v1/nodes").await?;
     let nodes = nodes["nodes"].as_array().context("nodes")?;
     let are_back = nodes.iter().all(|node| node["applied_version"] == 1);
     ensure!(are_back, "{nodes:?}");
     the_editor_starts_from_the_serving_version(page, dir).await?;
     failed_content_is_refused(page, dir, &document("3s")).await?;
-    a_large_track_is_bounded(page, dir).await?;
-    a_restart_has_the_same_track(page).await?;
+    a_large_rollout_is_collapsed(page, dir).await?;
+    a_restart_appears_as_a_rollout(page).await?;
     only_ticked_changes_are_declared(page, dir, &document("2s")).await?;
-    page.was_accessible()
+    page.assert_accessible()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollout_is_followed_and_steered_in_a_browser() -> Result<()> {
-    let Some(programs) = page::programs() else {
+    let Some(binaries) = page::find_browser() else {
         return Ok(());
     };
-    let axe = page::axe()?;
-    let dir = pictures()?;
-    let group = Group::start(1).await?;
-    let labels = |at: usize| format!("labels:\n  tier: edge\n  zone: {}\n", ZONES[at]);
+    let axe = page::load_axe()?;
+    let dir = screenshot_dir()?;
+    let group = ManagerGroup::start(1).await?;
+    let labels = |index: usize| format!("labels:\n  tier: edge\n  zone: {}\n", ZONES[index]);
     let count = ZONES.len();
-    let pool = Pool::start_on(&group, count, |_| Ipv4Addr::LOCALHOST, labels, count).await?;
-    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
-    let browser = Browser::start(&programs, group.dir.path()).await?;
-    let mut page = Page::new(&browser, &group, 0);
+    let pool = NodePool::start_on(&group, count, |_| Ipv4Addr::LOCALHOST, labels, count).await?;
+    let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
+    let browser = Browser::start(&binaries, group.dir.path()).await?;
+    let mut page = DashboardPage::new(&browser, &group, 0);
     page.axe = axe;
-    let done = everything(&page, &dir, &pool, &backend.url()).await;
-    if done.is_err() {
+    let result = run_all_checks(&page, &dir, &pool, &backend.url()).await;
+    if result.is_err() {
         // Whatever the page shows now tells more than the error.
         let _ = browser.screenshot(&dir.join("failure-rollouts.png")).await;
     }
     browser.quit().await;
-    done
+    result
 }

@@ -4,28 +4,28 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
 use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use crate::common;
-use crate::group::LIMIT;
+use crate::group::TIMEOUT;
 
-type Environment<'e> = &'e [(&'e str, &'e str)];
+type EnvVars<'e> = &'e [(&'e str, &'e str)];
 
 /// A project's directory, with a link named `krakend` in it.
-struct Project {
+struct ProjectDir {
     dir: tempfile::TempDir,
     port: u16,
 }
 
-impl Project {
+impl ProjectDir {
     fn new() -> Result<Self> {
         let project = Self {
             dir: tempfile::tempdir()?,
@@ -56,7 +56,7 @@ impl Project {
     }
 
     /// Runs `krakend` to its end, expects this exit code, and returns its standard error.
-    fn krakend(&self, line: &str, environment: Environment<'_>, code: i32) -> Result<String> {
+    fn krakend(&self, line: &str, environment: EnvVars<'_>, code: i32) -> Result<String> {
         let mut command = Command::new(self.path("krakend"));
         command
             .args(line.split(' '))
@@ -72,25 +72,27 @@ impl Project {
         Ok(text)
     }
 
-    async fn start(&self, line: &str, environment: Environment<'_>) -> Result<Process> {
+    async fn start(&self, line: &str, environment: EnvVars<'_>) -> Result<ChildProcess> {
         let script = format!(
             "cd '{}' && exec ./krakend {line}",
             self.dir.path().display()
         );
         let _ = std::fs::remove_file(self.path("log"));
-        let process = Process::start_with(
+        let process = ChildProcess::start_with_env(
             "krakend",
             "/bin/sh".as_ref(),
             &["-c", &script],
             environment,
             &self.path("log"),
         )?;
-        until("the gateway is healthy", LIMIT, || async {
-            let response = Ask::get("/__health").send(loopback(self.port), LIMIT).await;
+        until("the gateway is healthy", TIMEOUT, || async {
+            let response = HttpRequest::get("/__health")
+                .send(loopback(self.port), TIMEOUT)
+                .await;
             Ok(match response {
-                Ok(response) if response.status == 200 => Seen::Yes(()),
+                Ok(response) if response.status == 200 => PollResult::Ready(()),
                 Ok(response) => anyhow::bail!("an early client got {}", response.status),
-                Err(_) => Seen::No(self.log()),
+                Err(_) => PollResult::Pending(self.log()),
             })
         })
         .await?;
@@ -101,9 +103,9 @@ impl Project {
         std::fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    async fn status(&self, request: Ask) -> Result<u16> {
+    async fn status(&self, request: HttpRequest) -> Result<u16> {
         Ok(request
-            .send(loopback(self.port), LIMIT)
+            .send(loopback(self.port), TIMEOUT)
             .await?
             .status
             .as_u16())
@@ -111,7 +113,7 @@ impl Project {
 }
 
 /// The flags that choose each gateway.
-fn gateways() -> Vec<String> {
+fn gateway_flags() -> Vec<String> {
     let real = find_krakend().map(|it| format!("--gateway krakend --krakend-bin {}", it.display()));
     if real.is_none() {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
@@ -122,16 +124,16 @@ fn gateways() -> Vec<String> {
         .collect()
 }
 
-async fn stop(mut process: Process) -> Result<()> {
+async fn stop(mut process: ChildProcess) -> Result<()> {
     process.terminate()?;
-    let status = process.wait(LIMIT).await?;
+    let status = process.wait(TIMEOUT).await?;
     ensure!(status.success(), "{status}");
     Ok(())
 }
 
 #[test]
 fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     project.write("good.json", project.document(&json!({})))?;
     project.write("good.yml", "version: 4\r\nendpoints: []\r\n")?;
     project.write("good.toml", "\u{feff}version = 3\n")?;
@@ -182,7 +184,7 @@ fn the_link_takes_krakends_commands_and_exits_with_its_codes() -> Result<()> {
 
 #[test]
 fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let allowed = json!({
         "proxy": {"max_payload": 1024, "decompress_gzip": true},
         "qos/ratelimit/router": {"client_max_rate": 5, "strategy": "ip"},
@@ -194,8 +196,8 @@ fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
     });
     project.write("allowed.json", document)?;
     let output = project.krakend("check -l -c allowed.json", &[], 0)?;
-    let in_both_places = "other gateways ignore it [doubtful-option] (and in 1 more place)";
-    ensure!(output.contains(in_both_places), "{output}");
+    let merged_warning = "other gateways ignore it [doubtful-option] (and in 1 more place)";
+    ensure!(output.contains(merged_warning), "{output}");
     let unknown = json!({"proxy": {"colour": "red"}});
     project.write("unknown.json", project.document(&unknown))?;
     let output = project.krakend("check -l -c unknown.json", &[], 1)?;
@@ -205,7 +207,7 @@ fn a_lint_passes_what_krakends_schema_allows() -> Result<()> {
 
 #[test]
 fn check_uses_the_gateway_that_will_serve_the_file() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let script = json!({"modifier/lua-proxy": {"pre": "for i=1,2 do goto c; ::c:: end"}});
     project.write("real.json", project.document(&script))?;
     project.write("bad.json", json!({"version": 3, "timeout": "soon"}))?;
@@ -230,7 +232,7 @@ fn check_uses_the_gateway_that_will_serve_the_file() -> Result<()> {
 
 #[test]
 fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let lua = json!({"modifier/lua-proxy": {"sources": ["tag.lua"], "pre": "tag()"}});
     project.write("krakend.json", project.document(&lua))?;
     let output = project.krakend("check -l -c krakend.json", &[], 0)?;
@@ -256,8 +258,8 @@ fn check_compiles_named_scripts_and_only_warns_of_missing_files() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn templates_overrides_and_the_debug_flag_work_with_both_gateways() -> Result<()> {
-    let project = Project::new()?;
-    let backend = Backend::start(reserve_many(1)?[0]).await?;
+    let project = ProjectDir::new()?;
+    let backend = SampleBackend::start(reserve_many(1)?[0]).await?;
     let main = r#"{"version": 4, "port": 1, "listen_ip": "127.0.0.1", "timeout": "100ms", "host": {{ marshal .shop.hosts }},
         "endpoints": [{{ template "endpoint.tmpl" "/slow" }}{{ include "absent.json" }}]}"#;
     let endpoint = r#"{"endpoint": "{{ . }}", "input_headers": ["X-Key"], "backend": [{"url_pattern": "{{ . }}"}], "extra_config":
@@ -276,20 +278,23 @@ async fn templates_overrides_and_the_debug_flag_work_with_both_gateways() -> Res
         ("KRAKEND_TIMEOUT", "30s"),
         ("KRAKEND_VERSION", "2.13.8"),
     ];
-    for gateway in gateways() {
+    for gateway in gateway_flags() {
         let process = project
             .start(&format!("run {gateway} -dc krakend.tmpl"), &environment)
             .await?;
         ensure!(
             project
-                .status(Ask::get("/slow").header("x-key", "plum-7741"))
+                .status(HttpRequest::get("/slow").header("x-key", "plum-7741"))
                 .await?
                 == 200,
             "{gateway}"
         );
-        ensure!(project.status(Ask::get("/slow")).await? == 401, "{gateway}");
         ensure!(
-            project.status(Ask::get("/__debug/x")).await? == 200,
+            project.status(HttpRequest::get("/slow")).await? == 401,
+            "{gateway}"
+        );
+        ensure!(
+            project.status(HttpRequest::get("/__debug/x")).await? == 200,
             "{gateway}"
         );
         let log = project.log();
@@ -307,7 +312,7 @@ async fn templates_overrides_and_the_debug_flag_work_with_both_gateways() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn auto_does_not_mistake_the_link_for_a_real_krakend() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     project.write("krakend.json", project.document(&json!({})))?;
     let path = project.dir.path().display().to_string();
     let process = project
@@ -323,12 +328,12 @@ async fn auto_does_not_mistake_the_link_for_a_real_krakend() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let misspelt = json!({"auth/validater": {"alg": "HS256"}});
     let broken = json!({"modifier/lua-proxy": {"sources": ["broken.lua"], "pre": "tag()"}});
     let closed = json!({"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}});
     project.write("broken.lua", "function tag( end")?;
-    for gateway in gateways() {
+    for gateway in gateway_flags() {
         project.write("krakend.json", project.document(&misspelt))?;
         let process = project
             .start(&format!("run {gateway} -c krakend.json"), &[])
@@ -342,17 +347,20 @@ async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() ->
         ] {
             project.write("krakend.json", project.document(extra))?;
             kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
-            until(outcome, LIMIT, || async {
+            until(outcome, TIMEOUT, || async {
                 let log = project.log();
                 Ok(if log.matches(outcome).count() == count {
-                    Seen::Yes(())
+                    PollResult::Ready(())
                 } else {
-                    Seen::No(log)
+                    PollResult::Pending(log)
                 })
             })
             .await?;
         }
-        ensure!(project.status(Ask::get("/a")).await? == 401, "{gateway}");
+        ensure!(
+            project.status(HttpRequest::get("/a")).await? == 401,
+            "{gateway}"
+        );
         stop(process).await?;
     }
     Ok(())
@@ -360,7 +368,7 @@ async fn a_reload_refuses_what_a_publication_refuses_and_a_start_only_warns() ->
 
 #[test]
 fn migrate_rewrites_a_file_in_place_without_a_manager_and_says_what_changed() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let long = "github_com/devopsfaith/krakend-cors";
     project.write(
         "krakend.yml",
@@ -386,20 +394,23 @@ fn migrate_rewrites_a_file_in_place_without_a_manager_and_says_what_changed() ->
 
 #[tokio::test]
 async fn a_reload_reads_a_changed_script_although_the_document_is_the_same() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let extra = json!({"modifier/lua-endpoint": {"sources": ["guard.lua"], "pre": "guard()"}});
     project.write("krakend.json", project.document(&extra))?;
-    for gateway in gateways() {
+    for gateway in gateway_flags() {
         project.write("guard.lua", "function guard() end")?;
         let line = format!("run {gateway} -c krakend.json");
         let process = project.start(&line, &[]).await?;
-        ensure!(project.status(Ask::get("/a")).await? == 200, "{gateway}");
+        ensure!(
+            project.status(HttpRequest::get("/a")).await? == 200,
+            "{gateway}"
+        );
         project.write("guard.lua", "function guard() custom_error('no', 401) end")?;
         kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
-        until("the new script refuses", LIMIT, || async {
-            Ok(match project.status(Ask::get("/a")).await? {
-                401 => Seen::Yes(()),
-                _ => Seen::No(project.log()),
+        until("the new script refuses", TIMEOUT, || async {
+            Ok(match project.status(HttpRequest::get("/a")).await? {
+                401 => PollResult::Ready(()),
+                _ => PollResult::Pending(project.log()),
             })
         })
         .await?;
@@ -410,19 +421,19 @@ async fn a_reload_reads_a_changed_script_although_the_document_is_the_same() -> 
 
 #[tokio::test]
 async fn a_reload_refuses_a_template_that_no_longer_renders() -> Result<()> {
-    let project = Project::new()?;
+    let project = ProjectDir::new()?;
     let named = |name: &str| project.document(&json!({"@name": name}));
     project.write("krakend.json", named("{{ lower `A` }}"))?;
     let environment = [("FC_ENABLE", "1")];
     let process = project.start("run -c krakend.json", &environment).await?;
     project.write("krakend.json", named("{{ lowr `A` }}"))?;
     kill(Pid::from_raw(process.pid()), Signal::SIGHUP)?;
-    until("the reload is refused", LIMIT, || async {
+    until("the reload is refused", TIMEOUT, || async {
         let log = project.log();
         Ok(if log.contains("cannot reload") {
-            Seen::Yes(())
+            PollResult::Ready(())
         } else {
-            Seen::No(log)
+            PollResult::Pending(log)
         })
     })
     .await?;

@@ -1,12 +1,12 @@
 //! Statistics are counted once, whoever dies: totals are compared with what the load program was answered.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ledger::now_ms;
 use jepsen_like_tests::options::find_krakend;
 use jepsen_like_tests::ports;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
@@ -19,26 +19,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::common;
-use crate::group::{Group, LIMIT};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::pool::NodePool;
 
 const NODES: usize = 3;
 /// In each a leader is killed, in every second one a node, too.
 const ROUNDS: Range<usize> = 0..4;
-const ONE_OF_EACH: Range<usize> = 1..2;
+const LEADER_AND_NODE_ROUND: Range<usize> = 1..2;
 /// Two groups under load would make each other late.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 /// A killed node lacks what came after its last sample was on disk: a period of one second, and the time to write it.
-const LOST_WITHIN_MS: u64 = 1_000 + 1_500;
-const TOLD_WITHIN_MS: u64 = 3_000;
-const DEAD_FOR: Duration = Duration::from_secs(6);
-const PAUSE: Duration = Duration::from_millis(5);
+const LOSS_WINDOW_MS: u64 = 1_000 + 1_500;
+const FEATURE_DISCOVERY_MS: u64 = 3_000;
+const NODE_DOWNTIME: Duration = Duration::from_secs(6);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
 /// When requests to a node were answered, and how many got no answer.
 #[derive(Default)]
-struct Account {
-    answered_ms: Vec<u64>,
-    unanswered: u64,
+struct NodeRequestLog {
+    response_times_ms: Vec<u64>,
+    failed: u64,
     bytes: u64,
     /// Of those the ones that came before the node can have heard whether managers take bytes.
     early_bytes: u64,
@@ -46,41 +46,39 @@ struct Account {
     killed_ms: Vec<RangeInclusive<u64>>,
 }
 
-type Accounts = Arc<Vec<Mutex<Account>>>;
+type SharedRequestLogs = Arc<Vec<Mutex<NodeRequestLog>>>;
 
-fn of(accounts: &Accounts, node: usize) -> std::sync::MutexGuard<'_, Account> {
-    accounts[node]
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
+fn lock_log(logs: &SharedRequestLogs, node: usize) -> std::sync::MutexGuard<'_, NodeRequestLog> {
+    logs[node].lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn load(node: usize, address: SocketAddr, accounts: Accounts, stop: Arc<AtomicBool>) {
+async fn load(node: usize, address: SocketAddr, logs: SharedRequestLogs, stop: Arc<AtomicBool>) {
     while !stop.load(Ordering::Relaxed) {
-        let answer = Ask::get("/users/7").send(address, LIMIT).await;
+        let response = HttpRequest::get("/users/7").send(address, TIMEOUT).await;
         let at_ms = now_ms();
-        match answer {
+        match response {
             // A node that is still starting its gateway says so itself, and counts that under no endpoint.
-            Ok(answer) if answer.status.as_u16() == 503 => of(&accounts, node).unanswered += 1,
-            Ok(answer) => {
-                let account = &mut *of(&accounts, node);
-                let first = *account.answered_ms.first().unwrap_or(&at_ms);
-                let bytes = answer.body.len() as u64;
-                account.bytes += bytes;
-                if at_ms < first + TOLD_WITHIN_MS {
-                    account.early_bytes += bytes;
+            Ok(response) if response.status.as_u16() == 503 => lock_log(&logs, node).failed += 1,
+            Ok(response) => {
+                let log = &mut *lock_log(&logs, node);
+                let first = *log.response_times_ms.first().unwrap_or(&at_ms);
+                let bytes = response.body.len() as u64;
+                log.bytes += bytes;
+                if at_ms < first + FEATURE_DISCOVERY_MS {
+                    log.early_bytes += bytes;
                 }
-                account.answered_ms.push(at_ms);
+                log.response_times_ms.push(at_ms);
             }
             // It may have been counted before the node died.
-            Err(_) => of(&accounts, node).unanswered += 1,
+            Err(_) => lock_log(&logs, node).failed += 1,
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_is_lost_or_doubled_when_leaders_and_nodes_are_killed() -> Result<()> {
-    counted_once(ROUNDS, None).await
+    assert_counted_once(ROUNDS, None).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,35 +87,35 @@ async fn no_request_is_lost_or_doubled_where_a_real_krakend_serves() -> Result<(
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
-    counted_once(ONE_OF_EACH, Some(&krakend)).await
+    assert_counted_once(LEADER_AND_NODE_ROUND, Some(&krakend)).await
 }
 
 /// With the embedded gateway, or with this `krakend` behind the front door.
-async fn counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()> {
-    let _alone = ONE_AT_A_TIME.lock().await;
+async fn assert_counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()> {
+    let _guard = ONE_AT_A_TIME.lock().await;
     let seed = match std::env::var("EXACTLY_ONCE_SEED") {
         Ok(seed) => seed.parse()?,
         Err(_) => rand::rng().random(),
     };
     println!("EXACTLY_ONCE_SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
-    let mut group = Group::start(3).await?;
+    let mut group = ManagerGroup::start(3).await?;
     let mut pool = match krakend {
-        Some(krakend) => Pool::start_krakend(&group, NODES, krakend).await?,
-        None => Pool::start(&group, NODES).await?,
+        Some(krakend) => NodePool::start_krakend(&group, NODES, krakend).await?,
+        None => NodePool::start(&group, NODES).await?,
     };
-    pool.all_joined(LIMIT).await?;
-    let backend = Backend::start(ports::reserve_many(1)?[0]).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    let backend = SampleBackend::start(ports::reserve_many(1)?[0]).await?;
     let document = json!({
         "version": 3,
         "host": [backend.url()],
         "endpoints": [{"endpoint": "/users/{id}", "backend": [{"url_pattern": "/users/{id}"}]}],
     });
     pool.publish_document(&group, &document).await?;
-    let accounts: Accounts = Arc::new((0..NODES).map(|_| Mutex::default()).collect());
+    let logs: SharedRequestLogs = Arc::new((0..NODES).map(|_| Mutex::default()).collect());
     let stop = Arc::new(AtomicBool::new(false));
     let loads: Vec<_> = (0..NODES)
-        .map(|at| tokio::spawn(load(at, pool.public(at), accounts.clone(), stop.clone())))
+        .map(|index| tokio::spawn(load(index, pool.public(index), logs.clone(), stop.clone())))
         .collect();
     for round in rounds {
         let pause = Duration::from_millis(random.random_range(500..3_000));
@@ -129,21 +127,21 @@ async fn counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()
             let node = random.random_range(1..NODES);
             let killed = now_ms();
             pool.kill(node).await?;
-            of(&accounts, node).killed_ms.push(killed..=now_ms());
+            lock_log(&logs, node).killed_ms.push(killed..=now_ms());
             println!("round {round}: manager {leader} and node {node} are killed");
             // A gap shorter than what it sampled before it first joined would not show.
-            tokio::time::sleep(DEAD_FOR).await;
+            tokio::time::sleep(NODE_DOWNTIME).await;
             pool.restart(node).await?;
         }
         tokio::time::sleep(Duration::from_millis(random.random_range(0..1_500))).await;
         group.restart(leader)?;
         let _ = group.leader().await?;
     }
-    until("the last leader knows ten seconds", LIMIT, || async {
-        let (_, steps) = ten_seconds(&group, 0, &format!("&node={}", pool.id(0))).await?;
+    until("the last leader knows ten seconds", TIMEOUT, || async {
+        let (_, steps) = ten_second_buckets(&group, 0, &format!("&node={}", pool.id(0))).await?;
         Ok(match steps.values().any(|requests| *requests > 0) {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("{steps:?}")),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(format!("{steps:?}")),
         })
     })
     .await?;
@@ -151,71 +149,79 @@ async fn counted_once(rounds: Range<usize>, krakend: Option<&Path>) -> Result<()
     for load in loads {
         load.await?;
     }
-    settled(&group, &pool).await?;
+    wait_until_reported(&group, &pool).await?;
     for manager in 0..3 {
-        ten_seconds_add_up(&group, manager, &pool).await?;
+        assert_buckets_add_up(&group, manager, &pool).await?;
     }
     if krakend.is_some() {
-        let answered = of(&accounts, 0).answered_ms.len() as f64;
-        krakend_is_measured(&pool.figures(0).await?, answered)?;
+        let responses = lock_log(&logs, 0).response_times_ms.len() as f64;
+        assert_krakend_metrics(&pool.metrics(0).await?, responses)?;
     }
     let statistics = group
-        .ask(0, Ask::get("/v1/statistics?fleet=default"))
+        .request(0, HttpRequest::get("/v1/statistics?fleet=default"))
         .await?;
     let statistics = statistics.ok()?.json()?;
-    for at in 0..NODES {
-        compare(pool.id(at), &of(&accounts, at), &statistics)?;
+    for index in 0..NODES {
+        assert_totals_match(pool.id(index), &lock_log(&logs, index), &statistics)?;
     }
     // The fleet's windows and the nodes' tell the same.
     let endpoints = statistics["endpoints"].as_array().context("endpoints")?;
-    let all: u64 = endpoints
+    let endpoint_total: u64 = endpoints
         .iter()
         .filter_map(|it| it["requests"].as_u64())
         .sum();
     let nodes = statistics["nodes"].as_array().context("nodes")?;
-    let each: u64 = nodes.iter().filter_map(|it| it["requests"].as_u64()).sum();
+    let node_total: u64 = nodes.iter().filter_map(|it| it["requests"].as_u64()).sum();
     ensure!(
-        all == each && statistics["totals"]["requests"] == all,
+        endpoint_total == node_total && statistics["totals"]["requests"] == endpoint_total,
         "{statistics}"
     );
     Ok(())
 }
 
 /// Requests of the last minutes by step of ten seconds, and from when on they are complete.
-async fn ten_seconds(
-    group: &Group,
+async fn ten_second_buckets(
+    group: &ManagerGroup,
     manager: usize,
     filter: &str,
 ) -> Result<(String, BTreeMap<String, u64>)> {
     let path = format!("/v1/statistics?step=10s&range_s=600{filter}");
-    let told = group.ask(manager, Ask::get(path)).await?.ok()?.json()?;
-    ensure!(told["step_ms"] == 10_000, "{told}");
-    let points = told["points"].as_array().context("points")?;
+    let body = group
+        .request(manager, HttpRequest::get(path))
+        .await?
+        .ok()?
+        .json()?;
+    ensure!(body["step_ms"] == 10_000, "{body}");
+    let points = body["points"].as_array().context("points")?;
     let step = |it: &Value| Some((it["start"].as_str()?.to_owned(), it["requests"].as_u64()?));
-    let from = told["from"].as_str().context("from")?;
+    let from = body["from"].as_str().context("from")?;
     Ok((from.to_owned(), points.iter().filter_map(step).collect()))
 }
 
 /// Whole fleets are in every manager's state, nodes and endpoints in the leader's memory: whoever is asked, both tell the same.
-async fn ten_seconds_add_up(group: &Group, manager: usize, pool: &Pool) -> Result<()> {
+async fn assert_buckets_add_up(
+    group: &ManagerGroup,
+    manager: usize,
+    pool: &NodePool,
+) -> Result<()> {
     let mut complete_from = String::new();
     let mut sums: BTreeMap<String, u64> = BTreeMap::new();
     for node in 0..NODES {
         let filter = format!("&node={}", pool.id(node));
-        let (from, steps) = ten_seconds(group, manager, &filter).await?;
+        let (from, steps) = ten_second_buckets(group, manager, &filter).await?;
         complete_from = complete_from.max(from);
         for (start, requests) in steps {
             *sums.entry(start).or_default() += requests;
         }
     }
-    let (_, mut fleet) = ten_seconds(group, manager, "").await?;
+    let (_, mut fleet) = ten_second_buckets(group, manager, "").await?;
     fleet.retain(|start, requests| *start >= complete_from && *requests > 0);
     let same = fleet.iter().all(|(start, it)| sums.get(start) == Some(it));
     ensure!(
         same && !fleet.is_empty(),
         "manager {manager} tells {fleet:?} of the fleet since {complete_from}, {sums:?} of its nodes"
     );
-    let (_, endpoint) = ten_seconds(group, manager, "&endpoint=/users/%7Bid%7D").await?;
+    let (_, endpoint) = ten_second_buckets(group, manager, "&endpoint=/users/%7Bid%7D").await?;
     let known: u64 = endpoint.values().sum();
     ensure!(
         known > 0 && known <= fleet.values().sum(),
@@ -225,19 +231,19 @@ async fn ten_seconds_add_up(group: &Group, manager: usize, pool: &Pool) -> Resul
 }
 
 /// The node's own figures have KrakenD's memory and processor time, and how long its answers took.
-fn krakend_is_measured(figures: &str, answered: f64) -> Result<()> {
+fn assert_krakend_metrics(metrics: &str, responses: f64) -> Result<()> {
     let value = |name: &str| {
-        let line = figures.lines().find_map(|line| line.strip_prefix(name));
+        let line = metrics.lines().find_map(|line| line.strip_prefix(name));
         let value = line.and_then(|it| it.trim().parse::<f64>().ok());
-        value.with_context(|| format!("no {name} in {figures}"))
+        value.with_context(|| format!("no {name} in {metrics}"))
     };
     ensure!(value("krakend_node_memory_bytes{process=\"gateway\"}")? > 10e6);
     ensure!(value("krakend_node_cpu_milliseconds_total{process=\"gateway\"}")? > 0.0);
     let name = "krakend_node_gateway_request_duration_seconds";
     let count = value(&format!("{name}_count"))?;
     ensure!(
-        count >= answered,
-        "{count} of {answered} latencies were measured"
+        count >= responses,
+        "{count} of {responses} latencies were measured"
     );
     ensure!(value(&format!("{name}_bucket{{le=\"+Inf\"}}"))? == count);
     ensure!(value(&format!("{name}_sum"))? > 0.0);
@@ -245,21 +251,21 @@ fn krakend_is_measured(figures: &str, answered: f64) -> Result<()> {
 }
 
 /// Every node has a session, has sampled after the traffic's end, and nothing waits in its spool.
-async fn settled(group: &Group, pool: &Pool) -> Result<()> {
+async fn wait_until_reported(group: &ManagerGroup, pool: &NodePool) -> Result<()> {
     let end = now_ms();
-    pool.all_joined(Duration::from_secs(120)).await?;
+    pool.wait_until_joined(Duration::from_secs(120)).await?;
     until(
         "everything is reported",
         Duration::from_secs(120),
         || async {
-            for at in 0..NODES {
-                let status = pool.status(at).await?;
+            for index in 0..NODES {
+                let status = pool.status(index).await?;
                 if status["samples_waiting"] != 0 {
-                    return Ok(Seen::No(status.to_string()));
+                    return Ok(PollResult::Pending(status.to_string()));
                 }
             }
             let statistics = group
-                .ask(0, Ask::get("/v1/statistics"))
+                .request(0, HttpRequest::get("/v1/statistics"))
                 .await?
                 .ok()?
                 .json()?;
@@ -272,15 +278,15 @@ async fn settled(group: &Group, pool: &Pool) -> Result<()> {
                 .iter()
                 .any(|node| until_ms(node).is_none_or(|it| it < end as i64));
             Ok(match nodes.len() == NODES && !late {
-                true => Seen::Yes(()),
-                false => Seen::No(statistics["nodes"].to_string()),
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(statistics["nodes"].to_string()),
             })
         },
     )
     .await
 }
 
-fn compare(id: &str, account: &Account, statistics: &Value) -> Result<()> {
+fn assert_totals_match(id: &str, log: &NodeRequestLog, statistics: &Value) -> Result<()> {
     let nodes = statistics["nodes"].as_array().context("nodes")?;
     let node = nodes.iter().find(|it| it["node_id"] == id);
     let node = node.with_context(|| format!("{id} is missing"))?;
@@ -288,40 +294,39 @@ fn compare(id: &str, account: &Account, statistics: &Value) -> Result<()> {
     let ours = endpoints
         .iter()
         .filter(|it| it["endpoint"] == "/users/{id}");
-    let told: u64 = (ours.clone())
+    let reported: u64 = (ours.clone())
         .filter_map(|it| it["requests"].as_u64())
         .sum();
     let bytes: u64 = (ours.clone())
         .filter_map(|it| it["bytes_sent"].as_u64())
         .sum();
-    let answered = account.answered_ms.len() as u64;
-    let may_lack = account.answered_ms.iter().filter(|at| {
-        let mut killed = account.killed_ms.iter();
-        killed.any(|killed| (killed.start() - LOST_WITHIN_MS..=*killed.end()).contains(at))
+    let responses = log.response_times_ms.len() as u64;
+    let maybe_lost = log.response_times_ms.iter().filter(|time_ms| {
+        let mut killed = log.killed_ms.iter();
+        killed.any(|killed| (killed.start() - LOSS_WINDOW_MS..=*killed.end()).contains(time_ms))
     });
-    let least = answered - may_lack.count() as u64;
-    let most = answered + account.unanswered;
+    let min = responses - maybe_lost.count() as u64;
+    let max = responses + log.failed;
     println!(
-        "{id}: answered {answered}, told {told}, killed {} times",
-        account.killed_ms.len()
+        "{id}: answered {responses}, told {reported}, killed {} times",
+        log.killed_ms.len()
     );
-    ensure!(answered > 100, "only {answered} requests were answered");
+    ensure!(responses > 100, "only {responses} requests were answered");
     ensure!(
-        (least..=most).contains(&told),
-        "{id}: {told} requests are told, {least} to {most} were sent"
+        (min..=max).contains(&reported),
+        "{id}: {reported} requests are told, {min} to {max} were sent"
     );
-    if account.killed_ms.is_empty() {
+    if log.killed_ms.is_empty() {
+        ensure!(log.failed == 0, "{} requests failed", log.failed);
         ensure!(
-            account.unanswered == 0,
-            "{} requests failed",
-            account.unanswered
+            reported == responses,
+            "{id} lived: {reported} instead of {responses}"
         );
-        ensure!(told == answered, "{id} lived: {told} instead of {answered}");
-        let least = account.bytes - account.early_bytes;
+        let min = log.bytes - log.early_bytes;
         ensure!(
-            least > 0 && (least..=account.bytes).contains(&bytes),
-            "{id} lived: {bytes} bytes are told, {least} to {} were received",
-            account.bytes
+            min > 0 && (min..=log.bytes).contains(&bytes),
+            "{id} lived: {bytes} bytes are told, {min} to {} were received",
+            log.bytes
         );
     } else {
         ensure!(

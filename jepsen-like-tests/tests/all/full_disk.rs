@@ -2,20 +2,20 @@
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    http::Ask,
-    wait::{Seen, until},
+    http::HttpRequest,
+    wait::{PollResult, until},
 };
 use serde_json::json;
 use std::{io::Write, path::PathBuf, process::Command};
 
 use crate::common;
-use crate::group::{Group, LIMIT, problem};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
+use crate::pool::NodePool;
 
 const MIB: u64 = 1024 * 1024;
 /// Of a file system of 256 MiB a manager keeps 13 as its reserve.
-const OPTIONS: &str = "size=256m";
-const LEFT: u64 = 8 * MIB;
+const MOUNT_OPTIONS: &str = "size=256m";
+const FREE_BYTES_WHEN_FULL: u64 = 8 * MIB;
 
 /// A small file system in the place of a manager's data directory.
 struct SmallDisk(PathBuf);
@@ -24,11 +24,11 @@ impl SmallDisk {
     fn mount(dir: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(&dir)?;
         let mount = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", OPTIONS, "tmpfs"])
+            .args(["-t", "tmpfs", "-o", MOUNT_OPTIONS, "tmpfs"])
             .arg(&dir)
             .output()?;
-        let said = String::from_utf8_lossy(&mount.stderr).into_owned();
-        ensure!(mount.status.success(), "{said}");
+        let stderr = String::from_utf8_lossy(&mount.stderr).into_owned();
+        ensure!(mount.status.success(), "{stderr}");
         Ok(Self(dir))
     }
 
@@ -40,7 +40,7 @@ impl SmallDisk {
         let free = String::from_utf8(free.stdout)?;
         let available: u64 = free.lines().last().context("a number")?.trim().parse()?;
         let filled = Command::new("fallocate")
-            .args(["-l", &(available - LEFT).to_string()])
+            .args(["-l", &(available - FREE_BYTES_WHEN_FULL).to_string()])
             .arg(self.0.join("ballast"))
             .status()?;
         ensure!(filled.success(), "fallocate");
@@ -59,26 +59,26 @@ impl Drop for SmallDisk {
 }
 
 /// Waits until as many samples wait on the node as `good` wants.
-async fn samples(pool: &Pool, good: impl Fn(u64) -> bool) -> Result<()> {
-    until("the samples that wait", LIMIT, || async {
+async fn wait_for_spooled_samples(pool: &NodePool, predicate: impl Fn(u64) -> bool) -> Result<()> {
+    until("the samples that wait", TIMEOUT, || async {
         let status = pool.status(0).await?;
         let waiting = status["samples_waiting"].as_u64().context("a number")?;
-        Ok(match good(waiting) {
-            true => Seen::Yes(()),
-            false => Seen::No(status.to_string()),
+        Ok(match predicate(waiting) {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(status.to_string()),
         })
     })
     .await
 }
 
-async fn is_low(group: &Group, low: bool) -> Result<()> {
-    until("the alarm", LIMIT, || async {
+async fn wait_for_disk_alarm(group: &ManagerGroup, low: bool) -> Result<()> {
+    until("the alarm", TIMEOUT, || async {
         let status = group.status(0).await?;
         let alarms = status["alarms"].as_array().context("alarms")?;
         Ok(
             match alarms.iter().any(|it| it["kind"] == "disk-low") == low {
-                true => Seen::Yes(()),
-                false => Seen::No(status["alarms"].to_string()),
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(status["alarms"].to_string()),
             },
         )
     })
@@ -86,91 +86,95 @@ async fn is_low(group: &Group, low: bool) -> Result<()> {
 }
 
 /// How often the node has begun a session.
-fn sessions(pool: &Pool) -> Result<usize> {
-    let log = pool.data(0).with_file_name("log");
-    let said = std::fs::read_to_string(log)?;
-    Ok(said.matches("joined: the manager at").count())
+fn session_count(pool: &NodePool) -> Result<usize> {
+    let log = pool.data_dir(0).with_file_name("log");
+    let text = std::fs::read_to_string(log)?;
+    Ok(text.matches("joined: the manager at").count())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_a_nearly_full_disk_a_node_registers_keeps_its_session_and_loses_no_statistics()
 -> Result<()> {
     let disk = std::sync::Mutex::new(None);
-    let started = Group::start_with(1, |home, program| {
+    let started = ManagerGroup::start_wrapped(1, |home, binary| {
         let mounted = SmallDisk::mount(home.join("data"))?;
         *disk.lock().expect("not poisoned") = Some(mounted);
-        Ok(program.to_owned())
+        Ok(binary.to_owned())
     });
     let group = match started.await {
         Ok(group) => group,
         Err(reason) if disk.lock().expect("not poisoned").is_none() => {
-            common::say_skipped(&format!("a small disk: {reason}"));
+            common::report_skipped(&format!("a small disk: {reason}"));
             return Ok(());
         }
         Err(error) => return Err(error),
     };
     let disk = disk.into_inner()?.context("mounted")?;
-    let mut pool = Pool::start(&group, 1).await?;
-    pool.all_joined(LIMIT).await?;
+    let mut pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
 
     disk.fill()?;
-    is_low(&group, true).await?;
+    wait_for_disk_alarm(&group, true).await?;
     let token = json!({ "name": "one", "role": "viewer" });
-    let write = || Ask::json("POST", "/v1/tokens", &token);
-    problem(&group.ask(0, write()).await?, 503, "read-only")?;
+    let write = || HttpRequest::json("POST", "/v1/tokens", &token);
+    assert_problem(&group.request(0, write()).await?, 503, "read-only")?;
     // A session that begins now, and lasts.
     pool.restart(0).await?;
-    pool.all_joined(LIMIT).await?;
-    let before = sessions(&pool)?;
-    samples(&pool, |waiting| waiting > 5).await?;
-    ensure!(sessions(&pool)? == before, "the session ended");
-    let nodes = group.ask(0, Ask::get("/v1/nodes")).await?.ok()?.json()?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    let before = session_count(&pool)?;
+    wait_for_spooled_samples(&pool, |waiting| waiting > 5).await?;
+    ensure!(session_count(&pool)? == before, "the session ended");
+    let nodes = group
+        .request(0, HttpRequest::get("/v1/nodes"))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(nodes["nodes"][0]["state"] == "active", "{nodes}");
 
     disk.make_room()?;
-    is_low(&group, false).await?;
-    samples(&pool, |waiting| waiting <= 1).await?;
-    ensure!(sessions(&pool)? == before, "the session ended");
-    group.ask(0, write()).await?.ok()?;
+    wait_for_disk_alarm(&group, false).await?;
+    wait_for_spooled_samples(&pool, |waiting| waiting <= 1).await?;
+    ensure!(session_count(&pool)? == before, "the session ended");
+    group.request(0, write()).await?.ok()?;
     Ok(())
 }
 
 /// Whose disk is nearly full, as a manager tells it, and whether too many are.
-async fn lacking(group: &Group, at: usize) -> Result<(Vec<String>, bool)> {
-    let status = group.status(at).await?;
+async fn disk_alarms(group: &ManagerGroup, index: usize) -> Result<(Vec<String>, bool)> {
+    let status = group.status(index).await?;
     let alarms = status["alarms"].as_array().context("alarms")?;
-    let of = |kind: &'static str| alarms.iter().filter(move |it| it["kind"] == kind);
-    let names = of("disk-low").filter_map(|it| it["message"].as_str()?.split(':').next());
+    let of_kind = |kind: &'static str| alarms.iter().filter(move |it| it["kind"] == kind);
+    let names = of_kind("disk-low").filter_map(|it| it["message"].as_str()?.split(':').next());
     let names = names.map(str::to_owned).collect();
-    Ok((names, of("disk-low-majority").count() == 1))
+    Ok((names, of_kind("disk-low-majority").count() == 1))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_manager_tells_whose_disks_are_nearly_full() -> Result<()> {
-    let mut group = Group::start(3).await?;
+    let mut group = ManagerGroup::start(3).await?;
     let mut low = Vec::new();
-    for at in [0, 1] {
-        group.kill(at).await?;
-        let settings = group.managers[at].settings();
+    for index in [0, 1] {
+        group.kill(index).await?;
+        let settings = group.managers[index].settings_path();
         let mut settings = std::fs::OpenOptions::new().append(true).open(settings)?;
         // More than any disk has.
         writeln!(settings, "disk_reserve_bytes: 1000000000000000")?;
-        group.restart(at)?;
-        low.push(group.managers[at].name.clone());
-        for asked in 0..3 {
-            until("the same alarms on every manager", LIMIT, || async {
-                let Ok(told) = lacking(&group, asked).await else {
-                    return Ok(Seen::No(format!("manager {asked} is silent")));
+        group.restart(index)?;
+        low.push(group.managers[index].name.clone());
+        for queried in 0..3 {
+            until("the same alarms on every manager", TIMEOUT, || async {
+                let Ok(alarms) = disk_alarms(&group, queried).await else {
+                    return Ok(PollResult::Pending(format!("manager {queried} is silent")));
                 };
-                Ok(match told == (low.clone(), low.len() == 2) {
-                    true => Seen::Yes(()),
-                    false => Seen::No(format!("manager {asked}: {told:?}")),
+                Ok(match alarms == (low.clone(), low.len() == 2) {
+                    true => PollResult::Ready(()),
+                    false => PollResult::Pending(format!("manager {queried}: {alarms:?}")),
                 })
             })
             .await?;
         }
     }
     let token = json!({ "name": "one", "role": "viewer" });
-    let write = Ask::json("POST", "/v1/tokens", &token);
-    problem(&group.ask(2, write).await?, 503, "read-only")
+    let write = HttpRequest::json("POST", "/v1/tokens", &token);
+    assert_problem(&group.request(2, write).await?, 503, "read-only")
 }

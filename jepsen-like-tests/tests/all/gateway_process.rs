@@ -8,11 +8,11 @@ use http_body_util::Empty;
 use hyper::Request;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,20 +21,20 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Gateway {
+struct GatewayProcess {
     port: u16,
-    _process: Process,
+    _process: ChildProcess,
     _dir: tempfile::TempDir,
 }
 
-impl Gateway {
+impl GatewayProcess {
     async fn start(mut document: Value, environment: &[(&str, &str)]) -> Result<Self> {
         let (dir, port) = (tempfile::tempdir()?, reserve_many(1)?[0]);
         let file = dir.path().join("krakend.json");
         (document["version"], document["port"]) = (json!(3), json!(port));
         document["listen_ip"] = json!("127.0.0.1");
         std::fs::write(&file, document.to_string())?;
-        let process = Process::start_with(
+        let process = ChildProcess::start_with_env(
             "gateway",
             &sibling_bin_dir()?.join("krakend-node"),
             &["run", "-c", &file.display().to_string()],
@@ -42,10 +42,12 @@ impl Gateway {
             &dir.path().join("log"),
         )?;
         until("the gateway serves", TIMEOUT, || async {
-            let response = Ask::get("/__health").send(loopback(port), TIMEOUT).await?;
+            let response = HttpRequest::get("/__health")
+                .send(loopback(port), TIMEOUT)
+                .await?;
             Ok(match response.status.as_u16() {
-                200 => Seen::Yes(()),
-                other => Seen::No(other.to_string()),
+                200 => PollResult::Ready(()),
+                other => PollResult::Pending(other.to_string()),
             })
         })
         .await?;
@@ -64,8 +66,11 @@ async fn the_environment_turns_on_the_compression_of_telemetry() -> Result<()> {
     let exporter = json!({"name": "c", "host": "127.0.0.1", "port": port, "use_http": true});
     let telemetry = json!({"metric_reporting_period": 1, "exporters": {"otlp": [exporter]}});
     let document = json!({"extra_config": {"telemetry/opentelemetry": telemetry}});
-    let gateway = Gateway::start(document, &[("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip")]).await?;
-    Ask::get("/a").send(loopback(gateway.port), TIMEOUT).await?;
+    let gateway =
+        GatewayProcess::start(document, &[("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip")]).await?;
+    HttpRequest::get("/a")
+        .send(loopback(gateway.port), TIMEOUT)
+        .await?;
 
     let mut export = BufReader::new(timeout(TIMEOUT, collector.accept()).await??.0);
     let mut head = String::new();
@@ -84,7 +89,7 @@ async fn large_http2_heads_beyond_the_buffer_budget_are_reset_and_the_connection
     let endpoint = json!({"endpoint": "/a", "backend": [{"host": [host], "url_pattern": "/"}]});
     let document = json!({"use_h2c": true, "timeout": "1h", "endpoints": [endpoint]});
     let budget = [("KRAKEND_NODE_MAX_BUFFER_BYTES", "2000000")];
-    let gateway = Gateway::start(document, &budget).await?;
+    let gateway = GatewayProcess::start(document, &budget).await?;
     let stream = TokioIo::new(TcpStream::connect(loopback(gateway.port)).await?);
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
     tokio::spawn(connection);

@@ -1,6 +1,6 @@
 //! The scenario with a real KrakenD behind the nodes' front door.
 
-use jepsen_like_tests::Gateway;
+use jepsen_like_tests::GatewayKind;
 use jepsen_like_tests::options::find_krakend;
 
 use crate::common;
@@ -11,5 +11,5 @@ async fn the_scenario_passes_with_a_real_krakend() {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return;
     };
-    common::passes(Gateway::Krakend, Some(krakend)).await;
+    common::assert_scenario_passes(GatewayKind::Krakend, Some(krakend)).await;
 }

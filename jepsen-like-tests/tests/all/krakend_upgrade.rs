@@ -5,44 +5,48 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::find_krakend;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::common;
-use crate::group::LIMIT;
-use crate::staged::clients::{Clients, Habit};
-use crate::staged::{NODES, Staged};
+use crate::group::TIMEOUT;
+use crate::test_fleet::clients::{ClientBehaviour, LoadClients};
+use crate::test_fleet::{NODES, TestFleet};
 
-const OLD: &str = "2.13.8";
-const NEW: &str = "3.0.5";
+const OLD_RELEASE: &str = "2.13.8";
+const NEW_RELEASE: &str = "3.0.5";
 const LONG_VALIDATOR: &str = "github.com/devopsfaith/krakend-jose/validator";
 
 /// Each node's `krakend`, which a test replaces as a package manager would.
-struct Installations {
+struct KrakendInstallations {
     dir: tempfile::TempDir,
     reference: PathBuf,
 }
 
-impl Installations {
+impl KrakendInstallations {
     fn new() -> Result<Option<Self>> {
         let Some(reference) = find_krakend() else {
             common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
             return Ok(None);
         };
         let mut version = Command::new(&reference);
-        version.arg("version").env("REFERENCE_KRAKEND_VERSION", NEW);
-        if !String::from_utf8_lossy(&version.output()?.stderr).contains(NEW) {
-            common::say_skipped("an upgrade to KrakenD 3: only the reference build has a 3.0 mode");
+        version
+            .arg("version")
+            .env("REFERENCE_KRAKEND_VERSION", NEW_RELEASE);
+        if !String::from_utf8_lossy(&version.output()?.stderr).contains(NEW_RELEASE) {
+            common::report_skipped(
+                "an upgrade to KrakenD 3: only the reference build has a 3.0 mode",
+            );
             return Ok(None);
         }
         let dir = tempfile::tempdir()?;
         let installations = Self { dir, reference };
-        (0..NODES).try_for_each(|node| installations.install(node, OLD))?;
+        (0..NODES).try_for_each(|node| installations.install(node, OLD_RELEASE))?;
         Ok(Some(installations))
     }
 
@@ -51,7 +55,7 @@ impl Installations {
     }
 
     fn install(&self, node: usize, release: &str) -> Result<()> {
-        let mode = if release == OLD { "" } else { release };
+        let mode = if release == OLD_RELEASE { "" } else { release };
         let reference = self.reference.display();
         let new = self.dir.path().join("new");
         std::fs::write(
@@ -62,20 +66,20 @@ impl Installations {
         Ok(std::fs::rename(new, self.path(node))?)
     }
 
-    async fn fleet(&self) -> Result<Staged> {
+    async fn start_fleet(&self) -> Result<TestFleet> {
         let settings = |node| {
             format!(
                 "gateway: krakend\nkrakend_bin: {}",
                 self.path(node).display()
             )
         };
-        Staged::start_each(1, settings).await
+        TestFleet::start_with_each_settings(1, settings).await
     }
 }
 
 /// The first version with the token check under its long name, which KrakenD 3 ignores, and with a sequence of two backends.
-fn document(staged: &Staged, version: u8, proxy: &Value) -> Value {
-    let mut document = staged.document("long names");
+fn document(fleet: &TestFleet, version: u8, proxy: &Value) -> Value {
+    let mut document = fleet.document("long names");
     document["version"] = version.into();
     let validator = document["endpoints"][1]["extra_config"]["auth/validator"].take();
     document["endpoints"][1]["extra_config"] = json!({LONG_VALIDATOR: validator});
@@ -87,21 +91,19 @@ fn document(staged: &Staged, version: u8, proxy: &Value) -> Value {
 }
 
 /// The node serves with this release, says so, and calls its backends in sequence.
-async fn runs(staged: &Staged, node: usize, release: &str) -> Result<()> {
-    until("`nodes` shows the release", LIMIT, || async {
-        let table = staged
-            .run(&format!("nodes -q node-{}", node + 1), 0)
-            .await?;
-        let is_shown = table.contains(&format!("krakend {release}")) && table.contains("active");
-        Ok(if is_shown {
-            Seen::Yes(())
+async fn assert_runs_release(fleet: &TestFleet, node: usize, release: &str) -> Result<()> {
+    until("`nodes` shows the release", TIMEOUT, || async {
+        let table = fleet.run(&format!("nodes -q node-{}", node + 1), 0).await?;
+        let is_listed = table.contains(&format!("krakend {release}")) && table.contains("active");
+        Ok(if is_listed {
+            PollResult::Ready(())
         } else {
-            Seen::No(table)
+            PollResult::Pending(table)
         })
     })
     .await?;
-    let response = Ask::get("/sequence")
-        .send(staged.pool.public(node), LIMIT)
+    let response = HttpRequest::get("/sequence")
+        .send(fleet.pool.public(node), TIMEOUT)
         .await?
         .ok()?;
     let header = response
@@ -114,14 +116,14 @@ async fn runs(staged: &Staged, node: usize, release: &str) -> Result<()> {
 }
 
 /// Requests `/admin` without a token from every node. A task ends only when the response is not 401.
-fn probe_protection(staged: &Staged) -> JoinSet<String> {
+fn probe_protection(fleet: &TestFleet) -> JoinSet<String> {
     let mut probes = JoinSet::new();
-    for address in (0..NODES).map(|node| staged.pool.public(node)) {
+    for address in (0..NODES).map(|node| fleet.pool.public(node)) {
         probes.spawn(async move {
             let mut interval = tokio::time::interval(std::time::Duration::from_millis(10));
             loop {
                 interval.tick().await;
-                match Ask::get("/admin").send(address, LIMIT).await {
+                match HttpRequest::get("/admin").send(address, TIMEOUT).await {
                     Ok(response) if response.status == 401 => {}
                     other => return format!("{address}: {:?}", other.map(|it| it.status)),
                 }
@@ -131,9 +133,9 @@ fn probe_protection(staged: &Staged) -> JoinSet<String> {
     probes
 }
 
-async fn counted_requests(staged: &Staged, node: usize) -> Result<u64> {
-    let path = format!("/v1/statistics?range_s=3600&node={}", staged.pool.id(node));
-    let statistics = staged.get(&path).await?;
+async fn counted_requests(fleet: &TestFleet, node: usize) -> Result<u64> {
+    let path = format!("/v1/statistics?range_s=3600&node={}", fleet.pool.id(node));
+    let statistics = fleet.get(&path).await?;
     let endpoints = statistics["endpoints"].as_array().context("endpoints")?;
     let users = endpoints.iter().find(|it| it["endpoint"] == "/users/{id}");
     Ok(users
@@ -144,45 +146,45 @@ async fn counted_requests(staged: &Staged, node: usize) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_moves_to_krakend_3_and_back_without_a_failed_request_or_an_open_endpoint()
 -> Result<()> {
-    let Some(installations) = Installations::new()? else {
+    let Some(installations) = KrakendInstallations::new()? else {
         return Ok(());
     };
-    let staged = installations.fleet().await?;
-    staged
+    let fleet = installations.start_fleet().await?;
+    fleet
         .publish(
-            &document(&staged, 3, &json!({"sequential": true})),
+            &document(&fleet, 3, &json!({"sequential": true})),
             "--yes --wait",
             0,
         )
         .await?;
-    let habits = [
-        Habit::KeepAlive("/users/{id}", 5),
-        Habit::NewConnection,
-        Habit::SlowBody,
+    let behaviours = [
+        ClientBehaviour::KeepAlive("/users/{id}", 5),
+        ClientBehaviour::NewConnection,
+        ClientBehaviour::SlowBody,
     ];
-    let clients = Clients::start(&staged.pool, &habits);
-    let mut probes = probe_protection(&staged);
-    for release in [NEW, OLD] {
+    let clients = LoadClients::start(&fleet.pool, &behaviours);
+    let mut probes = probe_protection(&fleet);
+    for release in [NEW_RELEASE, OLD_RELEASE] {
         for node in 0..NODES {
             installations.install(node, release)?;
-            staged
+            fleet
                 .run(&format!("nodes restart node-{}", node + 1), 0)
                 .await?;
-            runs(&staged, node, release).await?;
-            clients.get(100).await?;
-            if (release, node) == (NEW, 0) {
+            assert_runs_release(&fleet, node, release).await?;
+            clients.wait_for_responses(100).await?;
+            if (release, node) == (NEW_RELEASE, 0) {
                 // One version of syntax 4 serves the mixed fleet, and later the old release again.
-                let document = document(&staged, 4, &json!({"strategy": "sequential"}));
-                staged.publish(&document, "--wait", 0).await?;
-                runs(&staged, 0, NEW).await?;
-                runs(&staged, 1, OLD).await?;
-                let before = counted_requests(&staged, 0).await?;
-                until("requests are counted by endpoint", LIMIT, || async {
-                    let now = counted_requests(&staged, 0).await?;
+                let document = document(&fleet, 4, &json!({"strategy": "sequential"}));
+                fleet.publish(&document, "--wait", 0).await?;
+                assert_runs_release(&fleet, 0, NEW_RELEASE).await?;
+                assert_runs_release(&fleet, 1, OLD_RELEASE).await?;
+                let before = counted_requests(&fleet, 0).await?;
+                until("requests are counted by endpoint", TIMEOUT, || async {
+                    let now = counted_requests(&fleet, 0).await?;
                     Ok(if now > before + 200 {
-                        Seen::Yes(())
+                        PollResult::Ready(())
                     } else {
-                        Seen::No(format!("{now}"))
+                        PollResult::Pending(format!("{now}"))
                     })
                 })
                 .await?;
@@ -208,36 +210,36 @@ fn gateway_process(data: &Path) -> Result<Pid> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_onto_a_replaced_binary_recovers_and_checks_ask_both_releases() -> Result<()> {
-    let Some(installations) = Installations::new()? else {
+    let Some(installations) = KrakendInstallations::new()? else {
         return Ok(());
     };
-    let staged = installations.fleet().await?;
-    installations.install(2, NEW)?;
-    kill(gateway_process(&staged.pool.data(2))?, Signal::SIGKILL)?;
-    until("KrakenD 3 serves the version", LIMIT, || async {
-        let nodes = staged.get("/v1/nodes").await?.to_string();
-        let status = Ask::get("/admin")
-            .send(staged.pool.public(2), LIMIT)
+    let fleet = installations.start_fleet().await?;
+    installations.install(2, NEW_RELEASE)?;
+    kill(gateway_process(&fleet.pool.data_dir(2))?, Signal::SIGKILL)?;
+    until("KrakenD 3 serves the version", TIMEOUT, || async {
+        let nodes = fleet.get("/v1/nodes").await?.to_string();
+        let status = HttpRequest::get("/admin")
+            .send(fleet.pool.public(2), TIMEOUT)
             .await?
             .status;
-        Ok(if nodes.contains(NEW) && status == 401 {
-            Seen::Yes(())
+        Ok(if nodes.contains(NEW_RELEASE) && status == 401 {
+            PollResult::Ready(())
         } else {
-            Seen::No(format!("{status} {nodes}"))
+            PollResult::Pending(format!("{status} {nodes}"))
         })
     })
     .await?;
 
-    let mut indexed = staged.document("only for KrakenD 3");
+    let mut indexed = fleet.document("only for KrakenD 3");
     indexed["version"] = 4.into();
     indexed["endpoints"][1]["extra_config"]["auth/validator"]["scopes_key"] = "grants.0".into();
-    let mut plugin = staged.document("only for KrakenD 2");
+    let mut plugin = fleet.document("only for KrakenD 2");
     plugin["endpoints"][0]["extra_config"] = json!({"plugin/req-resp-modifier": {}});
     // Asking one node by chance would pass these several times.
     for _ in 0..5 {
-        let output = staged.publish(&indexed, "", 1).await?;
+        let output = fleet.publish(&indexed, "", 1).await?;
         ensure!(output.contains("KrakenD 2 cannot follow"), "{output}");
-        let output = staged.publish(&plugin, "", 1).await?;
+        let output = fleet.publish(&plugin, "", 1).await?;
         ensure!(
             output.contains("on node-3") && output.contains("needs a Go plugin"),
             "{output}"

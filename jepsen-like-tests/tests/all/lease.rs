@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 
-use crate::group::{Group, LIMIT};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::pool::NodePool;
 use crate::{common, pool};
 
 /// Long enough that a busy machine renews it in time, short enough to wait for its end.
@@ -19,22 +19,22 @@ const LEASE_S: u64 = 15;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_themselves()
 -> Result<()> {
-    let mut group = Group::start_saying(3, &format!("lease_s: {LEASE_S}\n")).await?;
-    let mut pool = Pool::start(&group, 3).await?;
+    let mut group = ManagerGroup::start_with_settings(3, &format!("lease_s: {LEASE_S}\n")).await?;
+    let mut pool = NodePool::start(&group, 3).await?;
     pool.publish(&group).await?;
-    pool.all_are("cluster", LIMIT).await?;
-    stay_in_the_cluster(&pool).await?;
-    for at in 0..3 {
-        group.kill(at).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    assert_leases_are_renewed(&pool).await?;
+    for index in 0..3 {
+        group.kill(index).await?;
     }
     // They recognise each other without any manager.
     let table = pool.members_table(0).await?;
     ensure!(table.matches(" node ").count() == 3, "{table}");
     ensure!(table.matches("(this node)").count() == 1, "{table}");
-    pool.all_are("free", Duration::from_secs(LEASE_S) + LIMIT)
+    pool.wait_for_mode("free", Duration::from_secs(LEASE_S) + TIMEOUT)
         .await?;
-    for at in 0..3 {
-        let status = pool.status(at).await?;
+    for index in 0..3 {
+        let status = pool.status(index).await?;
         ensure!(status["limits"]["level"] == "free", "{status}");
         ensure!(status["limits"]["max_nodes"] == 3, "{status}");
         let reason = status["free_version"]["reason"]
@@ -45,67 +45,72 @@ async fn nodes_without_managers_stay_a_cluster_then_degrade_and_come_back_by_the
             status["applied"]["number"] == 1,
             "the last good one: {status}"
         );
-        pool.serves(at).await?;
-        pool.log_says(at, "degrading to the free version").await?;
-        pool.log_says(at, "left the cluster: the free version keeps serving")
+        pool.assert_serving(index).await?;
+        pool.wait_for_log(index, "degrading to the free version")
             .await?;
-        let figures = pool.figures(at).await?;
+        pool.wait_for_log(index, "left the cluster: the free version keeps serving")
+            .await?;
+        let metrics = pool.metrics(index).await?;
         ensure!(
-            figures.contains("krakend_node_mode{mode=\"free\"} 1"),
-            "{figures}"
+            metrics.contains("krakend_node_mode{mode=\"free\"} 1"),
+            "{metrics}"
         );
         ensure!(
-            figures.contains("krakend_node_lease_remaining_seconds 0"),
-            "{figures}"
+            metrics.contains("krakend_node_lease_remaining_seconds 0"),
+            "{metrics}"
         );
     }
     let table = pool.members_table(1).await?;
     ensure!(table.contains("not in a cluster"), "{table}");
-    let shown = pool.status_table(1).await?;
-    ensure!(shown.contains("free: the lease has ended"), "{shown}");
-    ensure!(shown.contains("Serves      v1"), "{shown}");
+    let output = pool.status_table(1).await?;
+    ensure!(output.contains("free: the lease has ended"), "{output}");
+    ensure!(output.contains("Serves      v1"), "{output}");
     // A restart of the node does not change that.
     pool.restart(2).await?;
-    pool.all_are("free", LIMIT).await?;
-    pool.serves(2).await?;
-    for at in 0..3 {
-        group.restart(at)?;
+    pool.wait_for_mode("free", TIMEOUT).await?;
+    pool.assert_serving(2).await?;
+    for index in 0..3 {
+        group.restart(index)?;
     }
-    pool.all_are("cluster", LIMIT * 2).await?;
-    pool.all_joined(LIMIT).await?;
-    until("they see each other again", LIMIT, || async {
+    pool.wait_for_mode("cluster", TIMEOUT * 2).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    until("they see each other again", TIMEOUT, || async {
         let members = pool.members(0).await?;
         let alive = |it: &&serde_json::Value| it["role"] == "node" && it["state"] == "alive";
         Ok(match members.iter().filter(alive).count() {
-            3 => Seen::Yes(()),
-            _ => Seen::No(format!("{members:?}")),
+            3 => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{members:?}")),
         })
     })
     .await?;
-    until("the managers see them as active", LIMIT, || async {
-        let nodes = group.ask(0, Ask::get("/v1/nodes")).await?.ok()?.json()?;
+    until("the managers see them as active", TIMEOUT, || async {
+        let nodes = group
+            .request(0, HttpRequest::get("/v1/nodes"))
+            .await?
+            .ok()?
+            .json()?;
         let nodes = nodes["nodes"].as_array().cloned().context("nodes")?;
         let active = nodes
             .iter()
             .filter(|node| node["state"] == "active")
             .count();
         Ok(match (active, nodes.len()) {
-            (3, 3) => Seen::Yes(()),
-            _ => Seen::No(format!("{active} of {} active", nodes.len())),
+            (3, 3) => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{active} of {} active", nodes.len())),
         })
     })
     .await
 }
 
 /// Two leases long all are members. Where this whole machine stood still for half a lease, nobody could renew: it begins anew.
-async fn stay_in_the_cluster(pool: &Pool) -> Result<()> {
+async fn assert_leases_are_renewed(pool: &NodePool) -> Result<()> {
     let mut start = Instant::now();
     let mut last = start;
     while start.elapsed() < Duration::from_secs(2 * LEASE_S) {
-        for at in 0..3 {
-            let status = pool.status(at).await?;
+        for index in 0..3 {
+            let status = pool.status(index).await?;
             if last.elapsed() > Duration::from_secs(LEASE_S / 2) {
-                pool.all_are("cluster", LIMIT * 2).await?;
+                pool.wait_for_mode("cluster", TIMEOUT * 2).await?;
                 start = Instant::now();
             } else {
                 ensure!(
@@ -123,27 +128,27 @@ async fn stay_in_the_cluster(pool: &Pool) -> Result<()> {
 /// A node that is killed, and whose machine's clock is set, charges what has passed and not less.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_and_a_clock_set_back_do_not_extend_a_lease() -> Result<()> {
-    let Some(library) = pool::faketime() else {
+    let Some(library) = pool::faketime_library() else {
         common::skip("libfaketime is not installed");
         return Ok(());
     };
-    let mut group = Group::start_saying(1, &format!("lease_s: {LEASE_S}\n")).await?;
-    let mut pool = Pool::start_with_clocks(&group, 1, library).await?;
-    pool.all_are("cluster", LIMIT).await?;
+    let mut group = ManagerGroup::start_with_settings(1, &format!("lease_s: {LEASE_S}\n")).await?;
+    let mut pool = NodePool::start_with_clocks(&group, 1, library).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
     group.kill(0).await?;
     pool.set_clock(0, "-30d")?;
     pool.kill(0).await?;
     pool.restart(0).await?;
     pool.set_clock(0, "-60d")?;
-    pool.all_are("free", Duration::from_secs(LEASE_S) + LIMIT)
+    pool.wait_for_mode("free", Duration::from_secs(LEASE_S) + TIMEOUT)
         .await?;
-    pool.log_says(0, "clock was set back by").await?;
+    pool.wait_for_log(0, "clock was set back by").await?;
     // Ahead by a year while it runs: told, and nothing else.
     group.restart(0)?;
-    pool.all_are("cluster", LIMIT).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
     pool.set_clock(0, "+365d")?;
-    pool.log_says(0, "clock was set forward by").await?;
-    pool.all_are("cluster", LIMIT).await?;
+    pool.wait_for_log(0, "clock was set forward by").await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
     let status = pool.status(0).await?;
     let moved = status["lease"]["clock_moved_ms"]
         .as_i64()
@@ -156,18 +161,24 @@ async fn a_crash_and_a_clock_set_back_do_not_extend_a_lease() -> Result<()> {
 /// the next leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Result<()> {
-    let mut group = Group::start(1).await?;
-    let mut pool = Pool::start(&group, 3).await?;
-    pool.all_are("cluster", LIMIT).await?;
-    pool.all_joined(LIMIT).await?;
-    let said = pool.leave(0).await?;
-    ensure!(said.contains("the seat is free"), "{said}");
-    let seats = group.ask(0, Ask::get("/v1/license")).await?.ok()?.json()?;
+    let mut group = ManagerGroup::start(1).await?;
+    let mut pool = NodePool::start(&group, 3).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    let output = pool.leave(0).await?;
+    ensure!(output.contains("the seat is free"), "{output}");
+    let seats = group
+        .request(0, HttpRequest::get("/v1/license"))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(seats["seats_used"] == 2, "{seats}");
-    let again = pool.leave(0).await.err().map(|error| error.to_string());
+    let second_error = pool.leave(0).await.err().map(|error| error.to_string());
     ensure!(
-        again.as_ref().is_some_and(|it| it.contains("nodes remove")),
-        "{again:?}"
+        second_error
+            .as_ref()
+            .is_some_and(|it| it.contains("nodes remove")),
+        "{second_error:?}"
     );
     group.kill(0).await?;
     let start = Instant::now();
@@ -177,29 +188,29 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
         "{:?}",
         start.elapsed()
     );
-    pool.log_says(1, "the other members know through gossip")
+    pool.wait_for_log(1, "the other members know through gossip")
         .await?;
     let left = pool.id(1).to_owned();
-    until("the other node knows that it left", LIMIT, || async {
+    until("the other node knows that it left", TIMEOUT, || async {
         let members = pool.members(2).await?;
         let member = members.iter().find(|member| member["id"] == left.as_str());
         let state = member.map_or("unknown".to_owned(), |it| it["state"].to_string());
         Ok(match state.contains("left") {
-            true => Seen::Yes(()),
-            false => Seen::No(state),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(state),
         })
     })
     .await?;
     // A manager that did not run then hears of it from the node that did.
     group.restart(0)?;
-    until("the next leader writes it", LIMIT, || async {
-        let ask = Ask::get("/v1/nodes?consistency=stale");
-        let nodes = group.ask(0, ask).await?.ok()?.json()?;
+    until("the next leader writes it", TIMEOUT, || async {
+        let request = HttpRequest::get("/v1/nodes?consistency=stale");
+        let nodes = group.request(0, request).await?.ok()?.json()?;
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         let node = nodes.iter().find(|node| node["id"] == left.as_str());
         Ok(match node.is_some_and(|node| node["state"] == "removed") {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("{node:?}")),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(format!("{node:?}")),
         })
     })
     .await
@@ -207,22 +218,25 @@ async fn leaving_frees_the_seat_and_a_stop_without_managers_is_bounded() -> Resu
 
 /// `krakend-node leave` while no manager runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leave_for_good_that_meets_no_leader_frees_the_seat_as_soon_as_there_is_one() -> Result<()>
-{
-    let mut group = Group::start(1).await?;
-    let mut pool = Pool::start(&group, 2).await?;
-    pool.all_are("cluster", LIMIT).await?;
-    pool.all_joined(LIMIT).await?;
+async fn a_leave_without_a_leader_frees_the_seat_once_a_leader_is_elected() -> Result<()> {
+    let mut group = ManagerGroup::start(1).await?;
+    let mut pool = NodePool::start(&group, 2).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     group.kill(0).await?;
-    let said = pool.leave(0).await?;
-    ensure!(said.contains("the next leader writes it"), "{said}");
+    let output = pool.leave(0).await?;
+    ensure!(output.contains("the next leader writes it"), "{output}");
     group.restart(0)?;
     // A seat that is held for a node that stopped would be taken for five minutes.
-    until("its seat is free", LIMIT, || async {
-        let license = group.ask(0, Ask::get("/v1/license")).await?.ok()?.json()?;
+    until("its seat is free", TIMEOUT, || async {
+        let license = group
+            .request(0, HttpRequest::get("/v1/license"))
+            .await?
+            .ok()?
+            .json()?;
         Ok(match license["seats_used"] == 1 {
-            true => Seen::Yes(()),
-            false => Seen::No(license.to_string()),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(license.to_string()),
         })
     })
     .await
@@ -233,67 +247,68 @@ async fn a_leave_for_good_that_meets_no_leader_frees_the_seat_as_soon_as_there_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_lease_finds_managers_that_moved_through_a_node_that_it_remembers()
 -> Result<()> {
-    let mut group = Group::start_saying(3, &format!("lease_s: {LEASE_S}\n")).await?;
-    let mut pool = Pool::start(&group, 2).await?;
-    pool.all_are("cluster", LIMIT).await?;
-    pool.all_joined(LIMIT).await?;
-    until("they remember each other", LIMIT, || async {
-        let known = std::fs::read_to_string(pool.data(0).join("members.json"))?;
+    let mut group = ManagerGroup::start_with_settings(3, &format!("lease_s: {LEASE_S}\n")).await?;
+    let mut pool = NodePool::start(&group, 2).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    until("they remember each other", TIMEOUT, || async {
+        let known = std::fs::read_to_string(pool.data_dir(0).join("members.json"))?;
         let known: Vec<String> = serde_json::from_str(&known)?;
         Ok(match known.len() {
-            4 => Seen::Yes(()),
-            _ => Seen::No(format!("{known:?}")),
+            4 => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{known:?}")),
         })
     })
     .await?;
     pool.kill(0).await?;
-    let away = Instant::now();
-    for (at, port) in ports::reserve_many(3)?.into_iter().enumerate() {
-        group.kill(at).await?;
-        let manager = &mut group.managers[at];
+    let killed_at = Instant::now();
+    for (index, port) in ports::reserve_many(3)?.into_iter().enumerate() {
+        group.kill(index).await?;
+        let manager = &mut group.managers[index];
         let moved = ports::loopback(port);
-        let listens = |address| format!("listen_nodes: {address}\n");
-        let text = std::fs::read_to_string(manager.settings())?;
-        let text = text.replace(&listens(manager.nodes), &listens(moved));
-        std::fs::write(manager.settings(), text)?;
-        manager.nodes = moved;
-        group.restart(at)?;
-        group.whole().await?;
+        let listen_line = |address| format!("listen_nodes: {address}\n");
+        let text = std::fs::read_to_string(manager.settings_path())?;
+        let text = text.replace(&listen_line(manager.node_address), &listen_line(moved));
+        std::fs::write(manager.settings_path(), text)?;
+        manager.node_address = moved;
+        group.restart(index)?;
+        group.wait_until_converged().await?;
     }
-    pool.all_joined(LIMIT).await?;
-    tokio::time::sleep(Duration::from_secs(LEASE_S + 1).saturating_sub(away.elapsed())).await;
+    pool.wait_until_joined(TIMEOUT).await?;
+    tokio::time::sleep(Duration::from_secs(LEASE_S + 1).saturating_sub(killed_at.elapsed())).await;
     pool.restart(0).await?;
-    pool.log_says(0, "degrading to the free version").await?;
-    pool.all_are("cluster", LIMIT).await?;
-    pool.all_joined(LIMIT).await
+    pool.wait_for_log(0, "degrading to the free version")
+        .await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    pool.wait_until_joined(TIMEOUT).await
 }
 
 /// What is damaged is told, and the gateway serves whatever it is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_damaged_files_serves_and_finds_back() -> Result<()> {
-    let group = Group::start(1).await?;
-    let mut pool = Pool::start(&group, 1).await?;
+async fn a_node_with_corrupt_files_serves_and_rejoins() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let mut pool = NodePool::start(&group, 1).await?;
     pool.publish(&group).await?;
-    pool.all_are("cluster", LIMIT).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
     let id = pool.id(0).to_owned();
     // One file, which comes back from its copy; the lease, which a manager gives anew.
     pool.kill(0).await?;
-    pool.damage(0, "node.json")?;
-    pool.damage(0, "lease.json")?;
+    pool.corrupt_file(0, "node.json")?;
+    pool.corrupt_file(0, "lease.json")?;
     pool.restart(0).await?;
-    pool.serves(0).await?;
-    pool.log_says(0, "restoring it from its copy").await?;
-    pool.log_says(0, "the lease on disk is not accepted")
+    pool.assert_serving(0).await?;
+    pool.wait_for_log(0, "restoring it from its copy").await?;
+    pool.wait_for_log(0, "the lease on disk is not accepted")
         .await?;
-    pool.all_are("cluster", LIMIT).await?;
-    pool.all_joined(LIMIT).await?;
+    pool.wait_for_mode("cluster", TIMEOUT).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     ensure!(pool.status(0).await?["node_id"] == id.as_str());
     // Both: it enrols again, and is who it was once the other one counts as down.
     pool.kill(0).await?;
-    pool.damage(0, "node.json")?;
-    pool.damage(0, "node.copy.json")?;
+    pool.corrupt_file(0, "node.json")?;
+    pool.corrupt_file(0, "node.copy.json")?;
     pool.restart(0).await?;
-    pool.serves(0).await?;
-    pool.log_says(0, "has to enrol again").await?;
-    pool.all_are("cluster", LIMIT * 2).await
+    pool.assert_serving(0).await?;
+    pool.wait_for_log(0, "has to enrol again").await?;
+    pool.wait_for_mode("cluster", TIMEOUT * 2).await
 }

@@ -5,24 +5,24 @@ mod nodes;
 mod stored;
 
 use anyhow::{Result, ensure};
-use jepsen_like_tests::http::Ask;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::common;
-use crate::group::{Group, LIMIT, problem};
-use crate::operator::says_through;
+use crate::group::{ManagerGroup, TIMEOUT, assert_problem};
+use crate::operator::cli_stdout_via;
 
 /// What a manager runs is a link, so that it can be exchanged.
-const PROGRAM: &str = "program";
+const BINARY_LINK: &str = "program";
 
-fn runs(home: &Path, program: &Path) -> Result<PathBuf> {
-    let link = home.join(PROGRAM);
+fn link_binary(home: &Path, binary: &Path) -> Result<PathBuf> {
+    let link = home.join(BINARY_LINK);
     let _ = std::fs::remove_file(&link);
-    std::os::unix::fs::symlink(program, &link)?;
+    std::os::unix::fs::symlink(binary, &link)?;
     Ok(link)
 }
 
@@ -33,7 +33,7 @@ fn releases() -> Vec<PathBuf> {
 }
 
 /// The managers of earlier versions; none where there are none to be had.
-fn earlier(dir: &Path, own: &Path) -> Result<Vec<PathBuf>> {
+fn earlier_managers(dir: &Path, current: &Path) -> Result<Vec<PathBuf>> {
     let released = releases()
         .into_iter()
         .map(|it| it.join("krakend-cluster-manager"));
@@ -42,137 +42,165 @@ fn earlier(dir: &Path, own: &Path) -> Result<Vec<PathBuf>> {
     if !released.is_empty() || !cfg!(debug_assertions) {
         return Ok(released);
     }
-    let program = dir.join("earlier-manager");
+    let binary = dir.join("earlier-manager");
     let text = format!(
         "#!/bin/sh\nKRAKEND_FORGOTTEN_LEVELS=1 exec '{}' \"$@\"\n",
-        own.display()
+        current.display()
     );
-    std::fs::write(&program, text)?;
-    std::fs::set_permissions(&program, Permissions::from_mode(0o755))?;
-    Ok(vec![program])
+    std::fs::write(&binary, text)?;
+    std::fs::set_permissions(&binary, Permissions::from_mode(0o755))?;
+    Ok(vec![binary])
 }
 
-async fn exchange(group: &mut Group, at: usize, program: &Path) -> Result<()> {
-    group.kill(at).await?;
-    runs(&group.managers[at].dir, program)?;
-    group.restart(at)
+async fn restart_with_binary(group: &mut ManagerGroup, index: usize, binary: &Path) -> Result<()> {
+    group.kill(index).await?;
+    link_binary(&group.managers[index].dir, binary)?;
+    group.restart(index)
 }
 
 /// A write and a linearizable read through every manager.
-async fn works(group: &Group, what: &str) -> Result<()> {
-    for at in 0..group.managers.len() {
-        let name = format!("{what} {at}");
-        let made = until(&name, LIMIT, || async {
+async fn assert_reads_and_writes(group: &ManagerGroup, description: &str) -> Result<()> {
+    for index in 0..group.managers.len() {
+        let name = format!("{description} {index}");
+        let created = until(&name, TIMEOUT, || async {
             let body = json!({ "name": &name, "role": "viewer" });
-            let ask = Ask::json("POST", "/v1/tokens", &body).header("idempotency-key", &name);
-            group.ask(at, ask).await?.ok().map(Seen::Yes)
+            let request =
+                HttpRequest::json("POST", "/v1/tokens", &body).header("idempotency-key", &name);
+            group
+                .request(index, request)
+                .await?
+                .ok()
+                .map(PollResult::Ready)
         });
-        made.await?;
-        let asks = ["/v1/tokens", "/v1/fleets/default/versions/1"];
-        for ask in asks {
-            let answer = group.ask(at, Ask::get(ask)).await?.ok()?.json()?;
-            ensure!(answer.is_object(), "{answer}");
+        created.await?;
+        let paths = ["/v1/tokens", "/v1/fleets/default/versions/1"];
+        for request in paths {
+            let response = group
+                .request(index, HttpRequest::get(request))
+                .await?
+                .ok()?
+                .json()?;
+            ensure!(response.is_object(), "{response}");
         }
-        let tokens = group.ask(at, Ask::get("/v1/tokens")).await?.ok()?.json()?;
+        let tokens = group
+            .request(index, HttpRequest::get("/v1/tokens"))
+            .await?
+            .ok()?
+            .json()?;
         ensure!(tokens.to_string().contains(&name), "{tokens}");
     }
     Ok(())
 }
 
-async fn level(group: &Group) -> Result<Value> {
-    let ask = Ask::get("/v1/feature-level");
-    group.ask(0, ask).await?.ok()?.json()
+async fn level(group: &ManagerGroup) -> Result<Value> {
+    let request = HttpRequest::get("/v1/feature-level");
+    group.request(0, request).await?.ok()?.json()
 }
 
 /// With the command line. Only the leader hears what each manager supports.
-async fn raised_through_a_follower(group: &Group, newest: &Value) -> Result<()> {
+async fn raise_level_through_follower(group: &ManagerGroup, newest: &Value) -> Result<()> {
     let follower = group.follower().await?;
     let supports = format!("supports {newest}");
-    until("a follower tells what all support", LIMIT, || async {
-        let table = says_through(group, follower, &["feature-level", "status"])?;
+    until("a follower tells what all support", TIMEOUT, || async {
+        let table = cli_stdout_via(group, follower, &["feature-level", "status"])?;
         Ok(match table.matches(&supports).count() {
-            3 => Seen::Yes(()),
-            _ => Seen::No(table),
+            3 => PollResult::Ready(()),
+            _ => PollResult::Pending(table),
         })
     })
     .await?;
-    let said = says_through(group, follower, &["feature-level", "raise"])?;
-    ensure!(said.contains(&format!("level is {newest}")), "{said}");
+    let output = cli_stdout_via(group, follower, &["feature-level", "raise"])?;
+    ensure!(output.contains(&format!("level is {newest}")), "{output}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_goes_forth_and_back_while_its_level_is_held() -> Result<()> {
-    let own = jepsen_like_tests::options::sibling_bin_dir()?.join("krakend-cluster-manager");
+async fn a_group_is_upgraded_and_downgraded_until_its_level_is_raised() -> Result<()> {
+    let current = jepsen_like_tests::options::sibling_bin_dir()?.join("krakend-cluster-manager");
     let dir = tempfile::tempdir()?;
-    let programs = earlier(dir.path(), &own)?;
-    if programs.is_empty() {
-        common::say_skipped(
+    let binaries = earlier_managers(dir.path(), &current)?;
+    if binaries.is_empty() {
+        common::report_skipped(
             "managers of two versions: KRAKEND_PREVIOUS_BIN names no earlier programs",
         );
     }
-    for earlier in programs {
+    for earlier in binaries {
         println!("beside {}", earlier.display());
-        goes_forth_and_back(earlier, own.clone()).await?;
+        upgrade_and_downgrade(earlier, current.clone()).await?;
     }
     Ok(())
 }
 
-async fn goes_forth_and_back(earlier: PathBuf, own: PathBuf) -> Result<()> {
-    let mut group = Group::start_with(3, |home, _| runs(home, &earlier)).await?;
+async fn upgrade_and_downgrade(earlier: PathBuf, current: PathBuf) -> Result<()> {
+    let mut group = ManagerGroup::start_wrapped(3, |home, _| link_binary(home, &earlier)).await?;
     group.publish(0).await?;
-    works(&group, "all of the earlier version").await?;
-    let held = until("the level that a new group begins with", LIMIT, || async {
-        let seen = level(&group).await?;
-        Ok(match seen["level"] == seen["supported"] {
-            true => Seen::Yes(seen["level"].clone()),
-            false => Seen::No(seen.to_string()),
-        })
-    });
-    let held = held.await?;
-    let raise = |to: &Value| Ask::json("POST", "/v1/feature-level", &json!({ "level": to }));
-    for at in 0..3 {
-        exchange(&mut group, at, &own).await?;
-        works(&group, &format!("{} of this version", at + 1)).await?;
-        let supported = group.ask(at, Ask::get("/v1/feature-level")).await?.ok()?;
+    assert_reads_and_writes(&group, "all of the earlier version").await?;
+    let initial_level = until(
+        "the level that a new group begins with",
+        TIMEOUT,
+        || async {
+            let status = level(&group).await?;
+            Ok(match status["level"] == status["supported"] {
+                true => PollResult::Ready(status["level"].clone()),
+                false => PollResult::Pending(status.to_string()),
+            })
+        },
+    );
+    let initial_level = initial_level.await?;
+    let raise =
+        |to: &Value| HttpRequest::json("POST", "/v1/feature-level", &json!({ "level": to }));
+    for index in 0..3 {
+        restart_with_binary(&mut group, index, &current).await?;
+        assert_reads_and_writes(&group, &format!("{} of this version", index + 1)).await?;
+        let supported = group
+            .request(index, HttpRequest::get("/v1/feature-level"))
+            .await?
+            .ok()?;
         let supported = supported.json()?["supported"].clone();
-        ensure!(supported.as_u64() > held.as_u64(), "{supported} and {held}");
-        if at < 2 {
-            problem(
-                &group.ask(at, raise(&supported)).await?,
+        ensure!(
+            supported.as_u64() > initial_level.as_u64(),
+            "{supported} and {initial_level}"
+        );
+        if index < 2 {
+            assert_problem(
+                &group.request(index, raise(&supported)).await?,
                 409,
                 "not-supported",
             )?;
         }
     }
-    let leads = group.leader().await?;
-    group.kill(leads).await?;
-    group.restart(leads)?;
-    works(&group, "after a failover").await?;
+    let leader = group.leader().await?;
+    group.kill(leader).await?;
+    group.restart(leader)?;
+    assert_reads_and_writes(&group, "after a failover").await?;
     ensure!(
-        level(&group).await?["level"] == held,
+        level(&group).await?["level"] == initial_level,
         "nobody raises it by itself"
     );
-    for at in 0..3 {
-        exchange(&mut group, at, &earlier).await?;
-        works(&group, &format!("{} went back", at + 1)).await?;
+    for index in 0..3 {
+        restart_with_binary(&mut group, index, &earlier).await?;
+        assert_reads_and_writes(&group, &format!("{} went back", index + 1)).await?;
     }
-    for at in 0..3 {
-        exchange(&mut group, at, &own).await?;
+    for index in 0..3 {
+        restart_with_binary(&mut group, index, &current).await?;
     }
-    works(&group, "all of this version again").await?;
+    assert_reads_and_writes(&group, "all of this version again").await?;
     let newest = level(&group).await?["supported"].clone();
-    raised_through_a_follower(&group, &newest).await?;
-    exchange(&mut group, 2, &earlier).await?;
+    raise_level_through_follower(&group, &newest).await?;
+    restart_with_binary(&mut group, 2, &earlier).await?;
     // It ends at once where its state knows of the level already, else the others refuse it by name.
-    let log = group.managers[2].log();
+    let log = group.managers[2].log_path();
     let refusal = format!("feature level {newest}");
-    until("who is too old for the level is told so", LIMIT, || async {
-        let log = std::fs::read_to_string(&log)?;
-        Ok(match log.contains(&refusal) {
-            true => Seen::Yes(()),
-            false => Seen::No(log.lines().last().unwrap_or_default().to_owned()),
-        })
-    })
+    until(
+        "who is too old for the level is told so",
+        TIMEOUT,
+        || async {
+            let log = std::fs::read_to_string(&log)?;
+            Ok(match log.contains(&refusal) {
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(log.lines().last().unwrap_or_default().to_owned()),
+            })
+        },
+    )
     .await
 }

@@ -1,19 +1,19 @@
 //! What operators do with single nodes, through any manager and through the command line, with real programs.
 
 use anyhow::{Context, Result, bail, ensure};
-use jepsen_like_tests::http::Ask;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::group;
-use crate::group::{Group, LIMIT};
-use crate::operator::{cli, says};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli, cli_stdout};
+use crate::pool::NodePool;
 
-fn refuses(group: &Group, arguments: &[&str], code: i32) -> Result<String> {
+fn cli_error(group: &ManagerGroup, arguments: &[&str], code: i32) -> Result<String> {
     let output = cli(group, arguments)?;
     ensure!(
         output.status.code() == Some(code),
@@ -24,55 +24,55 @@ fn refuses(group: &Group, arguments: &[&str], code: i32) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-async fn shown(group: &Group, at: usize, id: &str) -> Result<Value> {
-    let ask = Ask::get(format!("/v1/nodes/{id}"));
-    group.ask(at, ask).await?.ok()?.json()
+async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value> {
+    let request = HttpRequest::get(format!("/v1/nodes/{id}"));
+    group.request(index, request).await?.ok()?.json()
 }
 
 async fn health(address: std::net::SocketAddr) -> Result<u16> {
-    let answer = Ask::get("/__health").send(address, LIMIT).await?;
-    Ok(answer.status.as_u16())
+    let response = HttpRequest::get("/__health").send(address, TIMEOUT).await?;
+    Ok(response.status.as_u16())
 }
 
-async fn health_is(address: std::net::SocketAddr, wanted: u16) -> Result<()> {
+async fn wait_for_health(address: std::net::SocketAddr, expected: u16) -> Result<()> {
     until(
-        &format!("the health path answers {wanted}"),
-        LIMIT,
+        &format!("the health path answers {expected}"),
+        TIMEOUT,
         || async {
             Ok(match health(address).await? {
-                found if found == wanted => Seen::Yes(()),
-                found => Seen::No(found.to_string()),
+                found if found == expected => PollResult::Ready(()),
+                found => PollResult::Pending(found.to_string()),
             })
         },
     )
     .await
 }
 
-async fn event(group: &Group, at: usize, kind: &str) -> Result<Value> {
-    until(&format!("an event {kind}"), LIMIT, || async {
-        let ask = Ask::get("/v1/events?history=true&limit=200");
-        let list = group.ask(at, ask).await?.ok()?.json()?;
+async fn wait_for_event(group: &ManagerGroup, index: usize, kind: &str) -> Result<Value> {
+    until(&format!("an event {kind}"), TIMEOUT, || async {
+        let request = HttpRequest::get("/v1/events?history=true&limit=200");
+        let list = group.request(index, request).await?.ok()?.json()?;
         let events = list["events"].as_array().context("events")?;
         Ok(match events.iter().find(|event| event["kind"] == kind) {
-            Some(event) => Seen::Yes(event.clone()),
-            None => Seen::No(format!("{} others", events.len())),
+            Some(event) => PollResult::Ready(event.clone()),
+            None => PollResult::Pending(format!("{} others", events.len())),
         })
     })
     .await
 }
 
 /// Requests one after the other until told to end; how many there were, and what went wrong.
-fn traffic(
+fn start_traffic(
     address: std::net::SocketAddr,
     stop: Arc<AtomicBool>,
 ) -> tokio::task::JoinHandle<Result<u64>> {
     tokio::spawn(async move {
         let count = AtomicU64::new(0);
         while !stop.load(Ordering::SeqCst) {
-            let answer = Ask::get("/a").send(address, LIMIT).await?;
+            let response = HttpRequest::get("/a").send(address, TIMEOUT).await?;
             // The backend is not there, and the gateway says so by itself.
-            if matches!(answer.status.as_u16(), 404 | 503) {
-                bail!("{}: {}", answer.status, answer.excerpt());
+            if matches!(response.status.as_u16(), 404 | 503) {
+                bail!("{}: {}", response.status, response.excerpt());
             }
             count.fetch_add(1, Ordering::SeqCst);
         }
@@ -83,30 +83,30 @@ fn traffic(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_over_failover_and_reboot()
 -> Result<()> {
-    let mut group = Group::start(3).await?;
-    let mut pool = Pool::start(&group, 2).await?;
-    pool.all_joined(LIMIT).await?;
+    let mut group = ManagerGroup::start(3).await?;
+    let mut pool = NodePool::start(&group, 2).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     pool.publish(&group).await?;
     let (leader, follower) = (group.leader().await?, group.follower().await?);
     let (id, public) = (pool.id(0).to_owned(), pool.public(0));
-    health_is(public, 200).await?;
+    wait_for_health(public, 200).await?;
 
-    says(&group, &["nodes", "drain", "node-1"])?;
-    health_is(public, 503).await?;
-    pool.serves_without_health(0).await?;
-    let node = shown(&group, follower, &id).await?;
+    cli_stdout(&group, &["nodes", "drain", "node-1"])?;
+    wait_for_health(public, 503).await?;
+    pool.assert_route_served(0).await?;
+    let node = get_node(&group, follower, &id).await?;
     ensure!(
         node["draining_since"].is_string() && node["holds_seat"] == true,
         "{node}"
     );
     ensure!(node["state"] == "active", "{node}");
-    let leads = shown(&group, leader, &id).await?;
+    let leader_view = get_node(&group, leader, &id).await?;
     ensure!(
-        leads["session_manager"] == group.managers[leader].name,
-        "{leads}"
+        leader_view["session_manager"] == group.managers[leader].name,
+        "{leader_view}"
     );
-    event(&group, follower, "node_drained").await?;
-    ensure!(says(&group, &["nodes"])?.contains("active, draining"));
+    wait_for_event(&group, follower, "node_drained").await?;
+    ensure!(cli_stdout(&group, &["nodes"])?.contains("active, draining"));
 
     // The node's own disk remembers it, and so does the next leader.
     group.kill(leader).await?;
@@ -116,24 +116,24 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
         health(public).await? != 200,
         "drained before any manager is asked"
     );
-    pool.all_joined(LIMIT).await?;
-    health_is(public, 503).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    wait_for_health(public, 503).await?;
     group.restart(leader)?;
-    let leader = group.whole().await?;
-    ensure!(shown(&group, leader, &id).await?["draining_since"].is_string());
-    says(&group, &["nodes", "undrain", &id[..8]])?;
-    health_is(public, 200).await?;
-    let node = shown(&group, leader, &id).await?;
+    let leader = group.wait_until_converged().await?;
+    ensure!(get_node(&group, leader, &id).await?["draining_since"].is_string());
+    cli_stdout(&group, &["nodes", "undrain", &id[..8]])?;
+    wait_for_health(public, 200).await?;
+    let node = get_node(&group, leader, &id).await?;
     ensure!(node["draining_since"].is_null(), "{node}");
 
     // A restart under traffic, asked of a manager that does not lead.
     let follower = group.follower().await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let traffic = traffic(public, stop.clone());
+    let traffic = start_traffic(public, stop.clone());
     for _ in 0..5 {
-        let ask = Ask::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}));
-        let done = group.ask(follower, ask).await?.ok()?.json()?;
-        ensure!(done["node_id"] == id, "{done}");
+        let request = HttpRequest::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}));
+        let result = group.request(follower, request).await?.ok()?.json()?;
+        ensure!(result["node_id"] == id, "{result}");
     }
     stop.store(true, Ordering::SeqCst);
     let requests = traffic.await??;
@@ -144,30 +144,31 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
         ("POST", format!("/v1/nodes/{id}/restart")),
         ("DELETE", format!("/v1/managers/{name}")),
     ] {
-        let ask = Ask::json(method, path, &json!({})).header("x-request-timeout-ms", "soon");
-        let refused = group.ask(leader, ask).await?;
-        ensure!(refused.status == 400, "{}", refused.excerpt());
+        let request =
+            HttpRequest::json(method, path, &json!({})).header("x-request-timeout-ms", "soon");
+        let rejected = group.request(leader, request).await?;
+        ensure!(rejected.status == 400, "{}", rejected.excerpt());
     }
     let status = group.status(leader).await?;
     ensure!(status["voters"] == 3, "{status}");
     // A retry gets the first answer again, without the time that a restart takes, whichever manager it asks.
-    let ask = || {
-        Ask::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}))
+    let request = || {
+        HttpRequest::json("POST", format!("/v1/nodes/{id}/restart"), &json!({}))
             .header("idempotency-key", "restart-once")
     };
-    let first = group.ask(follower, ask()).await?.ok()?.json()?;
-    let again = group.ask(leader, ask()).await?.ok()?.json()?;
+    let first = group.request(follower, request()).await?.ok()?.json()?;
+    let retry = group.request(leader, request()).await?.ok()?.json()?;
     ensure!(first["took_ms"].is_u64(), "{first}");
     ensure!(
-        again["took_ms"].is_null() && again["node_id"] == id,
-        "{again}"
+        retry["took_ms"].is_null() && retry["node_id"] == id,
+        "{retry}"
     );
-    let told = event(&group, follower, "gateway_restarted").await?;
-    ensure!(told["subject_name"] == "node-1", "{told}");
+    let event = wait_for_event(&group, follower, "gateway_restarted").await?;
+    ensure!(event["subject_name"] == "node-1", "{event}");
 
     // Its log, through a manager that does not lead.
-    let ask = Ask::get(format!("/v1/nodes/{id}/log?lines=50"));
-    let log = group.ask(follower, ask).await?.ok()?.json()?;
+    let request = HttpRequest::get(format!("/v1/nodes/{id}/log?lines=50"));
+    let log = group.request(follower, request).await?.ok()?.json()?;
     let lines = log["lines"].as_array().context("lines")?;
     let restarted = lines.iter().any(|line| {
         let text = line["message"].as_str().unwrap_or_default();
@@ -178,24 +179,26 @@ async fn a_node_is_drained_and_restarted_through_any_manager_and_stays_drained_o
     // A node that is not there says so, and the event as well.
     pool.kill(1).await?;
     let silent = pool.id(1).to_owned();
-    until("the leader misses it", LIMIT, || async {
-        let ask = Ask::json("POST", format!("/v1/nodes/{silent}/restart"), &json!({}));
-        let answer = group.ask(follower, ask).await?;
-        Ok(match answer.json()?["type"].as_str().unwrap_or_default() {
-            kind if kind.ends_with(":node-silent") => Seen::Yes(()),
-            kind => Seen::No(kind.to_owned()),
-        })
+    until("the leader misses it", TIMEOUT, || async {
+        let request = HttpRequest::json("POST", format!("/v1/nodes/{silent}/restart"), &json!({}));
+        let response = group.request(follower, request).await?;
+        Ok(
+            match response.json()?["type"].as_str().unwrap_or_default() {
+                kind if kind.ends_with(":node-silent") => PollResult::Ready(()),
+                kind => PollResult::Pending(kind.to_owned()),
+            },
+        )
     })
     .await?;
-    event(&group, follower, "gateway_restart_failed").await?;
+    wait_for_event(&group, follower, "gateway_restart_failed").await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_was_edited_by_hand_is_shown_told_and_put_right_by_a_restart() -> Result<()> {
-    let group = Group::start(1).await?;
-    let pool = Pool::start(&group, 1).await?;
-    pool.all_joined(LIMIT).await?;
+async fn a_file_edited_by_hand_is_reported_as_drift_and_restored_by_a_restart() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     pool.publish(&group).await?;
     let id = pool.id(0).to_owned();
     let file = pool.stored_version(0)?;
@@ -203,17 +206,17 @@ async fn a_file_that_was_edited_by_hand_is_shown_told_and_put_right_by_a_restart
     let mut edited = original.clone();
     edited.push(b'\n');
     std::fs::write(&file, edited)?;
-    let node = until("the drift is shown", LIMIT, || async {
-        let node = shown(&group, 0, &id).await?;
+    let node = until("the drift is shown", TIMEOUT, || async {
+        let node = get_node(&group, 0, &id).await?;
         Ok(match node["drift"].is_object() {
-            true => Seen::Yes(node),
-            false => Seen::No(node.to_string()),
+            true => PollResult::Ready(node),
+            false => PollResult::Pending(node.to_string()),
         })
     })
     .await?;
-    let shown_file = node["drift"]["file"].as_str().unwrap_or_default();
-    ensure!(shown_file == file.display().to_string(), "{node}");
-    event(&group, 0, "drift_found").await?;
+    let reported_file = node["drift"]["file"].as_str().unwrap_or_default();
+    ensure!(reported_file == file.display().to_string(), "{node}");
+    wait_for_event(&group, 0, "drift_found").await?;
     let status = group.status(0).await?;
     let alarms = status["alarms"].as_array().context("alarms")?;
     ensure!(alarms.iter().any(|it| it["kind"] == "drift"), "{status}");
@@ -223,8 +226,8 @@ async fn a_file_that_was_edited_by_hand_is_shown_told_and_put_right_by_a_restart
         "degraded: {}",
         output.status
     );
-    says(&group, &["nodes", "restart", "node-1"])?;
-    event(&group, 0, "drift_gone").await?;
+    cli_stdout(&group, &["nodes", "restart", "node-1"])?;
+    wait_for_event(&group, 0, "drift_gone").await?;
     ensure!(std::fs::read(&file)? == original, "written anew");
     ensure!(cli(&group, &["status"])?.status.success(), "healthy again");
     Ok(())
@@ -232,63 +235,67 @@ async fn a_file_that_was_edited_by_hand_is_shown_told_and_put_right_by_a_restart
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_was_edited_by_hand_is_adopted_as_the_next_version() -> Result<()> {
-    let group = Group::start(3).await?;
-    let pool = Pool::start(&group, 1).await?;
-    pool.all_joined(LIMIT).await?;
+    let group = ManagerGroup::start(3).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     pool.publish(&group).await?;
     let id = pool.id(0).to_owned();
-    let nothing = cli(&group, &["config", "adopt", "node-1"])?;
-    let words = String::from_utf8_lossy(&nothing.stderr).into_owned();
+    let unchanged = cli(&group, &["config", "adopt", "node-1"])?;
+    let stderr = String::from_utf8_lossy(&unchanged.stderr).into_owned();
     ensure!(
-        !nothing.status.success() && words.contains("nothing differs"),
-        "{words}"
+        !unchanged.status.success() && stderr.contains("nothing differs"),
+        "{stderr}"
     );
     let file = pool.stored_version(0)?;
     let mut edited: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     edited["timeout"] = json!("7s");
     std::fs::write(&file, serde_json::to_vec(&edited)?)?;
-    event(&group, 0, "drift_found").await?;
+    wait_for_event(&group, 0, "drift_found").await?;
     // It may hold secrets.
     let viewer = json!({"name": "watcher", "role": "viewer"});
     let viewer = group
-        .ask(0, Ask::json("POST", "/v1/tokens", &viewer))
+        .request(0, HttpRequest::json("POST", "/v1/tokens", &viewer))
         .await?;
     let token = viewer.ok()?.json()?["token"].clone();
     let bearer = format!("Bearer {}", token.as_str().context("a token")?);
     let path = format!("/v1/nodes/{id}/document");
-    let ask = Ask::get(&path).header("authorization", bearer);
-    let answer = ask.send(group.http(0), LIMIT).await?;
-    ensure!(answer.status == 403, "{}", answer.excerpt());
+    let request = HttpRequest::get(&path).header("authorization", bearer);
+    let response = request.send(group.http(0), TIMEOUT).await?;
+    ensure!(response.status == 403, "{}", response.excerpt());
     // Any manager gets it, whoever leads.
     let follower = group.follower().await?;
-    let held = group.ask(follower, Ask::get(&path)).await?.ok()?.json()?;
-    ensure!(held == edited, "{held}");
-    says(
+    let document = group
+        .request(follower, HttpRequest::get(&path))
+        .await?
+        .ok()?
+        .json()?;
+    ensure!(document == edited, "{document}");
+    cli_stdout(
         &group,
         &["config", "adopt", "node-1", "--message", "kept", "--wait"],
     )?;
-    let version = group.ask(0, Ask::get("/v1/fleets/default/versions/2"));
+    let version = group.request(0, HttpRequest::get("/v1/fleets/default/versions/2"));
     let version = version.await?.ok()?.json()?;
     ensure!(
         version["document"] == edited && version["message"] == "kept",
         "{version}"
     );
-    event(&group, 0, "drift_gone").await?;
+    wait_for_event(&group, 0, "drift_gone").await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_line_finds_a_manager_names_what_was_meant_and_ends_as_it_says() -> Result<()> {
-    let mut group = Group::start(3).await?;
-    let pool = Pool::start(&group, 1).await?;
-    pool.all_joined(LIMIT).await?;
+async fn the_cli_finds_a_manager_suggests_names_and_uses_its_documented_exit_codes() -> Result<()> {
+    let mut group = ManagerGroup::start(3).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     pool.publish(&group).await?;
-    let status = until("healthy", LIMIT, || async {
+    let status = until("healthy", TIMEOUT, || async {
         let output = cli(&group, &["status"])?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(match output.status.success() {
-            true => Seen::Yes(text),
-            false => Seen::No(text),
+            true => PollResult::Ready(text),
+            false => PollResult::Pending(text),
         })
     })
     .await?;
@@ -301,69 +308,72 @@ async fn the_command_line_finds_a_manager_names_what_was_meant_and_ends_as_it_sa
     ] {
         ensure!(status.contains(part), "{part} is missing in\n{status}");
     }
-    let json: Value = serde_json::from_str(&says(&group, &["status", "--output", "json"])?)?;
+    let json: Value = serde_json::from_str(&cli_stdout(&group, &["status", "--output", "json"])?)?;
     ensure!(
         json["healthy"] == true
             && json["rollouts"][0]["applied"] == 1
             && json["furthest_behind"]["manager"].is_string(),
         "{json}"
     );
-    let yaml = says(&group, &["nodes", "-o", "yaml"])?;
+    let yaml = cli_stdout(&group, &["nodes", "-o", "yaml"])?;
     ensure!(yaml.contains("name: node-1"), "{yaml}");
     ensure!(!yaml.contains('\x1b'), "no colours off a terminal");
-    ensure!(says(&group, &["rollout"])?.contains("default: v1 on 1 of 1 node"));
-    ensure!(says(&group, &["config", "wait", "1"])?.contains("v1 on 1 of 1"));
-    refuses(&group, &["config", "wait", "7", "--timeout", "1s"], 4)?;
+    ensure!(cli_stdout(&group, &["rollout"])?.contains("default: v1 on 1 of 1 node"));
+    ensure!(cli_stdout(&group, &["config", "wait", "1"])?.contains("v1 on 1 of 1"));
+    cli_error(&group, &["config", "wait", "7", "--timeout", "1s"], 4)?;
 
-    let error = refuses(&group, &["nodes", "show", "node-2"], 1)?;
+    let error = cli_error(&group, &["nodes", "show", "node-2"], 1)?;
     ensure!(error.contains("did you mean node-1?"), "{error}");
-    let error = refuses(&group, &["config", "list", "--fleet", "defualt"], 1)?;
+    let error = cli_error(&group, &["config", "list", "--fleet", "defualt"], 1)?;
     ensure!(error.contains("did you mean default?"), "{error}");
-    let error = refuses(&group, &["log-level", "debgu"], 1)?;
+    let error = cli_error(&group, &["log-level", "debgu"], 1)?;
     ensure!(error.contains("error, warn, info, debug"), "{error}");
 
     // Of a manager and of a node, while they run.
-    says(&group, &["log-level", "debug"])?;
-    ensure!(says(&group, &["log-level"])?.trim() == "debug");
-    ensure!(says(&group, &["log-level", "debug", "--node", "node-1"])?.contains("debug"));
-    ensure!(says(&group, &["log", "-n", "20"])?.contains("set the log level to debug"));
+    cli_stdout(&group, &["log-level", "debug"])?;
+    ensure!(cli_stdout(&group, &["log-level"])?.trim() == "debug");
+    ensure!(cli_stdout(&group, &["log-level", "debug", "--node", "node-1"])?.contains("debug"));
+    ensure!(cli_stdout(&group, &["log", "-n", "20"])?.contains("set the log level to debug"));
 
     // One manager is down: the others are tried, and the status says so.
     group.kill(0).await?;
     // The killed one may have led: for a moment there is nobody else.
-    until("degraded by one manager", LIMIT, || async {
+    until("degraded by one manager", TIMEOUT, || async {
         let output = cli(&group, &["status"])?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let said = text.contains("1 manager of 3 does not answer");
-        Ok(match (output.status.code(), said) {
-            (Some(2), true) => Seen::Yes(()),
-            (code, _) => Seen::No(format!("{code:?}: {text}")),
+        let is_reported = text.contains("1 manager of 3 does not answer");
+        Ok(match (output.status.code(), is_reported) {
+            (Some(2), true) => PollResult::Ready(()),
+            (code, _) => PollResult::Pending(format!("{code:?}: {text}")),
         })
     })
     .await?;
-    for at in 1..3 {
-        group.kill(at).await?;
+    for index in 1..3 {
+        group.kill(index).await?;
     }
-    let error = refuses(&group, &["status"], 1)?;
+    let error = cli_error(&group, &["status"], 1)?;
     ensure!(error.matches("does not answer").count() == 3, "{error}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_debug_bundle_has_everything_but_secrets() -> Result<()> {
+async fn a_debug_archive_has_everything_but_secrets() -> Result<()> {
     const PASSWORD: &str = "hunter2-Backend-Passw0rd";
-    let group = Group::start(3).await?;
-    let pool = Pool::start(&group, 1).await?;
-    pool.all_joined(LIMIT).await?;
+    let group = ManagerGroup::start(3).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     let document = format!(
         r#"{{"version": 3, "endpoints": [{{"endpoint": "/a", "backend": [
             {{"url_pattern": "/b", "host": ["http://user:{PASSWORD}@127.0.0.1:8000"]}}]}}]}}"#
     );
-    let ask = Ask::get("/v1/fleets/default/versions").with_body("POST", document.into());
+    let request =
+        HttpRequest::get("/v1/fleets/default/versions").with_body("POST", document.into());
     // Taken or refused: either way it went through the managers.
-    let _ = group.ask(0, ask.header("if-none-match", "*")).await?;
-    let made = says(&group, &["token", "create", "somebody", "--role", "viewer"])?;
-    let license = license(&group)?;
+    let _ = group
+        .request(0, request.header("if-none-match", "*"))
+        .await?;
+    let created = cli_stdout(&group, &["token", "create", "somebody", "--role", "viewer"])?;
+    let license = install_license(&group)?;
     let settings = group.dir.path().join("leaky.yml");
     std::fs::write(
         &settings,
@@ -371,7 +381,7 @@ async fn a_debug_bundle_has_everything_but_secrets() -> Result<()> {
     )?;
     let file = group.dir.path().join("bundle.tar.gz");
     let (path, settings) = (file.display().to_string(), settings.display().to_string());
-    let said = says(
+    let output = cli_stdout(
         &group,
         &["debug", "bundle", &path, "--settings-file", &settings],
     )?;
@@ -388,7 +398,7 @@ async fn a_debug_bundle_has_everything_but_secrets() -> Result<()> {
     ] {
         ensure!(
             names.contains(part),
-            "{part} is missing in\n{names}\n{said}"
+            "{part} is missing in\n{names}\n{output}"
         );
     }
     let all = Command::new("tar").args(["-xzOf", &path]).output()?;
@@ -399,7 +409,7 @@ async fn a_debug_bundle_has_everything_but_secrets() -> Result<()> {
     );
     let mut secrets = vec![
         group.token.clone(),
-        made.trim().to_owned(),
+        created.trim().to_owned(),
         license,
         PASSWORD.to_owned(),
     ];
@@ -423,45 +433,50 @@ async fn a_debug_bundle_has_everything_but_secrets() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documents_of_old_versions_are_dropped_and_that_is_said() -> Result<()> {
-    let group = Group::start_saying(3, "keep_versions: 2\n").await?;
+    let group = ManagerGroup::start_with_settings(3, "keep_versions: 2\n").await?;
     let versions = "/v1/fleets/default/versions";
     for number in 1..=5 {
         let document = json!({ "version": 3, "name": format!("v{number}"), "endpoints": [] });
-        let ask = Ask::json("POST", versions, &document);
-        let newest = group.ask(0, Ask::get(versions)).await?.ok()?;
-        let ask = match newest.headers.get("etag") {
-            Some(etag) => ask.header("if-match", etag.to_str()?),
-            None => ask.header("if-none-match", "*"),
+        let request = HttpRequest::json("POST", versions, &document);
+        let newest = group.request(0, HttpRequest::get(versions)).await?.ok()?;
+        let request = match newest.headers.get("etag") {
+            Some(etag) => request.header("if-match", etag.to_str()?),
+            None => request.header("if-none-match", "*"),
         };
-        group.ask(0, ask).await?.ok()?;
+        group.request(0, request).await?.ok()?;
     }
-    let told = event(&group, 1, "versions_pruned").await?;
-    ensure!(told["fleet"] == "default", "{told}");
-    let kept = until("two documents are left", LIMIT, || async {
-        let list = group.ask(2, Ask::get(versions)).await?.ok()?.json()?;
+    let event = wait_for_event(&group, 1, "versions_pruned").await?;
+    ensure!(event["fleet"] == "default", "{event}");
+    let retained = until("two documents are left", TIMEOUT, || async {
+        let list = group
+            .request(2, HttpRequest::get(versions))
+            .await?
+            .ok()?
+            .json()?;
         let list = list["versions"].as_array().context("versions")?.clone();
-        let kept = list.iter().filter(|it| it["pruned"] == false);
-        let kept: Vec<_> = kept.filter_map(|it| it["number"].as_u64()).collect();
-        Ok(match kept.as_slice() {
-            [5, 4] if list.len() == 5 => Seen::Yes(()),
-            _ => Seen::No(format!("{list:?}")),
+        let retained = list.iter().filter(|it| it["pruned"] == false);
+        let retained: Vec<_> = retained.filter_map(|it| it["number"].as_u64()).collect();
+        Ok(match retained.as_slice() {
+            [5, 4] if list.len() == 5 => PollResult::Ready(()),
+            _ => PollResult::Pending(format!("{list:?}")),
         })
     });
-    kept.await?;
+    retained.await?;
     for path in ["/3", "/3/document"] {
-        let ask = Ask::get(format!("{versions}{path}"));
-        group::problem(&group.ask(1, ask).await?, 410, "version-pruned")?;
+        let request = HttpRequest::get(format!("{versions}{path}"));
+        group::assert_problem(&group.request(1, request).await?, 410, "version-pruned")?;
     }
-    let back = |to: u64| Ask::json("POST", "/v1/fleets/default/rollback", &json!({ "to": to }));
-    group::problem(&group.ask(0, back(3)).await?, 410, "version-pruned")?;
-    group.ask(0, back(4)).await?.ok()?;
-    let listed = says(&group, &["config", "list"])?;
+    let rollback =
+        |to: u64| HttpRequest::json("POST", "/v1/fleets/default/rollback", &json!({ "to": to }));
+    group::assert_problem(&group.request(0, rollback(3)).await?, 410, "version-pruned")?;
+    group.request(0, rollback(4)).await?.ok()?;
+    let listed = cli_stdout(&group, &["config", "list"])?;
     ensure!(listed.contains("(dropped)"), "{listed}");
     Ok(())
 }
 
 /// Issued and installed, as an operator does it.
-fn license(group: &Group) -> Result<String> {
+fn install_license(group: &ManagerGroup) -> Result<String> {
     let secret = group.dir.path().join("group-secret").display().to_string();
     let arguments = [
         "license",
@@ -473,9 +488,9 @@ fn license(group: &Group) -> Result<String> {
         "--secret-file",
         &secret,
     ];
-    let license = says(group, &arguments)?.trim().to_owned();
+    let license = cli_stdout(group, &arguments)?.trim().to_owned();
     let file = group.dir.path().join("acme.licence");
     std::fs::write(&file, &license)?;
-    says(group, &["license", "install", &file.display().to_string()])?;
+    cli_stdout(group, &["license", "install", &file.display().to_string()])?;
     Ok(license)
 }

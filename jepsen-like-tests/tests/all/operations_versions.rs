@@ -2,20 +2,20 @@
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    http::Ask,
+    http::HttpRequest,
     managers::write_private,
-    wait::{Seen, until},
+    wait::{PollResult, until},
 };
 use serde_json::{Value, json};
 use std::{os::unix::fs::PermissionsExt, path::PathBuf};
 
-use crate::group::{Group, LIMIT};
-use crate::operator::{cli, says};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli, cli_stdout};
+use crate::pool::NodePool;
 
 /// A program that the node takes for KrakenD. Its check refuses every file by the file's own name, and takes longer than a
 /// publication waits for it: the version is there when its refusal comes.
-const REFUSING: &str = r#"#!/bin/sh
+const REFUSING_KRAKEND_SCRIPT: &str = r#"#!/bin/sh
 case "$1" in
 version) echo "KrakenD Version: 2.13.8" ;;
 check)
@@ -27,7 +27,7 @@ check)
 esac
 "#;
 
-fn write(group: &Group, name: &str, document: &Value) -> Result<String> {
+fn write_document(group: &ManagerGroup, name: &str, document: &Value) -> Result<String> {
     let file = group.dir.path().join(name);
     std::fs::write(&file, document.to_string())?;
     Ok(file.display().to_string())
@@ -42,59 +42,67 @@ fn endpoints(names: &[&str]) -> Value {
     json!({ "version": 3, "endpoints": endpoints.collect::<Vec<_>>() })
 }
 
-fn refused(group: &Group, arguments: &[&str], code: i32) -> Result<String> {
+fn cli_error(group: &ManagerGroup, arguments: &[&str], code: i32) -> Result<String> {
     let output = cli(group, arguments)?;
-    let (said, error) = (
+    let (stdout, error) = (
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr),
     );
-    let ended = output.status.code();
+    let exit_code = output.status.code();
     ensure!(
-        ended == Some(code),
-        "{arguments:?} ended with {ended:?} instead of {code}: {said}{error}"
+        exit_code == Some(code),
+        "{arguments:?} ended with {exit_code:?} instead of {code}: {stdout}{error}"
     );
-    Ok(format!("{said}{error}"))
+    Ok(format!("{stdout}{error}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_refusal_of_one_version_is_not_told_of_the_next() -> Result<()> {
-    let group = Group::start(1).await?;
+async fn a_refusal_is_not_attributed_to_the_next_version() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
     let krakend: PathBuf = group.dir.path().join("krakend");
-    std::fs::write(&krakend, REFUSING)?;
+    std::fs::write(&krakend, REFUSING_KRAKEND_SCRIPT)?;
     std::fs::set_permissions(&krakend, std::fs::Permissions::from_mode(0o755))?;
-    let pool = Pool::start_krakend(&group, 1, &krakend).await?;
-    pool.all_joined(LIMIT).await?;
+    let pool = NodePool::start_krakend(&group, 1, &krakend).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     let mut document = endpoints(&["/a"]);
     document["name"] = json!("called-first");
-    let first = write(&group, "first.json", &document)?;
+    let first = write_document(&group, "first.json", &document)?;
     document["name"] = json!("called-second");
-    let second = write(&group, "second.json", &document)?;
+    let second = write_document(&group, "second.json", &document)?;
 
-    let said = refused(&group, &["config", "publish", &first, "--wait"], 3)?;
-    ensure!(said.contains("called-first is refused"), "{said}");
+    let output = cli_error(&group, &["config", "publish", &first, "--wait"], 3)?;
+    ensure!(output.contains("called-first is refused"), "{output}");
     let path = format!("/v1/nodes/{}", pool.id(0));
-    let node = group.ask(0, Ask::get(&path)).await?.ok()?.json()?;
+    let node = group
+        .request(0, HttpRequest::get(&path))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(node["refusal"] == "called-first is refused", "{node}");
-    ensure!(says(&group, &["rollout"])?.contains("called-first"));
+    ensure!(cli_stdout(&group, &["rollout"])?.contains("called-first"));
 
     // The first look comes while the gateway still checks the second version.
-    let said = refused(&group, &["config", "publish", &second, "--wait"], 3)?;
+    let output = cli_error(&group, &["config", "publish", &second, "--wait"], 3)?;
     ensure!(
-        said.contains("called-second is refused") && !said.contains("called-first is"),
-        "{said}"
+        output.contains("called-second is refused") && !output.contains("called-first is"),
+        "{output}"
     );
-    let said = cli(&group, &["config", "wait", "2", "--output", "json"])?;
-    ensure!(said.status.code() == Some(3), "{}", said.status);
-    let rollout: Value = serde_json::from_slice(&said.stdout)?;
+    let output = cli(&group, &["config", "wait", "2", "--output", "json"])?;
+    ensure!(output.status.code() == Some(3), "{}", output.status);
+    let rollout: Value = serde_json::from_slice(&output.stdout)?;
     ensure!(
         rollout["state"] == "refused" && rollout["nodes"][0]["name"] == "node-1",
         "{rollout}"
     );
 
     document["name"] = json!("called-third");
-    let third = write(&group, "third.json", &document)?;
-    says(&group, &["config", "publish", &third])?;
-    let node = group.ask(0, Ask::get(&path)).await?.ok()?.json()?;
+    let third = write_document(&group, "third.json", &document)?;
+    cli_stdout(&group, &["config", "publish", &third])?;
+    let node = group
+        .request(0, HttpRequest::get(&path))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(
         node["desired_version"] == 3 && node["refusal"].is_null(),
         "{node}"
@@ -106,68 +114,68 @@ async fn the_refusal_of_one_version_is_not_told_of_the_next() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_edit_of_an_old_version_is_refused_when_it_names_it_and_else_tells_what_it_undoes()
--> Result<()> {
-    let group = Group::start(1).await?;
-    let first = write(&group, "first.json", &endpoints(&["/a"]))?;
-    says(&group, &["config", "publish", &first, "--parent", "0"])?;
+async fn a_stale_edit_is_rejected_with_a_parent_and_shows_what_it_undoes_without_one() -> Result<()>
+{
+    let group = ManagerGroup::start(1).await?;
+    let first = write_document(&group, "first.json", &endpoints(&["/a"]))?;
+    cli_stdout(&group, &["config", "publish", &first, "--parent", "0"])?;
     let copy = group.dir.path().join("copy.json").display().to_string();
     let exported = cli(&group, &["config", "export", "--file", &copy])?;
     let note = String::from_utf8_lossy(&exported.stderr);
     ensure!(note.contains("config publish --parent 1"), "{note}");
     ensure!(std::fs::read(&copy)? == std::fs::read(&first)?);
 
-    let theirs = write(&group, "theirs.json", &endpoints(&["/a", "/theirs"]))?;
-    let diff = says(&group, &["config", "diff", "--file", &theirs])?;
+    let theirs = write_document(&group, "theirs.json", &endpoints(&["/a", "/theirs"]))?;
+    let diff = cli_stdout(&group, &["config", "diff", "--file", &theirs])?;
     ensure!(
         diff.starts_with("default: v1 → the file: 1 endpoint added")
             && diff.contains("+ endpoint GET /theirs"),
         "{diff}"
     );
-    says(&group, &["config", "publish", &theirs, "--parent", "1"])?;
+    cli_stdout(&group, &["config", "publish", &theirs, "--parent", "1"])?;
 
-    let mine = write(&group, "mine.json", &endpoints(&["/a", "/mine"]))?;
-    let said = refused(&group, &["config", "publish", &mine, "--parent", "1"], 1)?;
+    let mine = write_document(&group, "mine.json", &endpoints(&["/a", "/mine"]))?;
+    let output = cli_error(&group, &["config", "publish", &mine, "--parent", "1"], 1)?;
     ensure!(
-        said.contains("published version 2") && said.contains("/theirs"),
-        "{said}"
+        output.contains("published version 2") && output.contains("/theirs"),
+        "{output}"
     );
     ensure!(
-        said.contains("`--parent 2`") && !said.contains("If-Match"),
-        "{said}"
+        output.contains("`--parent 2`") && !output.contains("If-Match"),
+        "{output}"
     );
-    let said = says(&group, &["config", "publish", &mine])?;
+    let output = cli_stdout(&group, &["config", "publish", &mine])?;
     for part in [
         "it replaces v2",
         "+ endpoint GET /mine",
         "- endpoint GET /theirs",
     ] {
-        ensure!(said.contains(part), "{part} is missing in\n{said}");
+        ensure!(output.contains(part), "{part} is missing in\n{output}");
     }
-    let said = refused(&group, &["config", "publish", &mine, "--parent", "9"], 1)?;
-    ensure!(said.contains("has no version 9"), "{said}");
+    let output = cli_error(&group, &["config", "publish", &mine, "--parent", "9"], 1)?;
+    ensure!(output.contains("has no version 9"), "{output}");
 
-    let listed = says(&group, &["config", "list", "--limit", "2"])?;
+    let listed = cli_stdout(&group, &["config", "list", "--limit", "2"])?;
     ensure!(
         listed.contains("config list --before 2") && !listed.contains("v1 "),
         "{listed}"
     );
-    let older = says(&group, &["config", "list", "--before", "2"])?;
+    let older = cli_stdout(&group, &["config", "list", "--before", "2"])?;
     ensure!(older.contains("v1 ") && !older.contains("v2 "), "{older}");
     Ok(())
 }
 
-async fn join_tokens(group: &Group, query: &str) -> Result<Value> {
-    let ask = Ask::get(format!("/v1/join-tokens{query}"));
-    group.ask(0, ask).await?.ok()?.json()
+async fn join_tokens(group: &ManagerGroup, query: &str) -> Result<Value> {
+    let request = HttpRequest::get(format!("/v1/join-tokens{query}"));
+    group.request(0, request).await?.ok()?.json()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_token_that_leaked_is_found_and_revoked_and_no_list_has_its_text() -> Result<()> {
-    let group = Group::start(1).await?;
-    let text = says(&group, &["token", "create-join", "--uses", "2"])?;
+    let group = ManagerGroup::start(1).await?;
+    let text = cli_stdout(&group, &["token", "create-join", "--uses", "2"])?;
     group
-        .ask(0, Ask::json("POST", "/v1/managers", &json!({})))
+        .request(0, HttpRequest::json("POST", "/v1/managers", &json!({})))
         .await?
         .ok()?;
     let list = join_tokens(&group, "").await?;
@@ -195,20 +203,20 @@ async fn a_join_token_that_leaked_is_found_and_revoked_and_no_list_has_its_text(
     );
 
     let id = token["id"].as_str().context("an id")?;
-    let listed = says(&group, &["token", "list-join"])?;
+    let listed = cli_stdout(&group, &["token", "list-join"])?;
     ensure!(listed.contains(id) && listed.contains("2 of 2"), "{listed}");
     ensure!(!listed.contains(text.trim()) && !list.to_string().contains(text.trim()));
-    let done = says(&group, &["token", "revoke", id, "--output", "json"])?;
-    let done: Value = serde_json::from_str(&done)?;
+    let result = cli_stdout(&group, &["token", "revoke", id, "--output", "json"])?;
+    let result: Value = serde_json::from_str(&result)?;
     ensure!(
-        done["action"] == "revoke-token" && done["subject"] == id,
-        "{done}"
+        result["action"] == "revoke-token" && result["subject"] == id,
+        "{result}"
     );
-    until("it is gone", LIMIT, || async {
-        let listed = says(&group, &["token", "list-join"])?;
+    until("it is gone", TIMEOUT, || async {
+        let listed = cli_stdout(&group, &["token", "list-join"])?;
         Ok(match listed.contains(id) {
-            false => Seen::Yes(()),
-            true => Seen::No(listed),
+            false => PollResult::Ready(()),
+            true => PollResult::Pending(listed),
         })
     })
     .await
@@ -217,29 +225,29 @@ async fn a_join_token_that_leaked_is_found_and_revoked_and_no_list_has_its_text(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_narrowed_by_the_command_line_and_a_flag_wins_over_the_environment() -> Result<()>
 {
-    let group = Group::start(1).await?;
+    let group = ManagerGroup::start(1).await?;
     let narrow = [
         "token", "create", "ci", "--role", "operator", "--fleets", "default",
     ];
     let limits = ["--requests-per-s", "50", "--concurrent", "5"];
-    let token = says(&group, &[&narrow[..], &limits[..]].concat())?;
-    let list: Value = serde_json::from_str(&says(&group, &["token", "list", "-o", "json"])?)?;
+    let token = cli_stdout(&group, &[&narrow[..], &limits[..]].concat())?;
+    let list: Value = serde_json::from_str(&cli_stdout(&group, &["token", "list", "-o", "json"])?)?;
     let tokens = list["tokens"].as_array().context("tokens")?;
-    let made = tokens.iter().find(|it| it["name"] == "ci");
-    let made = made.context("the new one")?;
+    let created = tokens.iter().find(|it| it["name"] == "ci");
+    let created = created.context("the new one")?;
     ensure!(
-        made["fleets"] == json!(["default"])
-            && made["requests_per_s"] == 50
-            && made["concurrent"] == 5,
-        "{made}"
+        created["fleets"] == json!(["default"])
+            && created["requests_per_s"] == 50
+            && created["concurrent"] == 5,
+        "{created}"
     );
 
     // The environment has the admin's token; the file has one that may not list tokens.
     let file = group.dir.path().join("ci-token");
     write_private(&file, &token)?;
     let file = file.display().to_string();
-    let said = refused(&group, &["token", "list", "--token-file", &file], 1)?;
-    ensure!(said.contains("the token ci has the role"), "{said}");
+    let output = cli_error(&group, &["token", "list", "--token-file", &file], 1)?;
+    ensure!(output.contains("the token ci has the role"), "{output}");
     // And a profile that is named goes before the managers of the environment.
     let profiles = group.dir.path().join("profiles.yml");
     std::fs::write(
@@ -247,11 +255,11 @@ async fn a_token_is_narrowed_by_the_command_line_and_a_flag_wins_over_the_enviro
         "profiles: {lab: {servers: ['http://127.0.0.1:1']}}",
     )?;
     let profiles = profiles.display().to_string();
-    let named = ["status", "--config", &profiles, "--profile", "lab"];
-    let said = refused(&group, &named, 1)?;
+    let arguments = ["status", "--config", &profiles, "--profile", "lab"];
+    let output = cli_error(&group, &arguments, 1)?;
     ensure!(
-        said.contains("http://127.0.0.1:1 does not answer"),
-        "{said}"
+        output.contains("http://127.0.0.1:1 does not answer"),
+        "{output}"
     );
     Ok(())
 }

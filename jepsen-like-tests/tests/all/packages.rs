@@ -8,24 +8,24 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::robustness::host::{Lab, LabError, ip_program};
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::robustness::host::{LabSetupError, NetworkLab, ip_program};
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
 use crate::common;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MANAGER: &str = "krakend-cluster-manager";
 const NODE: &str = "krakend-node";
 const SETTINGS: &str = "etc/krakend/service.yml";
 const JOIN_TOKEN: &str = "etc/krakend/join-token";
 
 /// Stands where systemd's is: enables units, and writes down which ones it is asked to start and stop.
-const SYSTEMCTL: &str = r#"#!/bin/sh
+const FAKE_SYSTEMCTL: &str = r#"#!/bin/sh
 for unit; do :; done
 link=/etc/systemd/system/multi-user.target.wants/$unit
 case "$*" in
@@ -37,17 +37,17 @@ esac
 "#;
 
 /// Output of a command that ends well.
-fn said(command: &mut Command) -> Result<String> {
+fn run_ok(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("start {command:?}"))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
         output.status.success(),
-        "{command:?} ended with {}: {said}{errors}",
+        "{command:?} ended with {}: {stdout}{stderr}",
         output.status
     );
-    Ok(said)
+    Ok(stdout)
 }
 
 /// A Debian as it is after its installation, packed: made once by debootstrap from the mirror that apt uses here.
@@ -62,12 +62,12 @@ fn fresh_debian() -> Result<PathBuf> {
         .lines()
         .find_map(|line| line.strip_prefix("VERSION_CODENAME="));
     let suite = suite.context("this Debian does not say its name")?;
-    let packed = cache.join(format!("root-{suite}.tar.gz"));
-    if packed.is_file() {
-        return Ok(packed);
+    let tarball = cache.join(format!("root-{suite}.tar.gz"));
+    if tarball.is_file() {
+        return Ok(tarball);
     }
     let format = "$(CODENAME) $(COMPONENT) $(REPO_URI)";
-    let sources = said(Command::new("apt-get").args([
+    let sources = run_ok(Command::new("apt-get").args([
         "indextargets",
         "--format",
         format,
@@ -81,7 +81,7 @@ fn fresh_debian() -> Result<PathBuf> {
     let dir = tempfile::tempdir_in(&cache)?;
     let root = dir.path().join("root");
     eprintln!("making a fresh Debian, once; a minute or two");
-    said(
+    run_ok(
         Command::new("debootstrap")
             .args(["--variant=minbase", suite])
             .args([root.as_os_str(), OsStr::new(mirror)])
@@ -94,53 +94,53 @@ fn fresh_debian() -> Result<PathBuf> {
     let unfinished = dir.path().join("packed");
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--numeric-owner", "--file"]);
-    said(tar.arg(&unfinished).arg("-C").arg(&root).arg("."))?;
-    std::fs::rename(unfinished, &packed)?;
-    Ok(packed)
+    run_ok(tar.arg(&unfinished).arg("-C").arg(&root).arg("."))?;
+    std::fs::rename(unfinished, &tarball)?;
+    Ok(tarball)
 }
 
 const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A machine: a root of its own in a network of its own.
-struct Machine {
+struct ChrootMachine {
     root: PathBuf,
     namespace: String,
     address: std::net::Ipv4Addr,
 }
 
-impl Machine {
+impl ChrootMachine {
     /// Runs a command on it, as root.
-    fn run(&self, words: &[&str]) -> Result<String> {
+    fn run(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(ip_program().context("there is no `ip`")?);
         command.args(["netns", "exec", &self.namespace, "chroot"]);
-        command.arg(&self.root).args(words);
+        command.arg(&self.root).args(arguments);
         command.env_clear().envs([("PATH", PATH), ("LC_ALL", "C")]);
-        said(&mut command)
+        run_ok(&mut command)
     }
 
     fn install(&self, packages: &Path) -> Result<()> {
         let to = self.root.join("packages");
         std::fs::create_dir(&to)?;
-        let mut words = vec!["dpkg".to_owned(), "--force-unsafe-io".to_owned()];
-        words.push("--install".to_owned());
+        let mut arguments = vec!["dpkg".to_owned(), "--force-unsafe-io".to_owned()];
+        arguments.push("--install".to_owned());
         for entry in std::fs::read_dir(packages)? {
             let path = entry?.path();
             if path.extension() == Some(OsStr::new("deb")) {
                 let name = path.file_name().unwrap_or_default();
                 std::fs::copy(&path, to.join(name))?;
-                words.push(format!("/packages/{}", name.to_string_lossy()));
+                arguments.push(format!("/packages/{}", name.to_string_lossy()));
             }
         }
-        ensure!(words.len() == 5, "two packages: {words:?}");
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        self.run(&words)?;
+        ensure!(arguments.len() == 5, "two packages: {arguments:?}");
+        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        self.run(&arguments)?;
         Ok(std::fs::remove_dir_all(to)?)
     }
 
     /// Installs or upgrades a stand-in for KrakenD's package.
     fn install_krakend(&self) -> Result<()> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/e2e/krakend-deb.sh");
-        said(Command::new(script).arg(self.root.join("krakend.deb")))?;
+        run_ok(Command::new(script).arg(self.root.join("krakend.deb")))?;
         self.run(&["dpkg", "--force-unsafe-io", "--install", "/krakend.deb"])?;
         Ok(std::fs::remove_file(self.root.join("krakend.deb"))?)
     }
@@ -151,21 +151,23 @@ impl Machine {
     }
 
     /// What systemd was asked to start and stop since the last call.
-    fn asked(&self) -> Result<BTreeSet<String>> {
+    fn take_systemctl_calls(&self) -> Result<BTreeSet<String>> {
         let file = self.root.join("run/systemd/asked");
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         if file.exists() {
             std::fs::remove_file(file)?;
         }
-        let orders = text.lines().map(|line| {
-            let words = line.split(' ').filter(|word| !word.starts_with("--"));
-            words.collect::<Vec<_>>().join(" ")
+        let calls = text.lines().map(|line| {
+            let arguments = line
+                .split(' ')
+                .filter(|argument| !argument.starts_with("--"));
+            arguments.collect::<Vec<_>>().join(" ")
         });
-        Ok(orders.collect())
+        Ok(calls.collect())
     }
 
     /// Starts a program with the user and the command line of its unit.
-    fn start(&self, name: &str) -> Result<Process> {
+    fn start(&self, name: &str) -> Result<ChildProcess> {
         let unit = self
             .root
             .join(format!("usr/lib/systemd/system/{name}.service"));
@@ -179,25 +181,27 @@ impl Machine {
         let root = self.root.display().to_string();
         // `ip netns exec` gives it mounts of its own, which go with it.
         let script = "mount -t proc proc \"$0/proc\" && exec chroot \"$@\"";
-        let mut words = vec!["netns", "exec", &self.namespace, "sh", "-c", script, &root];
-        words.extend([user.as_str(), &root]);
-        words.extend(line("ExecStart")?.split(' '));
+        let mut arguments = vec!["netns", "exec", &self.namespace, "sh", "-c", script, &root];
+        arguments.extend([user.as_str(), &root]);
+        arguments.extend(line("ExecStart")?.split(' '));
         let ip = ip_program().context("there is no `ip`")?;
         let log = self.root.with_extension("log");
-        Process::start(name, &ip, &words, &log)
+        ChildProcess::start(name, &ip, &arguments, &log)
     }
 
-    fn at(&self, port: u16) -> SocketAddr {
+    fn socket_address(&self, port: u16) -> SocketAddr {
         SocketAddr::from((self.address, port))
     }
 
-    async fn answers(&self, port: u16, path: &str) -> Result<String> {
-        let what = format!("{path} on port {port} is answered");
-        let found = until(&what, LIMIT, || async {
-            let answer = Ask::get(path).send(self.at(port), SOON).await?;
-            Ok(match answer.status.is_success() {
-                true => Seen::Yes(answer.excerpt()),
-                false => Seen::No(format!("{} {}", answer.status, answer.excerpt())),
+    async fn wait_for_success(&self, port: u16, path: &str) -> Result<String> {
+        let description = format!("{path} on port {port} is answered");
+        let found = until(&description, TIMEOUT, || async {
+            let response = HttpRequest::get(path)
+                .send(self.socket_address(port), REQUEST_TIMEOUT)
+                .await?;
+            Ok(match response.status.is_success() {
+                true => PollResult::Ready(response.excerpt()),
+                false => PollResult::Pending(format!("{} {}", response.status, response.excerpt())),
             })
         });
         let log = || std::fs::read_to_string(self.root.with_extension("log"));
@@ -206,38 +210,38 @@ impl Machine {
 
     /// Everything that is there, but for what dpkg and the user database keep for themselves.
     fn files(&self) -> Result<BTreeSet<String>> {
-        let paths = said(
+        let paths = run_ok(
             Command::new("find")
                 .arg(&self.root)
                 .args(["-printf", "%P\n"]),
         )?;
-        let others = ["var/lib/dpkg/", "var/log/", "run/"];
-        let ours = paths.lines().filter(|path| {
+        let ignored = ["var/lib/dpkg/", "var/log/", "run/"];
+        let relevant = paths.lines().filter(|path| {
             let is_backup = path.starts_with("etc/") && path.ends_with('-');
-            !is_backup && !others.iter().any(|it| path.starts_with(it))
+            !is_backup && !ignored.iter().any(|it| path.starts_with(it))
         });
-        Ok(ours.map(str::to_owned).collect())
+        Ok(relevant.map(str::to_owned).collect())
     }
 
-    fn has(&self, path: &str) -> bool {
+    fn has_file(&self, path: &str) -> bool {
         self.root.join(path).exists()
     }
 }
 
 /// Both packages with this version, of the programs under test.
-fn packages(dir: &Path, version: &str) -> Result<PathBuf> {
+fn build_packages(dir: &Path, version: &str) -> Result<PathBuf> {
     let output = dir.join(version);
-    let programs = sibling_bin_dir()?;
-    let mut make = Command::new(programs.join("xtask"));
+    let bin_dir = sibling_bin_dir()?;
+    let mut make = Command::new(bin_dir.join("xtask"));
     make.args(["package", "--version", version, "--programs"]);
-    make.arg(&programs).arg("--output").arg(&output);
+    make.arg(&bin_dir).arg("--output").arg(&output);
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     make.env("CARGO_MANIFEST_DIR", repository.join("deploy/xtask"));
     // Packing tightly would take longer than all the rest.
     make.env("DPKG_DEB_COMPRESSOR_TYPE", "none")
         .env("XZ_OPT", "-0");
-    said(&mut make).context("`cargo xtask package`")?;
-    said(
+    run_ok(&mut make).context("`cargo xtask package`")?;
+    run_ok(
         Command::new("sha256sum")
             .args(["--check", "SHA256SUMS"])
             .current_dir(&output),
@@ -246,54 +250,54 @@ fn packages(dir: &Path, version: &str) -> Result<PathBuf> {
 }
 
 /// A machine with nothing but Debian; or why there is none.
-fn machine(dir: &Path, lab: &Lab) -> Result<Machine> {
+fn create_machine(dir: &Path, lab: &NetworkLab) -> Result<ChrootMachine> {
     let root = dir.join("root");
     std::fs::create_dir(&root)?;
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--numeric-owner", "--file"]);
-    said(tar.arg(fresh_debian()?).arg("-C").arg(&root))?;
-    let machine = Machine {
+    run_ok(tar.arg(fresh_debian()?).arg("-C").arg(&root))?;
+    let machine = ChrootMachine {
         root,
         namespace: lab.namespace(0),
         address: lab.address(0),
     };
     std::fs::create_dir_all(machine.root.join("run/systemd/system"))?;
-    std::fs::write(machine.root.join("usr/bin/systemctl"), SYSTEMCTL)?;
+    std::fs::write(machine.root.join("usr/bin/systemctl"), FAKE_SYSTEMCTL)?;
     machine.run(&["chmod", "755", "/usr/bin/systemctl"])?;
     Ok(machine)
 }
 
-fn orders(words: &[&str]) -> BTreeSet<String> {
-    words.iter().map(|it| format!("{it}.service")).collect()
+fn systemctl_calls(calls: &[&str]) -> BTreeSet<String> {
+    calls.iter().map(|it| format!("{it}.service")).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothing_after_a_purge()
 -> Result<()> {
-    let lab = match Lab::new(1) {
+    let lab = match NetworkLab::new(1) {
         Ok(lab) => lab,
-        Err(LabError::NotPermitted(reason)) => {
-            common::say_skipped(&format!(
+        Err(LabSetupError::NotPermitted(reason)) => {
+            common::report_skipped(&format!(
                 "Debian packages need a host of their own: {reason}"
             ));
             return Ok(());
         }
-        Err(LabError::Broken(error)) => return Err(error),
+        Err(LabSetupError::Failed(error)) => return Err(error),
     };
     if !Path::new("/usr/sbin/debootstrap").exists() {
         common::skip("Debian packages: there is no debootstrap; run `cargo xtask setup`");
         return Ok(());
     }
     let dir = tempfile::tempdir()?;
-    let machine = machine(dir.path(), &lab)?;
+    let machine = create_machine(dir.path(), &lab)?;
     let before = machine.files()?;
 
     machine.install_krakend()?;
-    machine.install(&packages(dir.path(), "0.0.1-1")?)?;
+    machine.install(&build_packages(dir.path(), "0.0.1-1")?)?;
     // A manager runs without settings. A node does not.
-    ensure!(machine.asked()? == orders(&["start krakend-cluster-manager"]));
+    ensure!(machine.take_systemctl_calls()? == systemctl_calls(&["start krakend-cluster-manager"]));
     let mut manager = machine.start(MANAGER)?;
-    machine.answers(9897, "/readyz").await?;
+    machine.wait_for_success(9897, "/readyz").await?;
     let token = machine.run(&[MANAGER, "token", "create-join"])?;
     std::fs::write(machine.root.join(JOIN_TOKEN), token)?;
     machine.run(&["chown", "krakend:", &format!("/{JOIN_TOKEN}")])?;
@@ -312,7 +316,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
     std::fs::write(machine.root.join("tmp/krakend.json"), document.to_string())?;
     machine.run(&[MANAGER, "config", "publish", "/tmp/krakend.json"])?;
     std::fs::remove_file(machine.root.join("tmp/krakend.json"))?;
-    machine.answers(8080, "/alive").await?;
+    machine.wait_for_success(8080, "/alive").await?;
     let nodes = machine.run(&[MANAGER, "nodes", "--output", "json"])?;
     let id = |nodes: &str| -> Result<String> {
         let nodes: serde_json::Value = serde_json::from_str(nodes)?;
@@ -324,7 +328,7 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
     // No process may run as the user, or `deluser` leaves it alone.
     for process in [&mut node, &mut manager] {
         process.terminate()?;
-        process.wait(LIMIT).await?;
+        process.wait(TIMEOUT).await?;
     }
     let account = machine.account()?;
     machine.install_krakend()?;
@@ -334,29 +338,29 @@ async fn installed_packages_serve_keep_everything_in_an_upgrade_and_leave_nothin
         ensure!(machine.account()? == account, "after {action} of KrakenD");
     }
 
-    machine.install(&packages(dir.path(), "0.0.2-1")?)?;
+    machine.install(&build_packages(dir.path(), "0.0.2-1")?)?;
     let restarted = ["restart krakend-cluster-manager", "restart krakend-node"];
-    ensure!(machine.asked()? == orders(&restarted));
+    ensure!(machine.take_systemctl_calls()? == systemctl_calls(&restarted));
     let (mut manager, mut node) = (machine.start(MANAGER)?, machine.start(NODE)?);
-    machine.answers(9897, "/readyz").await?;
-    machine.answers(8080, "/alive").await?;
+    machine.wait_for_success(9897, "/readyz").await?;
+    machine.wait_for_success(8080, "/alive").await?;
     let same = machine.run(&[MANAGER, "nodes", "--output", "json"])?;
     ensure!(id(&same)? == id(&nodes)?, "{nodes} and then {same}");
     ensure!(std::fs::read_to_string(machine.root.join(SETTINGS))? == settings);
 
     machine.run(&["dpkg", "--remove", MANAGER, NODE])?;
     let stopped = ["stop krakend-cluster-manager", "stop krakend-node"];
-    ensure!(machine.asked()? == orders(&stopped));
+    ensure!(machine.take_systemctl_calls()? == systemctl_calls(&stopped));
     for process in [&mut node, &mut manager] {
         process.terminate()?;
-        process.wait(LIMIT).await?;
+        process.wait(TIMEOUT).await?;
     }
     for (path, stays) in [
         ("usr/bin/krakend-node", false),
         (SETTINGS, true),
         ("var/lib/krakend-cluster-manager/admin-token", true),
     ] {
-        ensure!(machine.has(path) == stays, "{path} after the removal");
+        ensure!(machine.has_file(path) == stays, "{path} after the removal");
     }
 
     // Whoever put it there takes it away.

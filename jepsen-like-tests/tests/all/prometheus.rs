@@ -2,12 +2,12 @@
 //! board has data.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::ports::{self, loopback};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,62 +16,62 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::group::{Group, LIMIT};
-use crate::pool::Pool;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::pool::NodePool;
 use crate::{common, group, operator};
 
 const NODES: usize = 2;
-const PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// Two cores, and everything in debug builds.
-const SLOW: Duration = Duration::from_secs(120);
+const SCRAPE_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Where `prometheus` and `promtool` are: named, on the `PATH`, or where `cargo xtask setup` puts them.
-pub fn programs() -> Option<PathBuf> {
-    let named = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
+pub fn find_prometheus_dir() -> Option<PathBuf> {
+    let configured = std::env::var_os("PROMETHEUS_DIR").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).collect::<Vec<_>>();
     let cache = std::env::var_os("XDG_CACHE_HOME").filter(|dir| !dir.is_empty());
     let cache = cache.map(PathBuf::from);
     let cache = cache.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
     let cached = cache.map(|dir| dir.join("krakend-cluster-manager/prometheus/usr/bin"));
-    let all = named.into_iter().chain(on_path).chain(cached);
+    let all = configured.into_iter().chain(on_path).chain(cached);
     all.into_iter()
         .find(|dir| dir.join("prometheus").is_file() && dir.join("promtool").is_file())
 }
 
-fn monitoring() -> PathBuf {
+fn monitoring_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring")
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric();
-    let one = |byte: u8| match plain(byte) {
+    let encode_byte = |byte: u8| match plain(byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
     };
-    text.bytes().map(one).collect()
+    text.bytes().map(encode_byte).collect()
 }
 
-struct Prometheus {
+struct PrometheusServer {
     address: SocketAddr,
-    _process: Process,
+    _process: ChildProcess,
 }
 
-impl Prometheus {
+impl PrometheusServer {
     /// With the example's configuration, on a faster clock.
-    fn start(programs: &Path, group: &Group, token: &str) -> Result<Self> {
+    fn start(bin_dir: &Path, group: &ManagerGroup, token: &str) -> Result<Self> {
         let dir = group.dir.path().join("prometheus");
         std::fs::create_dir_all(&dir)?;
         let token_file = dir.join("token");
         write_private(&token_file, token)?;
-        let mut text = std::fs::read_to_string(monitoring().join("prometheus.yml"))?;
+        let mut text = std::fs::read_to_string(monitoring_dir().join("prometheus.yml"))?;
         for (number, manager) in group.managers.iter().enumerate() {
             let name = format!("manager-{}.example.org:9897", number + 1);
             ensure!(text.contains(&name), "{name} is not in the example");
             text = text.replace(&name, &manager.http.to_string());
         }
         if group.scheme == "https" {
-            text = by_https(&text, &group.ca_file())?;
+            text = enable_https(&text, &group.ca_file())?;
         }
         let text = text
             .replace(
@@ -81,8 +81,8 @@ impl Prometheus {
             .replace("15s", "1s")
             .replace("30s", "2s");
         std::fs::write(dir.join("prometheus.yml"), text)?;
-        std::fs::copy(monitoring().join("rules.yml"), dir.join("rules.yml"))?;
-        check(programs, &["check", "config"], &dir.join("prometheus.yml"))?;
+        std::fs::copy(monitoring_dir().join("rules.yml"), dir.join("rules.yml"))?;
+        run_promtool(bin_dir, &["check", "config"], &dir.join("prometheus.yml"))?;
         let address = loopback(ports::reserve_many(1)?[0]);
         let arguments = [
             format!("--config.file={}", dir.join("prometheus.yml").display()),
@@ -90,8 +90,8 @@ impl Prometheus {
             format!("--web.listen-address={address}"),
         ];
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let program = programs.join("prometheus");
-        let process = Process::start("prometheus", &program, &arguments, &dir.join("log"))?;
+        let binary = bin_dir.join("prometheus");
+        let process = ChildProcess::start("prometheus", &binary, &arguments, &dir.join("log"))?;
         Ok(Self {
             address,
             _process: process,
@@ -99,24 +99,27 @@ impl Prometheus {
     }
 
     async fn get(&self, path: &str) -> Result<Value> {
-        let answer = Ask::get(path).send(self.address, LIMIT).await?.ok()?;
-        Ok(answer.json()?["data"].clone())
+        let response = HttpRequest::get(path)
+            .send(self.address, TIMEOUT)
+            .await?
+            .ok()?;
+        Ok(response.json()?["data"].clone())
     }
 
     async fn query(&self, query: &str) -> Result<Vec<Value>> {
-        let path = format!("/api/v1/query?query={}", encoded(query));
+        let path = format!("/api/v1/query?query={}", percent_encode(query));
         let data = self.get(&path).await?;
         data["result"].as_array().cloned().context("a result")
     }
 
-    async fn targets_are_up(&self, count: usize) -> Result<()> {
-        until("all targets are up", SLOW, || async {
+    async fn wait_for_targets_up(&self, count: usize) -> Result<()> {
+        until("all targets are up", SCRAPE_WAIT_TIMEOUT, || async {
             let data = self.get("/api/v1/targets?state=active").await?;
             let targets = data["activeTargets"].as_array().context("targets")?;
             let up = targets.iter().filter(|it| it["health"] == "up").count();
             Ok(match up == count && targets.len() == count {
-                true => Seen::Yes(()),
-                false => Seen::No(data.to_string()),
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(data.to_string()),
             })
         })
         .await
@@ -124,7 +127,7 @@ impl Prometheus {
 }
 
 /// What the example's head says to change, and nothing else.
-fn by_https(example: &str, ca_file: &Path) -> Result<String> {
+fn enable_https(example: &str, ca_file: &Path) -> Result<String> {
     let lines = example.matches("#tls_config:").count();
     ensure!(lines == 3, "{lines} lines of tls_config in the example");
     let text = example
@@ -134,48 +137,54 @@ fn by_https(example: &str, ca_file: &Path) -> Result<String> {
     Ok(text.replace("/etc/prometheus/krakend-ca.pem", &ca_file))
 }
 
-fn check(programs: &Path, what: &[&str], file: &Path) -> Result<()> {
-    let mut command = Command::new(programs.join("promtool"));
-    let output = command.args(what).arg(file).output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "promtool {what:?}: {told}{said}");
+fn run_promtool(bin_dir: &Path, arguments: &[&str], file: &Path) -> Result<()> {
+    let mut command = Command::new(bin_dir.join("promtool"));
+    let output = command.args(arguments).arg(file).output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(
+        output.status.success(),
+        "promtool {arguments:?}: {stdout}{stderr}"
+    );
     Ok(())
 }
 
 #[test]
 fn alerts_fire_when_they_should_and_only_then() -> Result<()> {
-    let Some(programs) = programs() else {
+    let Some(bin_dir) = find_prometheus_dir() else {
         common::skip("Prometheus: it is not here; `cargo xtask setup` fetches it");
         return Ok(());
     };
-    let file = monitoring().join("rules_test.yml");
-    check(&programs, &["test", "rules"], &file)
+    let file = monitoring_dir().join("rules_test.yml");
+    run_promtool(&bin_dir, &["test", "rules"], &file)
 }
 
 /// Requests to all nodes until it is told to stop; how many were answered by `/users/{id}`.
-async fn traffic(
+async fn send_traffic(
     nodes: Vec<SocketAddr>,
     stop: Arc<AtomicBool>,
     sent: Arc<AtomicU64>,
 ) -> Result<()> {
     while !stop.load(Ordering::Relaxed) {
         for node in &nodes {
-            Ask::get("/users/7").send(*node, LIMIT).await?.ok()?;
+            HttpRequest::get("/users/7")
+                .send(*node, TIMEOUT)
+                .await?
+                .ok()?;
             sent.fetch_add(1, Ordering::Relaxed);
-            let _ = Ask::get("/gone").send(*node, LIMIT).await?;
+            let _ = HttpRequest::get("/gone").send(*node, TIMEOUT).await?;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
     Ok(())
 }
 
 /// Every query of the board, with what Grafana would put in for its variables.
-fn board_queries() -> Result<Vec<(String, String)>> {
-    let text = std::fs::read_to_string(monitoring().join("grafana.json"))?;
-    let board: Value = serde_json::from_str(&text)?;
-    let mut out = Vec::new();
-    for panel in board["panels"].as_array().context("panels")? {
+fn grafana_queries() -> Result<Vec<(String, String)>> {
+    let text = std::fs::read_to_string(monitoring_dir().join("grafana.json"))?;
+    let dashboard: Value = serde_json::from_str(&text)?;
+    let mut queries = Vec::new();
+    for panel in dashboard["panels"].as_array().context("panels")? {
         let title = panel["title"].as_str().context("a title")?;
         for target in panel["targets"].as_array().context("targets")? {
             let query = target["expr"].as_str().context("a query")?;
@@ -186,29 +195,29 @@ fn board_queries() -> Result<Vec<(String, String)>> {
                 !query.contains('$'),
                 "{title}: a variable is left in {query}"
             );
-            out.push((title.to_owned(), query));
+            queries.push((title.to_owned(), query));
         }
     }
-    ensure!(out.len() >= 16, "only {} queries", out.len());
-    Ok(out)
+    ensure!(queries.len() >= 16, "only {} queries", queries.len());
+    Ok(queries)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() -> Result<()> {
-    let Some(programs) = programs() else {
+    let Some(bin_dir) = find_prometheus_dir() else {
         common::skip("Prometheus: it is not here; `cargo xtask setup` fetches it");
         return Ok(());
     };
-    check(
-        &programs,
+    run_promtool(
+        &bin_dir,
         &["check", "rules"],
-        &monitoring().join("rules.yml"),
+        &monitoring_dir().join("rules.yml"),
     )?;
-    let group = Group::start(3).await?;
-    let pool = Pool::start(&group, NODES).await?;
-    pool.all_joined(LIMIT).await?;
+    let group = ManagerGroup::start(3).await?;
+    let pool = NodePool::start(&group, NODES).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     let ports = ports::reserve_many(2)?;
-    let backend = Backend::start(ports[0]).await?;
+    let backend = SampleBackend::start(ports[0]).await?;
     let document = json!({
         "version": 3,
         "host": [backend.url()],
@@ -222,44 +231,52 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
     pool.publish_document(&group, &document).await?;
     let token = json!({ "name": "prometheus", "role": "viewer" });
     let token = group
-        .ask(0, Ask::json("POST", "/v1/tokens", &token))
+        .request(0, HttpRequest::json("POST", "/v1/tokens", &token))
         .await?;
     let token = token.ok()?.json()?;
     let token = token["token"].as_str().context("a token")?.to_owned();
-    let prometheus = Prometheus::start(&programs, &group, &token)?;
+    let prometheus = PrometheusServer::start(&bin_dir, &group, &token)?;
     let (stop, sent) = (
         Arc::new(AtomicBool::new(false)),
         Arc::new(AtomicU64::new(0)),
     );
-    let nodes = (0..NODES).map(|at| pool.public(at)).collect();
-    let load = tokio::spawn(traffic(nodes, stop.clone(), sent.clone()));
-    prometheus.targets_are_up(3 + NODES).await?;
-    for (title, query) in board_queries()? {
-        until(&format!("{title}: {query}"), SLOW, || async {
-            let found = prometheus.query(&query).await?;
-            let is_number = |it: &Value| it["value"][1].as_str().is_some_and(|v| v != "NaN");
-            Ok(match !found.is_empty() && found.iter().all(is_number) {
-                true => Seen::Yes(()),
-                false => Seen::No(format!("{found:?}")),
-            })
-        })
+    let nodes = (0..NODES).map(|index| pool.public(index)).collect();
+    let load = tokio::spawn(send_traffic(nodes, stop.clone(), sent.clone()));
+    prometheus.wait_for_targets_up(3 + NODES).await?;
+    for (title, query) in grafana_queries()? {
+        until(
+            &format!("{title}: {query}"),
+            SCRAPE_WAIT_TIMEOUT,
+            || async {
+                let found = prometheus.query(&query).await?;
+                let is_number = |it: &Value| it["value"][1].as_str().is_some_and(|v| v != "NaN");
+                Ok(match !found.is_empty() && found.iter().all(is_number) {
+                    true => PollResult::Ready(()),
+                    false => PollResult::Pending(format!("{found:?}")),
+                })
+            },
+        )
         .await?;
     }
-    rules_are_evaluated(&prometheus).await?;
+    wait_for_rule_evaluation(&prometheus).await?;
     stop.store(true, Ordering::Relaxed);
     load.await??;
     let sent = sent.load(Ordering::Relaxed).to_string();
     ensure!(sent != "0", "nothing was sent");
     // Each manager has every request once: the counters are the group's, not the leader's.
     let query = r#"sum by (instance) (krakend_cluster_endpoint_requests_total{endpoint="/users/{id}",code="2xx"})"#;
-    until(&format!("three managers count {sent}"), SLOW, || async {
-        let found = prometheus.query(query).await?;
-        let exact = found.iter().filter(|it| it["value"][1] == sent.as_str());
-        Ok(match found.len() == 3 && exact.count() == 3 {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("{found:?}")),
-        })
-    })
+    until(
+        &format!("three managers count {sent}"),
+        SCRAPE_WAIT_TIMEOUT,
+        || async {
+            let found = prometheus.query(query).await?;
+            let exact = found.iter().filter(|it| it["value"][1] == sent.as_str());
+            Ok(match found.len() == 3 && exact.count() == 3 {
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(format!("{found:?}")),
+            })
+        },
+    )
     .await?;
     // What the histogram and the nodes themselves say fits to it.
     let inf = r#"max(krakend_cluster_fleet_request_duration_seconds_bucket{le="+Inf"}) == max(krakend_cluster_fleet_request_duration_seconds_count)"#;
@@ -279,27 +296,29 @@ async fn prometheus_finds_everything_counts_what_was_sent_and_fills_the_board() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managers_are_found_and_scraped_over_https_as_the_example_says() -> Result<()> {
-    let Some(programs) = programs() else {
+    let Some(bin_dir) = find_prometheus_dir() else {
         common::skip("Prometheus: it is not here; `cargo xtask setup` fetches it");
         return Ok(());
     };
-    let group = Group::start_secure(3).await?;
+    let group = ManagerGroup::start_https(3).await?;
     let create = ["token", "create", "prometheus", "--role", "viewer"];
-    let token = until("a token", LIMIT, || async {
-        Ok(match operator::says(&group, &create) {
-            Ok(token) => Seen::Yes(token.trim().to_owned()),
-            Err(error) => Seen::No(error.to_string()),
+    let token = until("a token", TIMEOUT, || async {
+        Ok(match operator::cli_stdout(&group, &create) {
+            Ok(token) => PollResult::Ready(token.trim().to_owned()),
+            Err(error) => PollResult::Pending(error.to_string()),
         })
     })
     .await?;
-    let prometheus = Prometheus::start(&programs, &group, &token)?;
-    prometheus.targets_are_up(3).await?;
+    let prometheus = PrometheusServer::start(&bin_dir, &group, &token)?;
+    prometheus.wait_for_targets_up(3).await?;
     let data = prometheus.get("/api/v1/targets?state=active").await?;
     let targets = data["activeTargets"].as_array().context("targets")?;
     let mut urls = targets.iter().filter_map(|it| it["scrapeUrl"].as_str());
     ensure!(urls.all(|url| url.starts_with("https://")), "{data}");
     // The nodes' job asks over HTTPS as well, and finds that there are none.
-    let metrics = Ask::get("/metrics").send(prometheus.address, LIMIT).await?;
+    let metrics = HttpRequest::get("/metrics")
+        .send(prometheus.address, TIMEOUT)
+        .await?;
     let metrics = String::from_utf8_lossy(&metrics.ok()?.body).into_owned();
     let failures = metrics
         .lines()
@@ -311,16 +330,16 @@ async fn managers_are_found_and_scraped_over_https_as_the_example_says() -> Resu
     Ok(())
 }
 
-async fn rules_are_evaluated(prometheus: &Prometheus) -> Result<()> {
-    until("all rules are evaluated", SLOW, || async {
+async fn wait_for_rule_evaluation(prometheus: &PrometheusServer) -> Result<()> {
+    until("all rules are evaluated", SCRAPE_WAIT_TIMEOUT, || async {
         let data = prometheus.get("/api/v1/rules").await?;
         let groups = data["groups"].as_array().context("groups")?;
         let rules = groups.iter().filter_map(|it| it["rules"].as_array());
         let rules: Vec<&Value> = rules.flatten().collect();
-        let good = rules.iter().filter(|it| it["health"] == "ok").count();
-        Ok(match rules.len() >= 15 && good == rules.len() {
-            true => Seen::Yes(()),
-            false => Seen::No(data.to_string()),
+        let healthy = rules.iter().filter(|it| it["health"] == "ok").count();
+        Ok(match rules.len() >= 15 && healthy == rules.len() {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(data.to_string()),
         })
     })
     .await
@@ -328,15 +347,19 @@ async fn rules_are_evaluated(prometheus: &Prometheus) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_discovery_needs_a_token_and_takes_known_roles_only() -> Result<()> {
-    let group = Group::start(1).await?;
+    let group = ManagerGroup::start(1).await?;
     let path = "/v1/discovery/prometheus";
-    let refused = Ask::get(path).send(group.http(0), LIMIT).await?;
-    group::problem(&refused, 401, "unauthenticated")?;
+    let rejected = HttpRequest::get(path).send(group.http(0), TIMEOUT).await?;
+    group::assert_problem(&rejected, 401, "unauthenticated")?;
     let wrong = group
-        .ask(0, Ask::get(format!("{path}?role=gateway")))
+        .request(0, HttpRequest::get(format!("{path}?role=gateway")))
         .await?;
-    group::problem(&wrong, 400, "bad-role")?;
-    let targets = group.ask(0, Ask::get(path)).await?.ok()?.json()?;
+    group::assert_problem(&wrong, 400, "bad-role")?;
+    let targets = group
+        .request(0, HttpRequest::get(path))
+        .await?
+        .ok()?
+        .json()?;
     let http = group.http(0).to_string();
     ensure!(targets[0]["targets"] == json!([http]), "{targets}");
     ensure!(targets[0]["labels"]["role"] == "manager", "{targets}");

@@ -4,25 +4,25 @@ use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    managers::{Manager, PORTS_EACH, write_secret},
+    managers::{ManagerProcess, PORTS_PER_MANAGER, write_secret},
     options::sibling_bin_dir,
     ports,
-    wait::{Seen, until},
+    wait::{PollResult, until},
 };
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use tokio::process::Command;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ROUNDS: usize = 24;
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target)?;
         } else {
             std::fs::copy(entry.path(), target)?;
         }
@@ -31,18 +31,18 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// The data directory of a group of one that has written something and was killed.
-async fn data_dir(dir: &Path) -> Result<Manager> {
-    let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let ports = ports::reserve_many(PORTS_EACH)?;
-    let mut manager = Manager::new(1, dir, &program, [ports[0], ports[1], ports[2]])?;
+async fn killed_manager(dir: &Path) -> Result<ManagerProcess> {
+    let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
+    let ports = ports::reserve_many(PORTS_PER_MANAGER)?;
+    let mut manager = ManagerProcess::new(1, dir, &binary, [ports[0], ports[1], ports[2]])?;
     let secret = dir.join("group-secret");
     write_secret(&secret)?;
-    manager.configure(&[manager.managers], &secret, 5)?;
+    manager.configure(&[manager.peer_address], &secret, 5)?;
     manager.start()?;
-    until("the admin's token", LIMIT, || async {
-        Ok(match manager.admin_token().exists() {
-            true => Seen::Yes(()),
-            false => Seen::No("none".into()),
+    until("the admin's token", TIMEOUT, || async {
+        Ok(match manager.admin_token_path().exists() {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending("none".into()),
         })
     })
     .await?;
@@ -50,9 +50,9 @@ async fn data_dir(dir: &Path) -> Result<Manager> {
     Ok(manager)
 }
 
-fn command(data_dir: &Path, arguments: &[&str]) -> Result<Command> {
-    let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-    let mut command = Command::new(program);
+fn recover_command(data_dir: &Path, arguments: &[&str]) -> Result<Command> {
+    let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
+    let mut command = Command::new(binary);
     command
         .args(["recover", "--data-dir"])
         .arg(data_dir)
@@ -64,9 +64,9 @@ fn command(data_dir: &Path, arguments: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-async fn survey(data_dir: &Path) -> Result<Value> {
-    let mut dry_run = command(data_dir, &["--dry-run", "--output", "json"])?;
-    let output = tokio::time::timeout(LIMIT, dry_run.output()).await??;
+async fn inspect(data_dir: &Path) -> Result<Value> {
+    let mut dry_run = recover_command(data_dir, &["--dry-run", "--output", "json"])?;
+    let output = tokio::time::timeout(TIMEOUT, dry_run.output()).await??;
     ensure!(
         output.status.success(),
         "{}",
@@ -81,40 +81,46 @@ async fn a_recovery_killed_at_any_moment_leaves_the_old_group_or_the_new() -> Re
     println!("seed {seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let dir = tempfile::tempdir()?;
-    let manager = data_dir(dir.path()).await?;
-    let old = survey(&manager.data_dir()).await?;
+    let manager = killed_manager(dir.path()).await?;
+    let old = inspect(&manager.data_dir()).await?;
     let group = old["group_id"].as_str().context("a group")?;
-    let mut took = Duration::from_millis(50);
+    let mut duration = Duration::from_millis(50);
     let mut outcomes = [0, 0];
     for round in 0..ROUNDS {
         let copied = dir.path().join(format!("round-{round}"));
-        copy(&manager.data_dir(), &copied)?;
-        let begun = std::time::Instant::now();
-        let mut recover = command(&copied, &["--group-id", group])?.spawn()?;
+        copy_dir(&manager.data_dir(), &copied)?;
+        let started = std::time::Instant::now();
+        let mut recover = recover_command(&copied, &["--group-id", group])?.spawn()?;
         // The first round shows how long it takes; the others are killed somewhere on the way.
         if round == 0 {
             ensure!(recover.wait().await?.success());
-            took = begun.elapsed();
+            duration = started.elapsed();
         } else {
-            tokio::time::sleep(took.mul_f64(random.random_range(0.2..1.1))).await;
+            tokio::time::sleep(duration.mul_f64(random.random_range(0.2..1.1))).await;
             let _ = recover.start_kill();
             recover.wait().await?;
         }
-        let found = survey(&copied).await?;
-        let renewed = found["group_id"] != group;
-        outcomes[usize::from(renewed)] += 1;
+        let found = inspect(&copied).await?;
+        let is_recovered = found["group_id"] != group;
+        outcomes[usize::from(is_recovered)] += 1;
         let last = old["last_index"].as_u64().context("an index")?;
-        let now = found["last_index"].as_u64().context("an index")?;
+        let current = found["last_index"].as_u64().context("an index")?;
         assert_eq!(
             found["epoch"],
-            1 + u64::from(renewed),
+            1 + u64::from(is_recovered),
             "round {round}: {found}"
         );
         // Whoever has read the old group must not take what comes next for known.
-        let goes_on = if renewed { now > last } else { now == last };
-        assert!(goes_on, "round {round}: {found}, and before {old}");
-        let again = found["group_id"].as_str().context("a group")?;
-        let output = command(&copied, &["--group-id", again])?.output().await?;
+        let is_index_valid = if is_recovered {
+            current > last
+        } else {
+            current == last
+        };
+        assert!(is_index_valid, "round {round}: {found}, and before {old}");
+        let current_group = found["group_id"].as_str().context("a group")?;
+        let output = recover_command(&copied, &["--group-id", current_group])?
+            .output()
+            .await?;
         ensure!(output.status.success(), "round {round} cannot be repeated");
         std::fs::remove_dir_all(copied)?;
     }

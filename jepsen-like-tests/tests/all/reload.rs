@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
 use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
 use crate::common;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Endpoints by these names, which all ask for one user.
 fn document(port: u16, backend: u16, endpoints: &[&str]) -> String {
@@ -33,55 +33,59 @@ fn document(port: u16, backend: u16, endpoints: &[&str]) -> String {
     document.to_string()
 }
 
-async fn serves(port: u16, path: &str) -> Result<()> {
-    until(&format!("{path} on port {port}"), LIMIT, || async {
-        let answer = Ask::get(path).send(loopback(port), SOON).await?;
-        Ok(match answer.status.is_success() {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("{} {}", answer.status, answer.excerpt())),
+async fn wait_until_serving(port: u16, path: &str) -> Result<()> {
+    until(&format!("{path} on port {port}"), TIMEOUT, || async {
+        let response = HttpRequest::get(path)
+            .send(loopback(port), REQUEST_TIMEOUT)
+            .await?;
+        Ok(match response.status.is_success() {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(format!("{} {}", response.status, response.excerpt())),
         })
     })
     .await
 }
 
 /// Asks one after the other until it is told to stop; how often it was answered.
-async fn ask_on(port: u16, stop: Arc<AtomicBool>) -> Result<u64> {
-    let mut answered = 0;
+async fn send_until_stopped(port: u16, stop: Arc<AtomicBool>) -> Result<u64> {
+    let mut responses = 0;
     while !stop.load(Ordering::Relaxed) {
-        let answer = Ask::get("/old").send(loopback(port), SOON).await?;
+        let response = HttpRequest::get("/old")
+            .send(loopback(port), REQUEST_TIMEOUT)
+            .await?;
         ensure!(
-            answer.status.is_success(),
-            "after {answered}: {} {}",
-            answer.status,
-            answer.excerpt()
+            response.status.is_success(),
+            "after {responses}: {} {}",
+            response.status,
+            response.excerpt()
         );
-        answered += 1;
+        responses += 1;
     }
-    Ok(answered)
+    Ok(responses)
 }
 
 /// The programs that read a file: `krakend-node run`, and a node without a cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum As {
+enum LaunchMode {
     Run,
     Node,
 }
 
-async fn reload(how: As, gateway: &str, krakend: Option<&Path>) -> Result<()> {
-    println!("{how:?} with the gateway {gateway}");
+async fn reload(mode: LaunchMode, gateway: &str, krakend: Option<&Path>) -> Result<()> {
+    println!("{mode:?} with the gateway {gateway}");
     let ports = reserve_many(4)?;
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("krakend.json");
     std::fs::write(&file, document(ports[0], ports[2], &["/old"]))?;
-    let _backend = Backend::start(ports[2]).await?;
+    let _backend = SampleBackend::start(ports[2]).await?;
     let (config, data) = (
         file.display().to_string(),
         dir.path().join("data").display().to_string(),
     );
     let api = loopback(ports[3]).to_string();
-    let mut arguments = match how {
-        As::Run => vec!["run", "-c", &config],
-        As::Node => vec![
+    let mut arguments = match mode {
+        LaunchMode::Run => vec!["run", "-c", &config],
+        LaunchMode::Node => vec![
             "--config",
             &config,
             "--data-dir",
@@ -96,31 +100,31 @@ async fn reload(how: As, gateway: &str, krakend: Option<&Path>) -> Result<()> {
         arguments.extend(["--krakend-bin", krakend]);
     }
     let log = dir.path().join("log");
-    let program = sibling_bin_dir()?.join("krakend-node");
-    let mut node = Process::start("alone", &program, &arguments, &log)?;
-    serves(ports[0], "/old").await?;
-    let hang_up = |node: &Process| kill(Pid::from_raw(node.pid()), Signal::SIGHUP);
+    let binary = sibling_bin_dir()?.join("krakend-node");
+    let mut node = ChildProcess::start("alone", &binary, &arguments, &log)?;
+    wait_until_serving(ports[0], "/old").await?;
+    let send_sighup = |node: &ChildProcess| kill(Pid::from_raw(node.pid()), Signal::SIGHUP);
 
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> = (0..4)
-        .map(|_| tokio::spawn(ask_on(ports[0], stop.clone())))
+        .map(|_| tokio::spawn(send_until_stopped(ports[0], stop.clone())))
         .collect();
     std::fs::write(&file, document(ports[0], ports[2], &["/old", "/new"]))?;
-    hang_up(&node)?;
-    serves(ports[0], "/new").await?;
+    send_sighup(&node)?;
+    wait_until_serving(ports[0], "/new").await?;
     std::fs::write(&file, "{\"version\": 3, ")?;
-    hang_up(&node)?;
-    let named = until("the broken file is named", LIMIT, || async {
-        let said = std::fs::read_to_string(&log)?;
-        let line = said.lines().find(|line| line.contains("cannot reload"));
+    send_sighup(&node)?;
+    let error_line = until("the broken file is named", TIMEOUT, || async {
+        let text = std::fs::read_to_string(&log)?;
+        let line = text.lines().find(|line| line.contains("cannot reload"));
         Ok(match line {
-            Some(line) => Seen::Yes(line.to_owned()),
-            None => Seen::No(said),
+            Some(line) => PollResult::Ready(line.to_owned()),
+            None => PollResult::Pending(text),
         })
     })
     .await?;
-    ensure!(named.contains(&config), "{named}");
-    serves(ports[0], "/new").await?;
+    ensure!(error_line.contains(&config), "{error_line}");
+    wait_until_serving(ports[0], "/new").await?;
     stop.store(true, Ordering::Relaxed);
     for client in clients {
         ensure!(client.await?? > 0, "a client was never answered");
@@ -128,29 +132,29 @@ async fn reload(how: As, gateway: &str, krakend: Option<&Path>) -> Result<()> {
 
     // Another port is served before the old one closes.
     std::fs::write(&file, document(ports[1], ports[2], &["/old"]))?;
-    hang_up(&node)?;
-    serves(ports[1], "/old").await?;
-    until("the old port is free", LIMIT, || async {
+    send_sighup(&node)?;
+    wait_until_serving(ports[1], "/old").await?;
+    until("the old port is free", TIMEOUT, || async {
         Ok(match std::net::TcpListener::bind(loopback(ports[0])) {
-            Ok(_) => Seen::Yes(()),
-            Err(error) => Seen::No(error.to_string()),
+            Ok(_) => PollResult::Ready(()),
+            Err(error) => PollResult::Pending(error.to_string()),
         })
     })
     .await?;
     node.terminate()?;
-    let status = node.wait(LIMIT).await?;
+    let status = node.wait(TIMEOUT).await?;
     ensure!(status.success(), "{status}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_file_is_taken_with_sighup_and_no_request_is_lost() -> Result<()> {
-    reload(As::Run, "embedded", None).await?;
-    reload(As::Node, "embedded", None).await?;
+    reload(LaunchMode::Run, "embedded", None).await?;
+    reload(LaunchMode::Node, "embedded", None).await?;
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
-    reload(As::Run, "krakend", Some(&krakend)).await?;
-    reload(As::Node, "krakend", Some(&krakend)).await
+    reload(LaunchMode::Run, "krakend", Some(&krakend)).await?;
+    reload(LaunchMode::Node, "krakend", Some(&krakend)).await
 }

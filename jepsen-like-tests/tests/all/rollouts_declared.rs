@@ -1,117 +1,120 @@
 //! The judge's options: intended changes, thresholds, chosen canaries and external checks.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::ports::{self, loopback};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
 use crate::common;
-use crate::group::LIMIT;
-use crate::staged::clients::{Clients, Habit};
-use crate::staged::{NODES, Staged};
+use crate::group::TIMEOUT;
+use crate::test_fleet::clients::{ClientBehaviour, LoadClients};
+use crate::test_fleet::{NODES, TestFleet};
 
-const USERS: Habit = Habit::KeepAlive("/users/{id}", 20);
+const USERS: ClientBehaviour = ClientBehaviour::KeepAlive("/users/{id}", 20);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_intended_change_is_shown_and_goes_through_once_it_is_declared_or_accepted() -> Result<()>
 {
-    let staged = Staged::start(1).await?;
-    let _clients = Clients::start(&staged.pool, &[USERS, Habit::KeepAlive("/admin", 20)]);
-    staged
+    let fleet = TestFleet::start(1).await?;
+    let _clients = LoadClients::start(
+        &fleet.pool,
+        &[USERS, ClientBehaviour::KeepAlive("/admin", 20)],
+    );
+    fleet
         .run(
             "fleets policy --canary name:node-2 --verify 3s --exclude /upload",
             0,
         )
         .await?;
 
-    let mut open = staged.document("open");
+    let mut open = fleet.document("open");
     open["endpoints"][1]["extra_config"] = json!({});
-    let output = staged.publish(&open, "--wait", 3).await?;
+    let output = fleet.publish(&open, "--wait", 3).await?;
     let advice = "GET /admin loses auth/validator: --expect 'rejections-gone:GET /admin'";
     ensure!(
         output.contains(advice) && output.contains("retry --accept"),
         "{output}"
     );
-    staged
+    fleet
         .run("rollout retry --accept --verify 2s --wait", 0)
         .await?;
-    let shown = staged.get("/v1/fleets/default/rollouts/2").await?;
+    let rollout = fleet.get("/v1/fleets/default/rollouts/2").await?;
     ensure!(
-        shown["batches"][0]["nodes"][0]["name"] == "node-2",
-        "{shown}"
+        rollout["batches"][0]["nodes"][0]["name"] == "node-2",
+        "{rollout}"
     );
-    ensure!(shown["rules"]["verify_s"] == 2 && shown["judge"]["exclude"] == json!(["/upload"]));
+    ensure!(rollout["rules"]["verify_s"] == 2 && rollout["judge"]["exclude"] == json!(["/upload"]));
 
     // The token check comes back on purpose, and a typo removes the busiest endpoint.
-    let dir = staged.group.dir.path().join("gateway");
+    let dir = fleet.group.dir.path().join("gateway");
     std::fs::create_dir(&dir)?;
     std::fs::write(
         dir.join("expect"),
         "# Closed again\r\nclient-errors:/admin\r\nremoved:/large/{id}\r\n",
     )?;
-    let mut closed = staged.document("closed");
+    let mut closed = fleet.document("closed");
     closed["endpoints"]
         .as_array_mut()
         .context("endpoints")?
         .remove(2);
     std::fs::write(dir.join("krakend.json"), closed.to_string())?;
     std::fs::write(dir.join("expect.txt"), "remove:/large")?;
-    let output = staged
+    let output = fleet
         .run(&format!("config check {}", dir.display()), 1)
         .await?;
     ensure!(output.contains("is not a finding"), "{output}");
     std::fs::remove_file(dir.join("expect.txt"))?;
     let publish = format!("config publish {} --wait", dir.display());
-    for (path, code, words) in [
+    for (path, code, expected) in [
         ("/user/{id}", 3, "GET /users/{id}: 100 % get 4xx"),
         ("/users/{id}", 0, "Completed"),
     ] {
         closed["endpoints"][0]["endpoint"] = json!(path);
         std::fs::write(dir.join("krakend.json"), closed.to_string())?;
-        let output = staged.run(&publish, code).await?;
-        ensure!(output.contains(words), "{output}");
+        let output = fleet.run(&publish, code).await?;
+        ensure!(output.contains(expected), "{output}");
     }
-    ensure!(staged.serving().await? == [4; NODES]);
+    ensure!(fleet.serving_versions().await? == [4; NODES]);
 
     // Content that is being verified is published again only for a declaration that its rollout lacks.
     closed["name"] = json!("again");
-    for (flags, words) in [
+    for (flags, expected) in [
         ("--verify 1h", "published v5"),
         ("--expect slow", "published v6"),
         ("--expect slow", "unchanged: v6"),
     ] {
-        let output = staged.publish(&closed, flags, 0).await?;
-        ensure!(output.contains(words), "{output}");
+        let output = fleet.publish(&closed, flags, 0).await?;
+        ensure!(output.contains(expected), "{output}");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_pauses_fails_and_passes_a_rollout_and_only_admins_set_it() -> Result<()> {
-    let staged = Staged::start(1).await?;
+    let fleet = TestFleet::start(1).await?;
     let set = |url: String| format!("fleets check set smoke --webhook {url}");
     let closed = format!(
         "http://127.0.0.1:{}/hook-secret-1234",
         ports::reserve_many(1)?[0]
     );
-    let output = staged.run(&set(closed), 0).await?;
+    let output = fleet.run(&set(closed), 0).await?;
     ensure!(!output.contains("hook-secret"), "{output}");
-    let token = staged
+    let token = fleet
         .run("token create pipeline --role operator -o json", 0)
         .await?;
     let token: serde_json::Value = serde_json::from_str(&token)?;
-    let token_file = staged.group.dir.path().join("operator");
+    let token_file = fleet.group.dir.path().join("operator");
     jepsen_like_tests::managers::write_private(
         &token_file,
         token["token"].as_str().context("a token")?,
     )?;
     let as_operator = format!("--token-file {}", token_file.display());
-    staged
+    fleet
         .run(&format!("fleets check remove smoke {as_operator}"), 1)
         .await?;
-    let policy = staged
+    let policy = fleet
         .run(&format!("fleets policy none {as_operator}"), 0)
         .await?;
     ensure!(
@@ -120,35 +123,30 @@ async fn a_webhook_pauses_fails_and_passes_a_rollout_and_only_admins_set_it() ->
     );
 
     let flags = "--canary 1 --verify 2s --when-quiet proceed";
-    staged
-        .publish(&staged.document("checked"), flags, 0)
-        .await?;
-    let paused = staged.comes_to("paused").await?;
+    fleet.publish(&fleet.document("checked"), flags, 0).await?;
+    let paused = fleet.wait_for_phase("paused").await?;
     ensure!(paused["reason"]["kind"] == "check-unreachable", "{paused}");
-    staged
-        .run(&set(format!("{}/status/500", staged.backend.url())), 0)
+    fleet
+        .run(&set(format!("{}/status/500", fleet.backend.url())), 0)
         .await?;
-    let output = staged.run("rollout watch", 3).await?;
+    let output = fleet.run("rollout watch", 3).await?;
     ensure!(output.contains("check smoke failed"), "{output}");
-    staged
-        .run(&set(format!("{}/status/204", staged.backend.url())), 0)
+    fleet
+        .run(&set(format!("{}/status/204", fleet.backend.url())), 0)
         .await?;
-    let output = staged.run("rollout retry --wait", 0).await?;
+    let output = fleet.run("rollout retry --wait", 0).await?;
     ensure!(output.contains("not judged"), "{output}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_prometheus_decides_by_the_bound() -> Result<()> {
-    let Some(programs) = crate::prometheus::programs() else {
+    let Some(bin_dir) = crate::prometheus::find_prometheus_dir() else {
         common::skip("no Prometheus: run `cargo xtask setup`");
         return Ok(());
     };
-    let staged = Staged::start(1).await?;
-    let (dir, address) = (
-        staged.group.dir.path(),
-        loopback(ports::reserve_many(1)?[0]),
-    );
+    let fleet = TestFleet::start(1).await?;
+    let (dir, address) = (fleet.group.dir.path(), loopback(ports::reserve_many(1)?[0]));
     std::fs::write(dir.join("prometheus.yml"), "{}")?;
     let arguments = [
         format!("--config.file={}/prometheus.yml", dir.display()),
@@ -156,10 +154,10 @@ async fn a_real_prometheus_decides_by_the_bound() -> Result<()> {
         format!("--web.listen-address={address}"),
     ];
     let arguments = arguments.each_ref().map(String::as_str);
-    let program = programs.join("prometheus");
-    let _prometheus = Process::start_with(
+    let binary = bin_dir.join("prometheus");
+    let _prometheus = ChildProcess::start_with_env(
         "prometheus",
-        &program,
+        &binary,
         &arguments,
         &[],
         &dir.join("prometheus.log"),
@@ -167,10 +165,10 @@ async fn a_real_prometheus_decides_by_the_bound() -> Result<()> {
     let query = r#"sum(rate(none{node=~"${new_nodes}"}[1m]))or(vector(${version}))"#;
     let set =
         format!("fleets check set number --prometheus http://{address} --query {query} --max 2");
-    staged.run(&set, 0).await?;
+    fleet.run(&set, 0).await?;
     let flags = "--canary 1 --verify 2s --when-quiet proceed --wait";
-    staged.publish(&staged.document("two"), flags, 0).await?;
-    let output = staged.publish(&staged.document("three"), flags, 3).await?;
+    fleet.publish(&fleet.document("two"), flags, 0).await?;
+    let output = fleet.publish(&fleet.document("three"), flags, 3).await?;
     ensure!(
         output.contains("check number failed: 3 is above 2"),
         "{output}"
@@ -187,44 +185,44 @@ async fn a_node_serves_once_its_late_secret_arrives() -> Result<()> {
             secrets.path().display()
         )
     };
-    let mut staged = Staged::start_each(1, settings).await?;
+    let mut fleet = TestFleet::start_with_each_settings(1, settings).await?;
     let secret = secrets.path().join("KEY");
     jepsen_like_tests::managers::write_private(&secret, "first-secret")?;
-    let mut document = staged.document("with a secret");
+    let mut document = fleet.document("with a secret");
     document["endpoints"][0]["backend"][0]["url_pattern"] = json!("/users/1?key=${secret:KEY}");
-    staged.publish(&document, "--wait", 0).await?;
+    fleet.publish(&document, "--wait", 0).await?;
     std::fs::remove_file(&secret)?;
-    let own = staged.group.dir.path().join("own.json");
-    std::fs::write(&own, staged.document("own").to_string())?;
+    let own = fleet.group.dir.path().join("own.json");
+    std::fs::write(&own, fleet.document("own").to_string())?;
     let own = own.display().to_string();
-    staged
+    fleet
         .pool
-        .restart_with(0, &[("KRAKEND_NODE_CONFIG", &own)])
+        .restart_with_env(0, &[("KRAKEND_NODE_CONFIG", &own)])
         .await?;
-    let path = format!("/v1/nodes/{}", staged.pool.id(0));
-    until("the node names its missing secret", LIMIT, || async {
-        let node = staged.get(&path).await?.to_string();
+    let path = format!("/v1/nodes/{}", fleet.pool.id(0));
+    until("the node names its missing secret", TIMEOUT, || async {
+        let node = fleet.get(&path).await?.to_string();
         Ok(if node.contains("${secret:KEY} is missing") {
-            Seen::Yes(())
+            PollResult::Ready(())
         } else {
-            Seen::No(node)
+            PollResult::Pending(node)
         })
     })
     .await?;
-    let response = Ask::get("/users/1")
-        .send(staged.pool.public(0), LIMIT)
+    let response = HttpRequest::get("/users/1")
+        .send(fleet.pool.public(0), TIMEOUT)
         .await?;
     ensure!(response.status == 503, "the node's own file is served");
     jepsen_like_tests::managers::write_private(&secret, "second-secret")?;
-    until("the node serves", LIMIT, || async {
-        let status = Ask::get("/users/1")
-            .send(staged.pool.public(0), LIMIT)
+    until("the node serves", TIMEOUT, || async {
+        let status = HttpRequest::get("/users/1")
+            .send(fleet.pool.public(0), TIMEOUT)
             .await?
             .status;
         Ok(if status == 200 {
-            Seen::Yes(())
+            PollResult::Ready(())
         } else {
-            Seen::No(status.to_string())
+            PollResult::Pending(status.to_string())
         })
     })
     .await

@@ -7,44 +7,44 @@ use std::{
 
 use anyhow::{Context, Result};
 use jepsen_like_tests::{
-    Gateway, Options,
-    http::Ask,
+    GatewayKind, ScenarioOptions,
+    http::HttpRequest,
     options::sibling_bin_dir,
-    stage::Stage,
-    steps::form,
-    wait::{Seen, until},
+    scenario_cluster::ScenarioCluster,
+    steps::form_group,
+    wait::{PollResult, until},
 };
 use serde_json::Value;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const KEEP: usize = 3;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RETAINED_BACKUPS: usize = 3;
 
 /// Three managers, each with a directory for backups of its own.
-async fn cluster(dir: &Path) -> Result<Stage> {
-    let options = Options {
-        gateway: Gateway::Embedded,
+async fn start_cluster(dir: &Path) -> Result<ScenarioCluster> {
+    let options = ScenarioOptions {
+        gateway: GatewayKind::Embedded,
         nodes: 1,
         dir: dir.join("run"),
         bin_dir: sibling_bin_dir()?,
         krakend_bin: None,
     };
-    let mut stage = Stage::prepare(options, None).await?;
-    for manager in &stage.managers {
+    let mut cluster = ScenarioCluster::prepare(options, None).await?;
+    for manager in &cluster.managers {
         let backups = manager.dir.join("backups");
         std::fs::create_dir(&backups)?;
-        let file = manager.settings();
+        let file = manager.settings_path();
         let mut text = std::fs::read_to_string(&file)?;
         text.push_str(&format!(
-            "backup_dir: {}\nbackup_every: 1s\nbackup_keep: {KEEP}\n",
+            "backup_dir: {}\nbackup_every: 1s\nbackup_keep: {RETAINED_BACKUPS}\n",
             backups.display()
         ));
         std::fs::write(file, text)?;
     }
-    form::run(&mut stage).await?;
-    Ok(stage)
+    form_group::run(&mut cluster).await?;
+    Ok(cluster)
 }
 
-fn names(dir: &Path) -> Result<Vec<String>> {
+fn file_names(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -54,33 +54,34 @@ fn names(dir: &Path) -> Result<Vec<String>> {
 }
 
 /// Waits until a directory holds exactly what is to be kept, and not the same as in `before`.
-async fn full(dir: &Path, before: &[String]) -> Result<Vec<String>> {
-    until("the newest backups are there", LIMIT, || async {
-        let names = names(dir)?;
-        let settled = names.len() == KEEP && names.iter().all(|name| name.ends_with(".backup"));
+async fn wait_for_new_backups(dir: &Path, before: &[String]) -> Result<Vec<String>> {
+    until("the newest backups are there", TIMEOUT, || async {
+        let names = file_names(dir)?;
+        let settled =
+            names.len() == RETAINED_BACKUPS && names.iter().all(|name| name.ends_with(".backup"));
         Ok(if settled && names != before {
-            Seen::Yes(names)
+            PollResult::Ready(names)
         } else {
-            Seen::No(format!("{names:?}"))
+            PollResult::Pending(format!("{names:?}"))
         })
     })
     .await
 }
 
 /// Waits until the status shows an alarm of this kind, or none.
-async fn alarm(stage: &Stage, wanted: Option<&str>) -> Result<Value> {
-    until(&format!("the alarm {wanted:?}"), LIMIT, || async {
-        let status = stage.api.get("/v1/status").await?;
+async fn wait_for_backup_alarm(cluster: &ScenarioCluster, expected: Option<&str>) -> Result<Value> {
+    until(&format!("the alarm {expected:?}"), TIMEOUT, || async {
+        let status = cluster.api.get("/v1/status").await?;
         let found = status["alarms"].as_array().cloned().unwrap_or_default();
         let found = found.into_iter().find(|alarm| {
             let kind = alarm["kind"].as_str().unwrap_or_default();
             kind.starts_with("backup-")
         });
         let kind = found.as_ref().and_then(|alarm| alarm["kind"].as_str());
-        Ok(if kind == wanted {
-            Seen::Yes(found.unwrap_or_default())
+        Ok(if kind == expected {
+            PollResult::Ready(found.unwrap_or_default())
         } else {
-            Seen::No(format!("{found:?}"))
+            PollResult::Pending(format!("{found:?}"))
         })
     })
     .await
@@ -89,26 +90,29 @@ async fn alarm(stage: &Stage, wanted: Option<&str>) -> Result<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let mut stage = cluster(dir.path()).await?;
-    let first = stage.until_leader(None, LIMIT).await?;
-    let backups: PathBuf = stage.managers[first].dir.join("backups");
-    let names = full(&backups, &[]).await?;
-    let later = full(&backups, &names).await?;
+    let mut cluster = start_cluster(dir.path()).await?;
+    let first = cluster.wait_for_leader(None, TIMEOUT).await?;
+    let backups: PathBuf = cluster.managers[first].dir.join("backups");
+    let names = wait_for_new_backups(&backups, &[]).await?;
+    let later = wait_for_new_backups(&backups, &names).await?;
     assert!(names[0] < later[0], "{names:?} {later:?}");
-    is_readable(&stage, &backups).await?;
-    let status = stage.api.get("/v1/status").await?;
-    assert_eq!(status["last_backup"]["manager"], stage.managers[first].name);
+    assert_newest_is_readable(&cluster, &backups).await?;
+    let status = cluster.api.get("/v1/status").await?;
+    assert_eq!(
+        status["last_backup"]["manager"],
+        cluster.managers[first].name
+    );
 
     std::fs::rename(&backups, backups.with_extension("away"))?;
-    let failing = alarm(&stage, Some("backup-failing")).await?;
-    let said = failing["message"].as_str().unwrap_or_default();
-    assert!(said.contains("backups is not a directory"), "{said}");
-    let log = std::fs::read_to_string(stage.managers[first].log())?;
+    let failing = wait_for_backup_alarm(&cluster, Some("backup-failing")).await?;
+    let message = failing["message"].as_str().unwrap_or_default();
+    assert!(message.contains("backups is not a directory"), "{message}");
+    let log = std::fs::read_to_string(cluster.managers[first].log_path())?;
     assert!(log.contains("no backup was written"));
-    let metrics =
-        Ask::get("/metrics").header("authorization", format!("Bearer {}", stage.api.token()));
+    let metrics = HttpRequest::get("/metrics")
+        .header("authorization", format!("Bearer {}", cluster.api.token()));
     let metrics = metrics
-        .send(stage.managers[first].http, LIMIT)
+        .send(cluster.managers[first].http, TIMEOUT)
         .await?
         .ok()?;
     let metrics = String::from_utf8_lossy(&metrics.body).into_owned();
@@ -117,29 +121,29 @@ async fn the_leader_writes_backups_keeps_the_newest_and_says_when_it_cannot() ->
         "{metrics}"
     );
     std::fs::rename(backups.with_extension("away"), &backups)?;
-    alarm(&stage, None).await?;
+    wait_for_backup_alarm(&cluster, None).await?;
 
-    let name = stage.managers[first].name.clone();
-    stage.managers[first].kill().await?;
-    let second = stage.until_leader(Some(&name), LIMIT).await?;
-    let elsewhere = stage.managers[second].dir.join("backups");
-    full(&elsewhere, &[]).await.map(drop)
+    let name = cluster.managers[first].name.clone();
+    cluster.managers[first].kill().await?;
+    let second = cluster.wait_for_leader(Some(&name), TIMEOUT).await?;
+    let elsewhere = cluster.managers[second].dir.join("backups");
+    wait_for_new_backups(&elsewhere, &[]).await.map(drop)
 }
 
-async fn is_readable(stage: &Stage, dir: &Path) -> Result<()> {
-    let program = stage.options.program("krakend-cluster-manager")?;
+async fn assert_newest_is_readable(cluster: &ScenarioCluster, dir: &Path) -> Result<()> {
+    let binary = cluster.options.binary_path("krakend-cluster-manager")?;
     // A busy machine may take longer to read one than the managers take to replace it.
-    until("the newest backup is read", LIMIT, || async {
-        let newest = names(dir)?.pop().context("a backup")?;
-        let mut command = tokio::process::Command::new(&program);
+    until("the newest backup is read", TIMEOUT, || async {
+        let newest = file_names(dir)?.pop().context("a backup")?;
+        let mut command = tokio::process::Command::new(&binary);
         command.args(["snapshot", "inspect"]).arg(dir.join(newest));
         let output = command.output().await?;
-        let said = [output.stdout, output.stderr].concat();
-        let said = String::from_utf8_lossy(&said).into_owned();
-        Ok(if output.status.success() && said.contains("verified") {
-            Seen::Yes(())
+        let text = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&text).into_owned();
+        Ok(if output.status.success() && text.contains("verified") {
+            PollResult::Ready(())
         } else {
-            Seen::No(said)
+            PollResult::Pending(text)
         })
     })
     .await

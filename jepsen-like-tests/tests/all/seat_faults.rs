@@ -3,29 +3,29 @@
 
 use std::time::Duration;
 
-use jepsen_like_tests::robustness::nemesis::Kind;
-use jepsen_like_tests::robustness::workload::Workload;
+use jepsen_like_tests::robustness::nemesis::FaultKind;
+use jepsen_like_tests::robustness::workload::WorkloadKind;
 
 use crate::common;
 
-const NEMESES: [Kind; 7] = [
-    Kind::Partition,
-    Kind::Loss,
-    Kind::Kill,
-    Kind::Pause,
-    Kind::Leader,
-    Kind::Packets,
-    Kind::Clock,
+const NEMESES: [FaultKind; 7] = [
+    FaultKind::Partition,
+    FaultKind::Loss,
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Leader,
+    FaultKind::Packets,
+    FaultKind::Clock,
 ];
 
-async fn withstands(workloads: &[Workload], time_s: u64) {
-    let run = (Duration::from_secs(time_s), common::seed());
-    common::withstands(run, workloads.to_vec(), NEMESES.to_vec()).await;
+async fn run_under_faults(workloads: &[WorkloadKind], duration_s: u64) {
+    let run = (Duration::from_secs(duration_s), common::random_seed());
+    common::assert_survives_faults(run, workloads.to_vec(), NEMESES.to_vec()).await;
 }
 
 /// One after the other: both need the whole machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_seat_is_given_twice_none_is_lost_and_states_come_to_be_true() {
-    withstands(&[Workload::Seats], 35).await;
-    withstands(&[Workload::Lifecycle, Workload::Rollout], 25).await;
+async fn no_seat_is_duplicated_or_lost_and_node_states_converge() {
+    run_under_faults(&[WorkloadKind::Seats], 35).await;
+    run_under_faults(&[WorkloadKind::Lifecycle, WorkloadKind::Rollout], 25).await;
 }

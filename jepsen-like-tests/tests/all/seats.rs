@@ -1,13 +1,15 @@
 //! Seats and life cycle with real managers and real nodes: fifty join at once for ten seats while the leader is killed.
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports;
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::robustness::checker::{Shown, Told, seats, stories};
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::robustness::checker::{
+    NodeEvent, SeatCountSample, check_lifecycles, check_seats,
+};
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,18 +20,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::group;
-use crate::group::Group;
+use crate::group::ManagerGroup;
 
 /// Fifty debug builds on two busy processors take their time.
-const LIMIT: Duration = Duration::from_secs(240);
-const NO_SEAT: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
+const TIMEOUT: Duration = Duration::from_secs(240);
+const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
 
-struct Node {
-    process: Process,
+struct RunningNode {
+    process: ChildProcess,
     dir: PathBuf,
 }
 
-impl Node {
+impl RunningNode {
     fn start(number: usize, dir: &Path, seeds: &[SocketAddr], ports: &[u16]) -> Result<Self> {
         let name = format!("node-{number:02}");
         let home = dir.join(&name);
@@ -45,9 +47,9 @@ impl Node {
             ports[2],
         );
         std::fs::write(home.join("service.yml"), text)?;
-        let program = sibling_bin_dir()?.join("krakend-node");
+        let binary = sibling_bin_dir()?.join("krakend-node");
         Ok(Self {
-            process: run(&program, &name, &home)?,
+            process: run(&binary, &name, &home)?,
             dir: home,
         })
     }
@@ -57,39 +59,39 @@ impl Node {
     }
 }
 
-fn run(program: &Path, name: &str, home: &Path) -> Result<Process> {
+fn run(binary: &Path, name: &str, home: &Path) -> Result<ChildProcess> {
     let settings = home.join("service.yml");
     let settings = settings.to_str().context("a path in UTF-8")?;
-    Process::start(name, program, &["--settings", settings], &home.join("log"))
+    ChildProcess::start(name, binary, &["--settings", settings], &home.join("log"))
 }
 
 /// With the command line, as an operator does it.
-fn issue(group: &Group, more: &[&str]) -> Result<String> {
+fn issue_license(group: &ManagerGroup, flags: &[&str]) -> Result<String> {
     let output = Command::new(sibling_bin_dir()?.join("krakend-cluster-manager"))
         .args(["license", "issue", "--subscriber", "Acme", "--secret-file"])
         .arg(group.dir.path().join("group-secret"))
-        .args(more)
+        .args(flags)
         .output()?;
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "license issue: {error}");
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-async fn install(group: &Group, max_nodes: &str) -> Result<Value> {
-    let token = issue(group, &["--max-nodes", max_nodes])?;
-    let ask = Ask::json("PUT", "/v1/license", &json!({ "token": token }));
-    group.ask(0, ask).await?.ok()?.json()
+async fn install_license(group: &ManagerGroup, max_nodes: &str) -> Result<Value> {
+    let token = issue_license(group, &["--max-nodes", max_nodes])?;
+    let request = HttpRequest::json("PUT", "/v1/license", &json!({ "token": token }));
+    group.request(0, request).await?.ok()?.json()
 }
 
-async fn nodes(group: &Group, at: usize) -> Result<(u64, Vec<Value>)> {
-    let ask = Ask::get("/v1/nodes?consistency=stale");
-    let answer = group.ask(at, ask).await?.ok()?;
-    let index = group::header(&answer, "x-cluster-index")?.parse()?;
-    let list = answer.json()?["nodes"].as_array().cloned();
+async fn nodes(group: &ManagerGroup, manager: usize) -> Result<(u64, Vec<Value>)> {
+    let request = HttpRequest::get("/v1/nodes?consistency=stale");
+    let response = group.request(manager, request).await?.ok()?;
+    let index = group::header(&response, "x-cluster-index")?.parse()?;
+    let list = response.json()?["nodes"].as_array().cloned();
     Ok((index, list.unwrap_or_default()))
 }
 
-fn with_seat(nodes: &[Value]) -> BTreeSet<String> {
+fn seat_holders(nodes: &[Value]) -> BTreeSet<String> {
     let seated = nodes.iter().filter(|node| node["holds_seat"] == true);
     seated
         .filter_map(|node| node["id"].as_str().map(str::to_owned))
@@ -97,25 +99,32 @@ fn with_seat(nodes: &[Value]) -> BTreeSet<String> {
 }
 
 /// All events of nodes, oldest first.
-async fn trail(group: &Group) -> Result<Vec<Told>> {
-    let ask = Ask::get("/v1/events?history=true&limit=1000");
-    let list = group.ask(group.leader().await?, ask).await?.ok()?.json()?;
+async fn node_events(group: &ManagerGroup) -> Result<Vec<NodeEvent>> {
+    let request = HttpRequest::get("/v1/events?history=true&limit=1000");
+    let list = group
+        .request(group.leader().await?, request)
+        .await?
+        .ok()?
+        .json()?;
     let events = list["events"].as_array().context("events")?;
-    let mut told: Vec<_> = events.iter().filter_map(Told::read).collect();
-    told.reverse();
-    Ok(told)
+    let mut parsed: Vec<_> = events.iter().filter_map(NodeEvent::from_json).collect();
+    parsed.reverse();
+    Ok(parsed)
 }
 
 /// Looks at every manager all the time, until told to end.
-fn watch(group: Arc<Group>, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec<Shown>> {
+fn watch_seat_counts(
+    group: Arc<ManagerGroup>,
+    stop: Arc<AtomicBool>,
+) -> tokio::task::JoinHandle<Vec<SeatCountSample>> {
     tokio::spawn(async move {
-        let mut shown = Vec::new();
+        let mut observations = Vec::new();
         while !stop.load(Ordering::SeqCst) {
             for manager in 0..group.managers.len() {
                 // One of them is killed for a while.
                 if let Ok((index, nodes)) = nodes(&group, manager).await {
-                    let seats = with_seat(&nodes).len() as u64;
-                    shown.push(Shown {
+                    let seats = seat_holders(&nodes).len() as u64;
+                    observations.push(SeatCountSample {
                         manager,
                         index,
                         seats,
@@ -124,19 +133,23 @@ fn watch(group: Arc<Group>, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Ve
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        shown
+        observations
     })
 }
 
-async fn seated(group: &Group, at: usize, count: usize) -> Result<BTreeSet<String>> {
-    let what = format!("{count} nodes have a seat");
-    until(&what, LIMIT, || async {
-        let (_, nodes) = nodes(group, at).await?;
+async fn wait_for_seats(
+    group: &ManagerGroup,
+    manager: usize,
+    count: usize,
+) -> Result<BTreeSet<String>> {
+    let description = format!("{count} nodes have a seat");
+    until(&description, TIMEOUT, || async {
+        let (_, nodes) = nodes(group, manager).await?;
         let active = nodes.iter().filter(|node| node["state"] == "active");
-        let (active, seated) = (active.count(), with_seat(&nodes));
+        let (active, seated) = (active.count(), seat_holders(&nodes));
         Ok(match seated.len() >= count && active >= count {
-            true => Seen::Yes(seated),
-            false => Seen::No(format!("{} seats, {active} active", seated.len())),
+            true => PollResult::Ready(seated),
+            false => PollResult::Pending(format!("{} seats, {active} active", seated.len())),
         })
     })
     .await
@@ -146,78 +159,81 @@ async fn seated(group: &Group, at: usize, count: usize) -> Result<BTreeSet<Strin
 async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_licence_grows()
 -> Result<()> {
     const NODES: usize = 50;
-    let group = Group::start_saying(3, "lease_s: 30\n").await?;
-    install(&group, "10").await?;
+    let group = ManagerGroup::start_with_settings(3, "lease_s: 30\n").await?;
+    install_license(&group, "10").await?;
     let body = json!({"fleet": "default", "ttl_s": 86_400, "max_uses": 200});
     let token = group
-        .ask(0, Ask::json("POST", "/v1/join-tokens", &body))
+        .request(0, HttpRequest::json("POST", "/v1/join-tokens", &body))
         .await?;
     let token = token.ok()?.json()?;
     let dir = tempfile::tempdir()?;
     let text = token["token"].as_str().context("a token")?;
     write_private(&dir.path().join("join-token"), text)?;
-    let seeds: Vec<_> = group.managers.iter().map(|it| it.nodes).collect();
+    let seeds: Vec<_> = group.managers.iter().map(|it| it.node_address).collect();
     let group = Arc::new(group);
     let stop = Arc::new(AtomicBool::new(false));
-    let watching = watch(group.clone(), stop.clone());
+    let watching = watch_seat_counts(group.clone(), stop.clone());
     let free = ports::reserve_many(3 * NODES)?;
     let leader = group.leader().await?;
     // In the middle of it the leader dies.
-    let killed = kill_with_seats(group.clone(), leader, 3);
+    let killed = kill_leader_at_seat_count(group.clone(), leader, 3);
     let mut members = Vec::new();
     for (number, ports) in free.chunks_exact(3).enumerate() {
-        members.push(Node::start(number, dir.path(), &seeds, ports)?);
+        members.push(RunningNode::start(number, dir.path(), &seeds, ports)?);
     }
     let early = killed.await??;
     println!("the leader died with {} seats taken", early.len());
-    let began = Instant::now();
+    let started = Instant::now();
     let other = (leader + 1) % 3;
-    let ten = seated(&group, other, 10).await?;
+    let ten = wait_for_seats(&group, other, 10).await?;
     println!(
         "ten seats {} ms after the leader's death",
-        began.elapsed().as_millis()
+        started.elapsed().as_millis()
     );
     ensure!(early.is_subset(&ten), "a seat was lost: {early:?} {ten:?}");
     // Everybody has asked, and forty were told in the documents' words.
-    until("forty nodes were refused", LIMIT, || async {
-        let told = members
+    until("forty nodes were refused", TIMEOUT, || async {
+        let reported = members
             .iter()
-            .filter(|it| it.log().contains(NO_SEAT))
+            .filter(|it| it.log().contains(NO_SEAT_MESSAGE))
             .count();
-        Ok(match told >= NODES - 10 {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("{told} were told")),
+        Ok(match reported >= NODES - 10 {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(format!("{reported} were told")),
         })
     })
     .await?;
     let logs = group
         .managers
         .iter()
-        .map(|it| std::fs::read_to_string(it.log()));
+        .map(|it| std::fs::read_to_string(it.log_path()));
     let logs: String = logs.filter_map(Result::ok).collect();
     ensure!(
-        logs.lines().any(|line| line.ends_with(NO_SEAT)),
+        logs.lines().any(|line| line.ends_with(NO_SEAT_MESSAGE)),
         "the managers say it, too"
     );
-    let (_, now) = nodes(&group, other).await?;
-    ensure!(with_seat(&now) == ten, "the seated stay");
-    let alarm = until("a follower's alarms name who waits", LIMIT, || async {
-        let leads = group.leader().await?;
-        let follower = (0..3).find(|it| ![leader, leads].contains(it));
+    let (_, current) = nodes(&group, other).await?;
+    ensure!(seat_holders(&current) == ten, "the seated stay");
+    let alarm = until("a follower's alarms name who waits", TIMEOUT, || async {
+        let new_leader = group.leader().await?;
+        let follower = (0..3).find(|it| ![leader, new_leader].contains(it));
         let follower = follower.context("the one that neither died nor leads")?;
         let status = group.status(follower).await?;
         let alarms = status["alarms"].as_array().cloned().unwrap_or_default();
         let found = alarms.into_iter().find(|it| it["kind"] == "no-seat");
         Ok(match found {
-            Some(alarm) => Seen::Yes(alarm),
-            None => Seen::No(status["alarms"].to_string()),
+            Some(alarm) => PollResult::Ready(alarm),
+            None => PollResult::Pending(status["alarms"].to_string()),
         })
     });
     println!("{}", alarm.await?["message"]);
     stop.store(true, Ordering::SeqCst);
-    let shown = watching.await?;
-    let told = trail(&group).await?;
-    for finding in [seats(&told, &shown, 10), stories(&told)] {
+    let observations = watching.await?;
+    let reported = node_events(&group).await?;
+    for finding in [
+        check_seats(&reported, &observations, 10),
+        check_lifecycles(&reported),
+    ] {
         ensure!(finding.ok, "{}: {}", finding.check, finding.detail);
         println!("{}: {}", finding.check, finding.detail);
     }
@@ -229,45 +245,45 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
         node.and_then(|node| node["lease_expires_at"].as_str().map(str::to_owned))
     };
     let first = lease(&nodes(&group, other).await?.1).context("a lease")?;
-    until("the lease is renewed", LIMIT, || async {
-        let now = lease(&nodes(&group, other).await?.1).context("a lease")?;
-        Ok(if now > first {
-            Seen::Yes(())
+    until("the lease is renewed", TIMEOUT, || async {
+        let current = lease(&nodes(&group, other).await?.1).context("a lease")?;
+        Ok(if current > first {
+            PollResult::Ready(())
         } else {
-            Seen::No(now)
+            PollResult::Pending(current)
         })
     })
     .await?;
     // An upgrade lets all in, without a restart.
-    let began = Instant::now();
-    let put = Ask::json(
+    let started = Instant::now();
+    let put = HttpRequest::json(
         "PUT",
         "/v1/license",
-        &json!({"token": issue(&group, &["--max-nodes", "50"])?}),
+        &json!({"token": issue_license(&group, &["--max-nodes", "50"])?}),
     );
-    group.ask(other, put).await?.ok()?;
-    let fifty = seated(&group, other, NODES).await?;
+    group.request(other, put).await?.ok()?;
+    let fifty = wait_for_seats(&group, other, NODES).await?;
     println!(
         "all fifty seated {} ms after the upgrade",
-        began.elapsed().as_millis()
+        started.elapsed().as_millis()
     );
     ensure!(
         fifty.len() == NODES && ten.is_subset(&fifty),
         "nobody is lost"
     );
     // A lowered limit unseats nobody.
-    let put = Ask::json(
+    let put = HttpRequest::json(
         "PUT",
         "/v1/license",
-        &json!({"token": issue(&group, &["--max-nodes", "45"])?}),
+        &json!({"token": issue_license(&group, &["--max-nodes", "45"])?}),
     );
-    let lowered = group.ask(other, put).await?.ok()?.json()?;
+    let lowered = group.request(other, put).await?.ok()?.json()?;
     ensure!(lowered["over_by"] == 5, "{lowered}");
     let (_, after) = nodes(&group, other).await?;
-    ensure!(with_seat(&after).len() == NODES, "unseats nobody");
+    ensure!(seat_holders(&after).len() == NODES, "unseats nobody");
     // Who stops cleanly is removed at once, and while the group is over by more nobody comes in its place.
     members[0].process.terminate()?;
-    members[0].process.wait(LIMIT).await?;
+    members[0].process.wait(TIMEOUT).await?;
     let name = "node-00";
     until(
         "a clean stop removes at once",
@@ -279,8 +295,8 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
                 .find(|it| it["name"] == name)
                 .context("still shown")?;
             Ok(match node["state"] == "removed" {
-                true => Seen::Yes(()),
-                false => Seen::No(node["state"].to_string()),
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(node["state"].to_string()),
             })
         },
     )
@@ -289,28 +305,28 @@ async fn fifty_nodes_at_once_never_take_an_eleventh_seat_and_come_in_when_the_li
 }
 
 /// Kills the leader as soon as it shows so many seats; those that it showed.
-fn kill_with_seats(
-    group: Arc<Group>,
+fn kill_leader_at_seat_count(
+    group: Arc<ManagerGroup>,
     leader: usize,
     seats: usize,
 ) -> tokio::task::JoinHandle<Result<BTreeSet<String>>> {
     tokio::spawn(async move {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             let (_, nodes) = nodes(&group, leader).await?;
-            let seated = with_seat(&nodes);
+            let seated = seat_holders(&nodes);
             if seated.len() >= seats {
                 let process = group.managers[leader].process.as_ref();
-                nix_kill(process.context("it runs")?.pid())?;
+                send_sigkill(process.context("it runs")?.pid())?;
                 return Ok(seated);
             }
-            ensure!(began.elapsed() < LIMIT, "{} seats only", seated.len());
+            ensure!(started.elapsed() < TIMEOUT, "{} seats only", seated.len());
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     })
 }
 
-fn nix_kill(pid: i32) -> Result<()> {
+fn send_sigkill(pid: i32) -> Result<()> {
     let status = Command::new("kill")
         .args(["-9", &pid.to_string()])
         .status()?;

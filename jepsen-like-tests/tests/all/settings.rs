@@ -9,11 +9,11 @@ const MANAGER: &str = "krakend-cluster-manager";
 const NODE: &str = "krakend-node";
 
 /// Exit code, and what it printed.
-fn check(program: &str, settings: &str, variables: &[(&str, &str)]) -> Result<(i32, String)> {
+fn check(binary: &str, settings: &str, variables: &[(&str, &str)]) -> Result<(i32, String)> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("settings.yml");
     std::fs::write(&file, settings)?;
-    let mut command = Command::new(sibling_bin_dir()?.join(program));
+    let mut command = Command::new(sibling_bin_dir()?.join(binary));
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("KRAKEND_") {
             command.env_remove(name);
@@ -21,15 +21,15 @@ fn check(program: &str, settings: &str, variables: &[(&str, &str)]) -> Result<(i
     }
     command.arg("--check-settings").arg("--settings").arg(&file);
     let output = command.envs(variables.iter().copied()).output()?;
-    let told = [output.stdout, output.stderr].concat();
+    let printed = [output.stdout, output.stderr].concat();
     let code = output.status.code().context("ended by a signal")?;
-    Ok((code, String::from_utf8_lossy(&told).into_owned()))
+    Ok((code, String::from_utf8_lossy(&printed).into_owned()))
 }
 
 /// A service of Kubernetes gives these to every container beside it, and a template with nothing to fill in empty ones.
 #[test]
-fn variables_that_nobody_meant_keep_no_program_from_starting() -> Result<()> {
-    for (program, prefix, settings) in [
+fn stray_environment_variables_do_not_prevent_a_start() -> Result<()> {
+    for (binary, prefix, settings) in [
         (MANAGER, "KRAKEND_CM_", ""),
         (NODE, "KRAKEND_NODE_", "seed: manager-1"),
     ] {
@@ -45,30 +45,30 @@ fn variables_that_nobody_meant_keep_no_program_from_starting() -> Result<()> {
         ];
         let variables = variables.map(|(name, value)| (format!("{prefix}{name}"), value));
         let variables: Vec<_> = variables.iter().map(|it| (it.0.as_str(), it.1)).collect();
-        let (code, told) = check(program, settings, &variables)?;
-        ensure!(code == 0, "{program}: {told}");
-        let lines = told.lines().filter(|line| line.contains("warning"));
+        let (code, printed) = check(binary, settings, &variables)?;
+        ensure!(code == 0, "{binary}: {printed}");
+        let lines = printed.lines().filter(|line| line.contains("warning"));
         let lines: Vec<&str> = lines.collect();
-        ensure!(lines.len() == 1, "one unknown variable: {told}");
-        ensure!(lines[0].contains(&format!("{prefix}SHUTDOWN")), "{told}");
+        ensure!(lines.len() == 1, "one unknown variable: {printed}");
+        ensure!(lines[0].contains(&format!("{prefix}SHUTDOWN")), "{printed}");
     }
     Ok(())
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once_and_ends_with_78() -> Result<()> {
+fn all_errors_are_reported_at_once_with_exit_code_78() -> Result<()> {
     let text = "nam: x\nlog_level: loud\nlog_format: xml\ndata_dir: /nowhere\n";
-    for (program, own) in [
+    for (binary, specific) in [
         (MANAGER, "peers: [a:b]\ngrace_s: soon\n"),
         (NODE, "seed: a:b\nsample_period_s: 7\n"),
     ] {
-        let (code, told) = check(program, &format!("{text}{own}"), &[])?;
-        ensure!(code == 78, "{program} ended with {code}: {told}");
-        let keys = own.lines().filter_map(|line| line.split_once(':'));
+        let (code, printed) = check(binary, &format!("{text}{specific}"), &[])?;
+        ensure!(code == 78, "{binary} ended with {code}: {printed}");
+        let keys = specific.lines().filter_map(|line| line.split_once(':'));
         for key in keys.map(|it| it.0).chain(["`nam`", "log_level", "xml"]) {
-            ensure!(told.contains(key), "{program}, {key}: {told}");
+            ensure!(printed.contains(key), "{binary}, {key}: {printed}");
         }
-        ensure!(told.lines().count() == 5, "{told}");
+        ensure!(printed.lines().count() == 5, "{printed}");
     }
     Ok(())
 }
@@ -79,23 +79,26 @@ fn a_secret_that_its_group_reads_is_taken_and_one_that_everybody_reads_is_not() 
     let secret = dir.path().join("group-secret");
     write_secret(&secret)?;
     let settings = format!("data_dir: /nowhere\nsecret_file: {}\n", secret.display());
-    for (mode, expected, says) in [
+    for (mode, expected, message) in [
         (0o600, 0, ""),
         (0o440, 0, ""),
         (0o640, 0, ""),
         (0o644, 78, "chmod 600"),
     ] {
         set_mode(&secret, mode)?;
-        let (code, told) = check(MANAGER, &settings, &[])?;
+        let (code, printed) = check(MANAGER, &settings, &[])?;
         ensure!(
-            code == expected && told.contains(says),
-            "{mode:o}: {code}, {told}"
+            code == expected && printed.contains(message),
+            "{mode:o}: {code}, {printed}"
         );
     }
     std::fs::write(&secret, "")?;
     set_mode(&secret, 0o600)?;
-    let (code, told) = check(MANAGER, &settings, &[])?;
-    ensure!(code == 78 && told.contains("is empty"), "{code}, {told}");
+    let (code, printed) = check(MANAGER, &settings, &[])?;
+    ensure!(
+        code == 78 && printed.contains("is empty"),
+        "{code}, {printed}"
+    );
     Ok(())
 }
 

@@ -5,18 +5,18 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::{find_krakend, sibling_bin_dir};
 use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
 use crate::common;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The processes that `pid` has started.
 fn children(pid: i32) -> Result<Vec<i32>> {
@@ -42,27 +42,27 @@ fn command_line(pid: i32) -> String {
 }
 
 /// The KrakenD that serves: not the one that checks a file.
-async fn gateway(node: i32) -> Result<i32> {
-    until("KrakenD runs", LIMIT, || async {
+async fn wait_for_gateway_pid(node: i32) -> Result<i32> {
+    until("KrakenD runs", TIMEOUT, || async {
         let running = children(node)?
             .into_iter()
             .find(|it| command_line(*it).contains(" run "));
         Ok(match running {
-            Some(pid) => Seen::Yes(pid),
-            None => Seen::No("no `krakend run` among its children".into()),
+            Some(pid) => PollResult::Ready(pid),
+            None => PollResult::Pending("no `krakend run` among its children".into()),
         })
     })
     .await
 }
 
-struct Files {
+struct StandaloneFixture {
     dir: tempfile::TempDir,
     config: PathBuf,
     port: u16,
     backend: u16,
 }
 
-fn files() -> Result<Files> {
+fn create_fixture() -> Result<StandaloneFixture> {
     let ports = reserve_many(2)?;
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("krakend.json");
@@ -76,7 +76,7 @@ fn files() -> Result<Files> {
         "endpoints": [endpoint("/users/{id}"), endpoint("/slow")],
     });
     std::fs::write(&config, document.to_string())?;
-    Ok(Files {
+    Ok(StandaloneFixture {
         dir,
         config,
         port: ports[0],
@@ -84,10 +84,10 @@ fn files() -> Result<Files> {
     })
 }
 
-fn start(files: &Files, krakend: &Path) -> Result<Process> {
-    let program = sibling_bin_dir()?.join("krakend-node");
+fn start(fixture: &StandaloneFixture, krakend: &Path) -> Result<ChildProcess> {
+    let binary = sibling_bin_dir()?.join("krakend-node");
     let (config, krakend) = (
-        files.config.display().to_string(),
+        fixture.config.display().to_string(),
         krakend.display().to_string(),
     );
     let arguments = [
@@ -100,30 +100,30 @@ fn start(files: &Files, krakend: &Path) -> Result<Process> {
         &config,
     ];
     // What it makes for itself must be gone at the end.
-    let temporary = files.dir.path().join("tmp");
+    let temporary = fixture.dir.path().join("tmp");
     std::fs::create_dir_all(&temporary)?;
     let temporary = temporary.display().to_string();
     let environment = [("TMPDIR", temporary.as_str())];
-    Process::start_with(
+    ChildProcess::start_with_env(
         "alone",
-        &program,
+        &binary,
         &arguments,
         &environment,
-        &files.dir.path().join("log"),
+        &fixture.dir.path().join("log"),
     )
 }
 
-async fn serves(files: &Files) -> Result<()> {
-    until("it serves", LIMIT, || async {
-        let answer = Ask::get("/users/7")
-            .send(loopback(files.port), SOON)
+async fn wait_until_serving(fixture: &StandaloneFixture) -> Result<()> {
+    until("it serves", TIMEOUT, || async {
+        let response = HttpRequest::get("/users/7")
+            .send(loopback(fixture.port), REQUEST_TIMEOUT)
             .await?;
-        Ok(match answer.status.as_u16() {
+        Ok(match response.status.as_u16() {
             200 => {
-                ensure!(answer.json()?["user_id"] == 7, "{}", answer.excerpt());
-                Seen::Yes(())
+                ensure!(response.json()?["user_id"] == 7, "{}", response.excerpt());
+                PollResult::Ready(())
             }
-            other => Seen::No(format!("{other} {}", answer.excerpt())),
+            other => PollResult::Pending(format!("{other} {}", response.excerpt())),
         })
     })
     .await
@@ -135,97 +135,104 @@ async fn a_krakend_alone_serves_comes_back_after_a_crash_and_is_gone_after_sigte
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
-    let files = files()?;
-    let backend = Backend::start(files.backend).await?;
-    let mut node = start(&files, &krakend)?;
-    serves(&files).await?;
-    let answer = Ask::get("/users/7")
-        .send(loopback(files.port), SOON)
+    let fixture = create_fixture()?;
+    let backend = SampleBackend::start(fixture.backend).await?;
+    let mut node = start(&fixture, &krakend)?;
+    wait_until_serving(&fixture).await?;
+    let response = HttpRequest::get("/users/7")
+        .send(loopback(fixture.port), REQUEST_TIMEOUT)
         .await?;
-    let by = answer
+    let version_header = response
         .headers
         .get("x-krakend")
         .context("a real KrakenD's header")?;
-    ensure!(by.to_str()?.starts_with("Version "), "{by:?}");
-    let first = gateway(node.pid()).await?;
+    ensure!(
+        version_header.to_str()?.starts_with("Version "),
+        "{version_header:?}"
+    );
+    let first = wait_for_gateway_pid(node.pid()).await?;
     nix::sys::signal::kill(
         nix::unistd::Pid::from_raw(first),
         nix::sys::signal::Signal::SIGKILL,
     )?;
-    until("another KrakenD serves", LIMIT, || async {
-        let now = gateway(node.pid()).await?;
-        Ok(match now == first {
-            false => Seen::Yes(()),
-            true => Seen::No("the same".into()),
+    until("another KrakenD serves", TIMEOUT, || async {
+        let current = wait_for_gateway_pid(node.pid()).await?;
+        Ok(match current == first {
+            false => PollResult::Ready(()),
+            true => PollResult::Pending("the same".into()),
         })
     })
     .await?;
-    serves(&files).await?;
-    let child = gateway(node.pid()).await?;
+    wait_until_serving(&fixture).await?;
+    let child = wait_for_gateway_pid(node.pid()).await?;
     // A request that is open when the signal comes is answered.
-    let port = files.port;
-    let open = tokio::spawn(async move { Ask::get("/slow").send(loopback(port), SOON).await });
-    until("the request is open", LIMIT, || async {
+    let port = fixture.port;
+    let open = tokio::spawn(async move {
+        HttpRequest::get("/slow")
+            .send(loopback(port), REQUEST_TIMEOUT)
+            .await
+    });
+    until("the request is open", TIMEOUT, || async {
         Ok(match backend.slow_in_flight() {
-            0 => Seen::No("not yet".into()),
-            _ => Seen::Yes(()),
+            0 => PollResult::Pending("not yet".into()),
+            _ => PollResult::Ready(()),
         })
     })
     .await?;
     node.terminate()?;
-    let answer = open.await??;
+    let response = open.await??;
     ensure!(
-        answer.status.is_success(),
+        response.status.is_success(),
         "{} {}",
-        answer.status,
-        answer.excerpt()
+        response.status,
+        response.excerpt()
     );
-    let status = node.wait(LIMIT).await?;
+    let status = node.wait(TIMEOUT).await?;
     ensure!(status.success(), "{status}");
     ensure!(
         !command_line(child).contains("krakend"),
         "{child} was left behind"
     );
-    let left: Vec<_> = std::fs::read_dir(files.dir.path().join("tmp"))?
+    let leftovers: Vec<_> = std::fs::read_dir(fixture.dir.path().join("tmp"))?
         .flatten()
         .collect();
-    ensure!(left.is_empty(), "left behind: {left:?}");
-    std::net::TcpListener::bind(loopback(files.port)).context("the port is free")?;
+    ensure!(leftovers.is_empty(), "left behind: {leftovers:?}");
+    std::net::TcpListener::bind(loopback(fixture.port)).context("the port is free")?;
     Ok(())
 }
 
 #[test]
-fn a_file_that_krakend_refuses_is_named_in_its_words_and_ends_as_krakend_does() -> Result<()> {
+fn an_invalid_file_gives_krakends_own_message_and_exit_code() -> Result<()> {
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(());
     };
-    let files = files()?;
-    std::fs::write(&files.config, r#"{"version": 2}"#)?;
+    let fixture = create_fixture()?;
+    std::fs::write(&fixture.config, r#"{"version": 2}"#)?;
     let output = Command::new(sibling_bin_dir()?.join("krakend-node"))
         .args([
             "run",
             "--gateway",
             "krakend",
             "--port",
-            &files.port.to_string(),
+            &fixture.port.to_string(),
             "--krakend-bin",
         ])
         .arg(&krakend)
         .arg("-c")
-        .arg(&files.config)
+        .arg(&fixture.config)
         .output()?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(
         output.status.code() == Some(255),
-        "{}: {said}",
+        "{}: {stderr}",
         output.status
     );
-    let named = format!(
+    let expected = format!(
         "ERROR parsing the configuration file:\t'{}'",
-        files.config.display()
+        fixture.config.display()
     );
-    ensure!(said.matches(&named).count() == 1, "{said}");
-    ensure!(!said.contains("candidate"), "{said}");
+    ensure!(stderr.matches(&expected).count() == 1, "{stderr}");
+    ensure!(!stderr.contains("candidate"), "{stderr}");
     Ok(())
 }

@@ -8,58 +8,62 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{loopback, reserve_many};
-use jepsen_like_tests::process::Process;
+use jepsen_like_tests::process::ChildProcess;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A sign of life is due twice in this time.
-const WATCHDOG: Duration = Duration::from_secs(1);
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads on until this is said.
-fn hear(socket: &UnixDatagram, wanted: &str) -> Result<()> {
-    let (begin, mut buffer) = (Instant::now(), [0; 1_024]);
-    while begin.elapsed() < LIMIT {
+fn wait_for_notification(socket: &UnixDatagram, expected: &str) -> Result<()> {
+    let (started, mut buffer) = (Instant::now(), [0; 1_024]);
+    while started.elapsed() < TIMEOUT {
         let length = socket.recv(&mut buffer)?;
-        if &buffer[..length] == wanted.as_bytes() {
+        if &buffer[..length] == expected.as_bytes() {
             return Ok(());
         }
     }
-    anyhow::bail!("{wanted} was not said")
+    anyhow::bail!("{expected} was not said")
 }
 
 #[tokio::test]
-async fn a_node_says_when_it_serves_that_it_lives_and_when_it_ends() -> Result<()> {
+async fn a_node_sends_ready_watchdog_and_stopping_notifications() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path)?;
-    socket.set_read_timeout(Some(LIMIT))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     let ports = reserve_many(4)?;
-    let [nobody, public, gossip, api] = [0, 1, 2, 3].map(|at| loopback(ports[at]));
+    let [dead_seed, public, gossip, api] = [0, 1, 2, 3].map(|index| loopback(ports[index]));
     let settings = dir.path().join("service.yml");
     let text = format!(
-        "seed: {nobody}\ndata_dir: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\n",
+        "seed: {dead_seed}\ndata_dir: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\ngateway: embedded\n",
         dir.path().join("data").display()
     );
     std::fs::write(&settings, text)?;
-    let usec = WATCHDOG.as_micros().to_string();
+    let usec = WATCHDOG_TIMEOUT.as_micros().to_string();
     let environment = [
         ("NOTIFY_SOCKET", path.to_str().unwrap_or_default()),
         ("WATCHDOG_USEC", &usec),
     ];
-    let program = sibling_bin_dir()?.join("krakend-node");
+    let binary = sibling_bin_dir()?.join("krakend-node");
     let arguments = ["--settings", settings.to_str().unwrap_or_default()];
     let log = dir.path().join("log");
-    let mut node = Process::start_with("node", &program, &arguments, &environment, &log)?;
+    let mut node = ChildProcess::start_with_env("node", &binary, &arguments, &environment, &log)?;
 
-    hear(&socket, "READY=1")?;
-    hear(&socket, "WATCHDOG=1")?;
-    let begin = Instant::now();
+    wait_for_notification(&socket, "READY=1")?;
+    wait_for_notification(&socket, "WATCHDOG=1")?;
+    let started = Instant::now();
     for _ in 0..4 {
-        hear(&socket, "WATCHDOG=1")?;
+        wait_for_notification(&socket, "WATCHDOG=1")?;
     }
-    ensure!(begin.elapsed() < WATCHDOG * 4, "{:?}", begin.elapsed());
+    ensure!(
+        started.elapsed() < WATCHDOG_TIMEOUT * 4,
+        "{:?}",
+        started.elapsed()
+    );
     node.terminate()?;
-    hear(&socket, "STOPPING=1")?;
-    ensure!(node.wait(LIMIT).await?.success());
+    wait_for_notification(&socket, "STOPPING=1")?;
+    ensure!(node.wait(TIMEOUT).await?.success());
     Ok(())
 }
 
@@ -76,9 +80,9 @@ fn systemd_knows_every_line_of_the_units() -> Result<()> {
         // It looks for the program, too.
         let installed = format!("/usr/bin/{name}");
         ensure!(text.contains(&installed), "{text}");
-        let program = sibling_bin_dir()?.join(name).display().to_string();
+        let binary = sibling_bin_dir()?.join(name).display().to_string();
         let copy = dir.path().join(&file);
-        std::fs::write(&copy, text.replace(&installed, &program))?;
+        std::fs::write(&copy, text.replace(&installed, &binary))?;
         verify.arg(copy);
     }
     let Ok(verified) = verify.output() else {
@@ -86,8 +90,8 @@ fn systemd_knows_every_line_of_the_units() -> Result<()> {
         return Ok(());
     };
     // A line that it does not know is ignored, and told with the file's name.
-    let told = String::from_utf8_lossy(&verified.stderr);
-    let about_us = told.contains(&dir.path().display().to_string());
-    ensure!(verified.status.success() && !about_us, "{told}");
+    let stderr = String::from_utf8_lossy(&verified.stderr);
+    let mentions_our_units = stderr.contains(&dir.path().display().to_string());
+    ensure!(verified.status.success() && !mentions_our_units, "{stderr}");
     Ok(())
 }

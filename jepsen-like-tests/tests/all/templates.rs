@@ -3,28 +3,28 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::options::find_krakend;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::json;
 
 use crate::common;
-use crate::group::LIMIT;
+use crate::group::TIMEOUT;
 use crate::operator::command;
-use crate::staged::{NODES, Staged};
+use crate::test_fleet::{NODES, TestFleet};
 
 const SECRET: &str = "plum-7741-of-the-node";
 
 /// A directory that is published from a machine without KrakenD.
-struct Repository<'r> {
-    staged: &'r Staged,
+struct ConfigRepository<'r> {
+    fleet: &'r TestFleet,
     dir: PathBuf,
 }
 
-impl<'r> Repository<'r> {
-    fn new(staged: &'r Staged, name: &str) -> Self {
-        let dir = staged.group.dir.path().join(name);
-        Self { staged, dir }
+impl<'r> ConfigRepository<'r> {
+    fn new(fleet: &'r TestFleet, name: &str) -> Self {
+        let dir = fleet.group.dir.path().join(name);
+        Self { fleet, dir }
     }
 
     fn write(&self, name: &str, text: &str) -> Result<()> {
@@ -36,7 +36,7 @@ impl<'r> Repository<'r> {
 
     /// A template whose endpoint `/a` has this `extra_config`, and calls `/documents/{name}`.
     fn write_main(&self, extra: &str, name: &str) -> Result<()> {
-        let backend = self.staged.backend.url();
+        let backend = self.fleet.backend.url();
         let text = format!(
             r#"{{"version": 3, "host": ["{backend}"], "timeout": "20s", "endpoints": [{{"endpoint": "/a",
             "extra_config": {{ {extra} }}, "backend": [{{"url_pattern": "/documents/{name}"}}]}}]}}"#
@@ -49,11 +49,12 @@ impl<'r> Repository<'r> {
         let mut arguments: Vec<&str> = ["config"].into_iter().chain(line.split(' ')).collect();
         let dir = self.dir.display().to_string();
         arguments.push(&dir);
-        let mut command = tokio::process::Command::from(command(&self.staged.group, &arguments)?);
+        let mut command = tokio::process::Command::from(command(&self.fleet.group, &arguments)?);
         command
             .env("PATH", "/nowhere")
             .envs(environment.iter().copied());
-        let output = tokio::time::timeout(2 * LIMIT, command.kill_on_drop(true).output()).await??;
+        let output =
+            tokio::time::timeout(2 * TIMEOUT, command.kill_on_drop(true).output()).await??;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(
             output.status.code() == Some(code),
@@ -65,10 +66,12 @@ impl<'r> Repository<'r> {
 }
 
 /// The name that each node's `/a` asks the backend for, or the status if that is not 200.
-async fn served(staged: &Staged) -> Result<Vec<String>> {
+async fn served_names(fleet: &TestFleet) -> Result<Vec<String>> {
     let mut all = Vec::new();
     for node in 0..NODES {
-        let response = Ask::get("/a").send(staged.pool.public(node), LIMIT).await?;
+        let response = HttpRequest::get("/a")
+            .send(fleet.pool.public(node), TIMEOUT)
+            .await?;
         all.push(match response.status.as_u16() {
             200 => response.json()?["name"]
                 .as_str()
@@ -80,20 +83,20 @@ async fn served(staged: &Staged) -> Result<Vec<String>> {
     Ok(all)
 }
 
-async fn comes_to_serve(staged: &Staged, expected: [&str; NODES]) -> Result<()> {
-    until("the nodes serve their own rendering", LIMIT, || async {
-        let all = served(staged).await?;
+async fn wait_until_serving(fleet: &TestFleet, expected: [&str; NODES]) -> Result<()> {
+    until("the nodes serve their own rendering", TIMEOUT, || async {
+        let all = served_names(fleet).await?;
         Ok(if all == expected {
-            Seen::Yes(())
+            PollResult::Ready(())
         } else {
-            Seen::No(format!("{all:?}"))
+            PollResult::Pending(format!("{all:?}"))
         })
     })
     .await
 }
 
 /// The first node runs KrakenD, the others the embedded gateway.
-async fn mixed_fleet() -> Result<Option<Staged>> {
+async fn start_mixed_fleet() -> Result<Option<TestFleet>> {
     let Some(krakend) = find_krakend() else {
         common::skip("no krakend on the PATH or in KRAKEND_BIN: run `cargo xtask setup`");
         return Ok(None);
@@ -102,13 +105,15 @@ async fn mixed_fleet() -> Result<Option<Staged>> {
         0 => format!("gateway: krakend\nkrakend_bin: {}", krakend.display()),
         _ => "gateway: embedded".to_owned(),
     };
-    Staged::start_each(1, settings).await.map(Some)
+    TestFleet::start_with_each_settings(1, settings)
+        .await
+        .map(Some)
 }
 
-fn contains(dir: &Path, text: &str) -> Result<bool> {
+fn any_file_contains(dir: &Path, text: &str) -> Result<bool> {
     for path in std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()) {
         let found = if path.is_dir() {
-            contains(&path, text)?
+            any_file_contains(&path, text)?
         } else {
             String::from_utf8_lossy(&std::fs::read(&path).unwrap_or_default()).contains(text)
         };
@@ -122,7 +127,7 @@ fn contains(dir: &Path, text: &str) -> Result<bool> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_protection() -> Result<()>
 {
-    let Some(mut staged) = mixed_fleet().await? else {
+    let Some(mut fleet) = start_mixed_fleet().await? else {
         return Ok(());
     };
     for (node, stage) in ["prod", "test", "dev"].into_iter().enumerate() {
@@ -131,10 +136,10 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
             ("PARTNER_KEY", SECRET),
             ("KRAKEND_CM_TOKEN", "own"),
         ];
-        staged.pool.restart_with(node, &environment).await?;
+        fleet.pool.restart_with_env(node, &environment).await?;
     }
-    staged.pool.all_joined(LIMIT).await?;
-    let repository = Repository::new(&staged, "gateway");
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    let repository = ConfigRepository::new(&fleet, "gateway");
     repository.write(
         "settings/names.json",
         r#"{"prod": "p", "test": "t", "dev": "d"}"#,
@@ -146,7 +151,7 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
         .config("publish --yes --wait", &publisher, 0)
         .await?;
     ensure!(output.contains("each node renders"), "{output}");
-    ensure!(served(&staged).await? == ["pplum", "tplum", "dplum"]);
+    ensure!(served_names(&fleet).await? == ["pplum", "tplum", "dplum"]);
 
     let guard = r#"{{ if ne (env "STAGE") "dev" }}"modifier/lua-endpoint": {"pre": "custom_error('no', 401)"}{{ end }}"#;
     repository.write_main(guard, "open")?;
@@ -158,15 +163,15 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
     repository
         .config("publish --wait --var STAGE=dev", &[], 0)
         .await?;
-    ensure!(served(&staged).await? == ["401", "401", "open"]);
+    ensure!(served_names(&fleet).await? == ["401", "401", "open"]);
 
     // An edited preview would change nothing on the nodes.
-    let preview = staged.get("/v1/fleets/default/versions/2").await?["document"].take();
+    let preview = fleet.get("/v1/fleets/default/versions/2").await?["document"].take();
     let edited = serde_json::from_str(&preview.to_string().replace("20s", "9s"))?;
-    let output = staged.publish(&edited, "", 1).await?;
+    let output = fleet.publish(&edited, "", 1).await?;
     ensure!(output.contains("only the preview"), "{output}");
 
-    let output = staged.run("config export", 1).await?;
+    let output = fleet.run("config export", 1).await?;
     ensure!(output.contains("--dir"), "{output}");
 
     // The preview does not take this branch, so only the node can find the typo.
@@ -181,21 +186,23 @@ async fn each_node_renders_with_its_own_environment_and_keeps_the_previews_prote
         .config("publish --wait --allow-warnings", &publisher, 0)
         .await?;
 
-    staged.run("config rollback 2 --wait", 0).await?;
-    let manager = &staged.group.managers[0].dir;
-    ensure!(!contains(manager, SECRET)? && !contains(manager, "of-the-publisher")?);
-    staged.group.kill(0).await?;
-    staged
+    fleet.run("config rollback 2 --wait", 0).await?;
+    let manager = &fleet.group.managers[0].dir;
+    ensure!(
+        !any_file_contains(manager, SECRET)? && !any_file_contains(manager, "of-the-publisher")?
+    );
+    fleet.group.kill(0).await?;
+    fleet
         .pool
-        .restart_with(1, &[("STAGE", "dev"), ("PARTNER_KEY", "pear")])
+        .restart_with_env(1, &[("STAGE", "dev"), ("PARTNER_KEY", "pear")])
         .await?;
-    comes_to_serve(&staged, ["pplum", "dpear", "dplum"]).await
+    wait_until_serving(&fleet, ["pplum", "dpear", "dplum"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() -> Result<()> {
-    let staged = Staged::start(1).await?;
-    let repository = Repository::new(&staged, "repository/gateway");
+    let fleet = TestFleet::start(1).await?;
+    let repository = ConfigRepository::new(&fleet, "repository/gateway");
     let guard = r#"{{ if .limits.on }}{{ include "guard.json" }}{{ end }}"#;
     repository.write_main(guard, "open")?;
     repository.write("config/prod/limits.json", r#"{"on": true}"#)?;
@@ -223,8 +230,8 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
             0,
         )
         .await?;
-    ensure!(served(&staged).await? == ["401"; NODES]);
-    let manifest = staged.get("/v1/fleets/default/versions/2").await?["document"]["@bundle"].take();
+    ensure!(served_names(&fleet).await? == ["401"; NODES]);
+    let manifest = fleet.get("/v1/fleets/default/versions/2").await?["document"]["@bundle"].take();
     ensure!(
         manifest
             .as_object()
@@ -232,21 +239,21 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
         "{manifest}"
     );
 
-    let copy = Repository::new(&staged, "copy");
-    staged
+    let copy = ConfigRepository::new(&fleet, "copy");
+    fleet
         .run(&format!("config export --dir {}", copy.dir.display()), 0)
         .await?;
     let output = copy.config("publish --output json", &[], 0).await?;
     ensure!(output.contains("\"unchanged\": true"), "{output}");
 
     let (edited, plain) = (
-        Repository::new(&staged, "edited"),
-        Repository::new(&staged, "plain"),
+        ConfigRepository::new(&fleet, "edited"),
+        ConfigRepository::new(&fleet, "plain"),
     );
-    let mut document = staged.get("/v1/fleets/default/versions/2").await?["document"].take();
+    let mut document = fleet.get("/v1/fleets/default/versions/2").await?["document"].take();
     document["name"] = "a hotfix".into();
     edited.write("krakend.json", &document.to_string())?;
-    staged
+    fleet
         .run(
             &format!(
                 "config publish {}/krakend.json --wait",
@@ -255,10 +262,10 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
             0,
         )
         .await?;
-    staged
+    fleet
         .run(&format!("config export --dir {}", plain.dir.display()), 0)
         .await?;
-    ensure!(contains(&plain.dir, "a hotfix")? && !contains(&plain.dir, "{{")?);
+    ensure!(any_file_contains(&plain.dir, "a hotfix")? && !any_file_contains(&plain.dir, "{{")?);
 
     copy.write_main("", "{{ .limits.name }}")?;
     let output = copy.config("publish", &[], 1).await?;
@@ -281,10 +288,10 @@ async fn nothing_drops_out_of_a_template_and_an_export_is_published_as_it_was() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gateways() -> Result<()> {
-    let Some(mut staged) = mixed_fleet().await? else {
+    let Some(mut fleet) = start_mixed_fleet().await? else {
         return Ok(());
     };
-    let backend = staged.backend.url();
+    let backend = fleet.backend.url();
     for node in 0..2 {
         let environment = [
             ("FC_ENABLE", "1"),
@@ -292,42 +299,52 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
             ("KRAKEND_TIMEOUT", "30s"),
             ("BACKEND", &backend),
         ];
-        staged.pool.restart_with(node, &environment).await?;
+        fleet.pool.restart_with_env(node, &environment).await?;
     }
-    staged.pool.all_joined(LIMIT).await?;
-    let repository = Repository::new(&staged, "gateway");
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    let repository = ConfigRepository::new(&fleet, "gateway");
     let yaml = "version: 4\ntimeout: 100ms\nhost: ['{{ env `BACKEND` }}']\nendpoints:\n- {endpoint: /slow, backend: [url_pattern: /slow]}\n\
          - {endpoint: /a, timeout: 30s, backend: [url_pattern: '/documents/{{ env `PARTNER_KEY` }}']}\n";
     repository.write("krakend.yml", yaml)?;
     let file = repository.dir.join("krakend.yml");
-    staged.pool.terminate(2).await?;
-    until("the nodes' variables are recorded", LIMIT, || async {
-        let nodes = staged.get("/v1/nodes").await?.to_string();
+    fleet.pool.terminate(2).await?;
+    until("the nodes' variables are recorded", TIMEOUT, || async {
+        let nodes = fleet.get("/v1/nodes").await?.to_string();
         Ok(if nodes.matches("FC_ENABLE").count() == 2 {
-            Seen::Yes(())
+            PollResult::Ready(())
         } else {
-            Seen::No(nodes)
+            PollResult::Pending(nodes)
         })
     })
     .await?;
-    staged
+    fleet
         .run(
             &format!("config publish {} --yes --wait", file.display()),
             0,
         )
         .await?;
-    for address in [staged.pool.public(0), staged.pool.public(1)] {
-        ensure!(Ask::get("/a").send(address, LIMIT).await?.ok()?.json()?["name"] == SECRET);
-        Ask::get("/slow").send(address, LIMIT).await?.ok()?;
+    for address in [fleet.pool.public(0), fleet.pool.public(1)] {
+        ensure!(
+            HttpRequest::get("/a")
+                .send(address, TIMEOUT)
+                .await?
+                .ok()?
+                .json()?["name"]
+                == SECRET
+        );
+        HttpRequest::get("/slow")
+            .send(address, TIMEOUT)
+            .await?
+            .ok()?;
     }
-    let shown = staged.run("nodes show node-1", 0).await?;
+    let output = fleet.run("nodes show node-1", 0).await?;
     ensure!(
-        shown.contains("Overrides   FC_ENABLE=1, KRAKEND_TIMEOUT=30s"),
-        "{shown}"
+        output.contains("Overrides   FC_ENABLE=1, KRAKEND_TIMEOUT=30s"),
+        "{output}"
     );
 
     // The digests of a filled-in file are not the SHA-256 that a guess could be compared with.
-    let files = std::fs::read_dir(staged.pool.data(0).join("gateway"))?.flatten();
+    let files = std::fs::read_dir(fleet.pool.data_dir(0).join("gateway"))?.flatten();
     let files = files
         .map(|it| it.path())
         .filter(|it| it.extension().is_some_and(|it| it == "json"));
@@ -341,13 +358,13 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
         let edited = std::fs::read_to_string(&file)?.replace("\"/slow\"", "\"/edited\"");
         std::fs::write(&file, edited)?;
     }
-    let path = format!("/v1/nodes/{}", staged.pool.id(0));
-    let drift = until("the edit is reported", LIMIT, || async {
-        let drift = staged.get(&path).await?["drift"].take();
+    let path = format!("/v1/nodes/{}", fleet.pool.id(0));
+    let drift = until("the edit is reported", TIMEOUT, || async {
+        let drift = fleet.get(&path).await?["drift"].take();
         Ok(if drift.is_object() {
-            Seen::Yes(drift.to_string())
+            PollResult::Ready(drift.to_string())
         } else {
-            Seen::No("no drift".into())
+            PollResult::Pending("no drift".into())
         })
     });
     let drift = drift.await?;
@@ -355,8 +372,8 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
         !digests.is_empty() && digests.iter().all(|it| !drift.contains(it)),
         "{drift}"
     );
-    staged.run("config adopt node-1 --yes --wait", 0).await?;
-    let adopted = staged.run("config export", 0).await?;
+    fleet.run("config adopt node-1 --yes --wait", 0).await?;
+    let adopted = fleet.run("config export", 0).await?;
     ensure!(
         adopted.contains("/edited") && adopted.contains("\"version\": 4"),
         "{adopted}"
@@ -369,37 +386,37 @@ async fn a_nodes_own_variables_fill_and_override_plain_versions_with_both_gatewa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_misspelt_protection_is_published_only_on_request_and_then_no_obstacle() -> Result<()> {
-    let staged = Staged::start(1).await?;
-    let mut document = staged.document("misspelt");
+async fn a_misspelt_protection_needs_allow_warnings_only_when_it_is_new() -> Result<()> {
+    let fleet = TestFleet::start(1).await?;
+    let mut document = fleet.document("misspelt");
     document["extra_config"] = json!({"acme/health-page": {}, "documentation/openapi": {}});
-    staged.publish(&document, "--wait", 0).await?;
+    fleet.publish(&document, "--wait", 0).await?;
     let misspelt = json!({"auth/validater": {"alg": "HS256"}});
     document["endpoints"][0]["extra_config"] = misspelt.clone();
-    let output = staged.publish(&document, "", 1).await?;
+    let output = fleet.publish(&document, "", 1).await?;
     ensure!(
         output.contains("auth/validator") && output.contains("--allow-warnings"),
         "{output}"
     );
-    staged
+    fleet
         .publish(&document, "--allow-warnings --wait", 0)
         .await?;
     document["endpoints"]
         .as_array_mut()
         .context("endpoints")?
         .reverse();
-    staged.publish(&document, "--wait", 0).await?;
+    fleet.publish(&document, "--wait", 0).await?;
     document["endpoints"][0]["extra_config"] = misspelt;
-    staged.publish(&document, "", 1).await.map(drop)
+    fleet.publish(&document, "", 1).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_override_that_cancels_a_field_filter_stops_the_rollout() -> Result<()> {
-    let mut staged = Staged::start(1).await?;
+    let mut fleet = TestFleet::start(1).await?;
     let environment = [("KRAKEND_OUTPUT_ENCODING", "no-op")];
-    staged.pool.restart_with(1, &environment).await?;
-    staged.pool.all_joined(LIMIT).await?;
-    let repository = Repository::new(&staged, "gateway");
+    fleet.pool.restart_with_env(1, &environment).await?;
+    fleet.pool.wait_until_joined(TIMEOUT).await?;
+    let repository = ConfigRepository::new(&fleet, "gateway");
     repository.write_main("", r#"{{ "filtered" }}", "deny": ["name"], "group": ""#)?;
     let output = repository
         .config("publish --wait --canary 1", &[], 3)
@@ -413,23 +430,23 @@ async fn an_override_that_cancels_a_field_filter_stops_the_rollout() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_with_both_gateways_asks_its_krakend_too() -> Result<()> {
-    let Some(staged) = mixed_fleet().await? else {
+    let Some(fleet) = start_mixed_fleet().await? else {
         return Ok(());
     };
-    let mut document = staged.document("only for the embedded gateway");
+    let mut document = fleet.document("only for the embedded gateway");
     document["version"] = 4.into();
     let validator = &mut document["endpoints"][1]["extra_config"]["auth/validator"];
     validator["scopes_key"] = "grants.0".into();
-    let output = staged.publish(&document, "", 1).await?;
+    let output = fleet.publish(&document, "", 1).await?;
     ensure!(output.contains("KrakenD 2 cannot follow"), "{output}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result<()> {
-    let staged = Staged::start(1).await?;
-    let mut repository = Repository::new(&staged, "gateway");
-    let backend = staged.backend.url();
+    let fleet = TestFleet::start(1).await?;
+    let mut repository = ConfigRepository::new(&fleet, "gateway");
+    let backend = fleet.backend.url();
     let text = format!(
         "version: 3\nendpoints:\n- endpoint: /a\n  backend:\n  - host: ['{backend}']\n    url_pattern: '/documents/{{{{ env \"NAME\" }}}}'\n"
     );
@@ -438,9 +455,9 @@ async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result
     repository
         .config("publish --yes --wait --var NAME=yaml", &[], 0)
         .await?;
-    comes_to_serve(&staged, ["yaml"; NODES]).await?;
+    wait_until_serving(&fleet, ["yaml"; NODES]).await?;
 
-    let mut repository = Repository::new(&staged, "valid");
+    let mut repository = ConfigRepository::new(&fleet, "valid");
     repository.write_main("", "{{ .s.name }}")?;
     repository.write("values/s.json", r#"{"name": "setting"}"#)?;
     let file = repository.dir.join("krakend.json");
@@ -450,22 +467,22 @@ async fn a_single_valid_file_with_actions_is_published_as_a_template() -> Result
     ensure!(output.contains("served literally"), "{output}");
     let environment = [("FC_ENABLE", "1"), ("FC_SETTINGS", "values")];
     repository.config("publish --wait", &environment, 0).await?;
-    comes_to_serve(&staged, ["setting"; NODES]).await?;
+    wait_until_serving(&fleet, ["setting"; NODES]).await?;
 
-    let mut repository = Repository::new(&staged, "variable");
+    let mut repository = ConfigRepository::new(&fleet, "variable");
     repository.write_main("", "{{ env `NAME` }}")?;
     let file = repository.dir.join("krakend.json");
     std::fs::rename(repository.dir.join("krakend.tmpl"), &file)?;
     repository.dir = file;
     let line = "publish --wait --var NAME=variable";
     repository.config(line, &[("FC_ENABLE", "1")], 0).await?;
-    comes_to_serve(&staged, ["variable"; NODES]).await
+    wait_until_serving(&fleet, ["variable"; NODES]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_does_not_keep_its_default_because_its_templates_were_not_named() -> Result<()> {
-    let staged = Staged::start(1).await?;
-    let repository = Repository::new(&staged, "gateway");
+    let fleet = TestFleet::start(1).await?;
+    let repository = ConfigRepository::new(&fleet, "gateway");
     repository.write_main(r#"{{ block "guard" . }}{{ end }}"#, "open")?;
     let other_main = r#"{{ define "guard" }}x{{ end }}{"version": 3}"#;
     repository.write("other.tmpl", other_main)?;
@@ -482,5 +499,5 @@ async fn a_block_does_not_keep_its_default_because_its_templates_were_not_named(
     repository
         .config("publish --yes --wait", &templates, 0)
         .await?;
-    comes_to_serve(&staged, ["401"; NODES]).await
+    wait_until_serving(&fleet, ["401"; NODES]).await
 }

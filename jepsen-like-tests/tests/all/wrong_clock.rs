@@ -7,24 +7,24 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::{
-    http::Ask,
-    wait::{Seen, until},
+    http::HttpRequest,
+    wait::{PollResult, until},
 };
 use serde_json::{Value, json};
 
-use crate::group::{Group, LIMIT};
-use crate::operator::{says, says_through};
-use crate::pool::{Pool, faketime};
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli_stdout, cli_stdout_via};
+use crate::pool::{NodePool, faketime_library};
 use crate::{common, group};
 
 /// Runs the program under a wall clock that a file moves; the monotonic one stays.
-fn wrap(library: &str, home: &Path, program: &Path) -> Result<PathBuf> {
+fn with_fake_clock(library: &str, home: &Path, binary: &Path) -> Result<PathBuf> {
     let script = home.join("run");
     std::fs::write(offset_file(home), "+0\n")?;
     let text = format!(
         "#!/bin/sh\nexport LD_PRELOAD={library} FAKETIME_TIMESTAMP_FILE={} FAKETIME_NO_CACHE=1 FAKETIME_DONT_FAKE_MONOTONIC=1 DONT_FAKE_MONOTONIC=1\nexec {} \"$@\"\n",
         offset_file(home).display(),
-        program.display()
+        binary.display()
     );
     std::fs::write(&script, text)?;
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))?;
@@ -36,162 +36,184 @@ fn offset_file(home: &Path) -> PathBuf {
 }
 
 /// A rename, so that the program never reads half of it.
-fn set_clock(group: &Group, at: usize, offset: &str) -> Result<()> {
-    let file = offset_file(&group.managers[at].dir);
-    let part = file.with_extension("new");
-    std::fs::write(&part, format!("{offset}\n"))?;
-    std::fs::rename(part, file).context("set the clock")
+fn set_clock(group: &ManagerGroup, index: usize, offset: &str) -> Result<()> {
+    let file = offset_file(&group.managers[index].dir);
+    let temporary = file.with_extension("new");
+    std::fs::write(&temporary, format!("{offset}\n"))?;
+    std::fs::rename(temporary, file).context("set the clock")
 }
 
-async fn alarm(group: &Group, at: usize, kind: &str, name: &str) -> Result<()> {
-    until("the alarm that names the manager", LIMIT, || async {
-        let status = group.status(at).await?;
+async fn wait_for_alarm(group: &ManagerGroup, index: usize, kind: &str, name: &str) -> Result<()> {
+    until("the alarm that names the manager", TIMEOUT, || async {
+        let status = group.status(index).await?;
         let alarms = status["alarms"].as_array().cloned().unwrap_or_default();
-        let told = alarms.iter().any(|alarm| {
+        let is_raised = alarms.iter().any(|alarm| {
             alarm["kind"] == kind
                 && alarm["message"]
                     .as_str()
                     .is_some_and(|it| it.contains(name))
         });
-        Ok(match told {
-            true => Seen::Yes(()),
-            false => Seen::No(status["alarms"].to_string()),
+        Ok(match is_raised {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(status["alarms"].to_string()),
         })
     })
     .await
 }
 
 /// The leader's clock goes wrong by so much: another one leads, and every manager says why. Who it was.
-async fn goes_wrong(group: &Group, offset: &str) -> Result<usize> {
-    let wrong = group.leader().await?;
-    let name = group.managers[wrong].name.clone();
-    set_clock(group, wrong, offset)?;
-    until("another leader", LIMIT, || async {
+async fn skew_leader_clock(group: &ManagerGroup, offset: &str) -> Result<usize> {
+    let skewed = group.leader().await?;
+    let name = group.managers[skewed].name.clone();
+    set_clock(group, skewed, offset)?;
+    until("another leader", TIMEOUT, || async {
         let leader = group.leader().await?;
-        Ok(match leader != wrong {
-            true => Seen::Yes(leader),
-            false => Seen::No("the same one".into()),
+        Ok(match leader != skewed {
+            true => PollResult::Ready(leader),
+            false => PollResult::Pending("the same one".into()),
         })
     })
     .await?;
-    for at in 0..3 {
-        alarm(group, at, "clock-off", &name).await?;
-        let clock = group.ask(at, Ask::get("/v1/clock")).await?.ok()?.json()?;
+    for index in 0..3 {
+        wait_for_alarm(group, index, "clock-off", &name).await?;
+        let clock = group
+            .request(index, HttpRequest::get("/v1/clock"))
+            .await?
+            .ok()?
+            .json()?;
         ensure!(clock["hold"].is_null(), "{clock}");
-        let shown = clock["managers"].as_array().context("managers")?;
-        let off: Vec<_> = shown.iter().filter(|it| it["off"] == true).collect();
+        let managers = clock["managers"].as_array().context("managers")?;
+        let off: Vec<_> = managers.iter().filter(|it| it["off"] == true).collect();
         ensure!(off.len() == 1 && off[0]["name"] == name.as_str(), "{clock}");
         // Only the leader hears every clock, and any manager may be asked.
-        let table = says_through(group, at, &["clock", "status"])?;
+        let table = cli_stdout_via(group, index, &["clock", "status"])?;
         let mut off = table.lines().filter(|line| line.ends_with("OFF"));
         let named = off.next().is_some_and(|line| line.starts_with(&name));
         ensure!(named && off.next().is_none(), "{table}");
     }
-    Ok(wrong)
+    Ok(skewed)
 }
 
-async fn goes_right(group: &Group, wrong: usize) -> Result<()> {
-    set_clock(group, wrong, "+0")?;
-    until("the alarm goes when the clock is right", LIMIT, || async {
-        let status = group.status((wrong + 1) % 3).await?;
-        let alarms = status["alarms"].as_array().context("alarms")?;
-        Ok(match alarms.iter().any(|it| it["kind"] == "clock-off") {
-            true => Seen::No(status["alarms"].to_string()),
-            false => Seen::Yes(()),
-        })
-    })
+async fn restore_clock(group: &ManagerGroup, skewed: usize) -> Result<()> {
+    set_clock(group, skewed, "+0")?;
+    until(
+        "the alarm goes when the clock is right",
+        TIMEOUT,
+        || async {
+            let status = group.status((skewed + 1) % 3).await?;
+            let alarms = status["alarms"].as_array().context("alarms")?;
+            Ok(match alarms.iter().any(|it| it["kind"] == "clock-off") {
+                true => PollResult::Pending(status["alarms"].to_string()),
+                false => PollResult::Ready(()),
+            })
+        },
+    )
     .await
 }
 
 /// A viewer's token for ten minutes.
-async fn short_token(group: &Group, at: usize) -> Result<String> {
+async fn create_short_lived_token(group: &ManagerGroup, index: usize) -> Result<String> {
     let body = json!({ "name": "robot", "role": "viewer", "ttl_s": 600 });
-    let ask = Ask::json("POST", "/v1/tokens", &body);
-    let made = group.ask(at, ask).await?.ok()?.json()?;
-    Ok(made["token"].as_str().context("a token")?.to_owned())
+    let request = HttpRequest::json("POST", "/v1/tokens", &body);
+    let created = group.request(index, request).await?.ok()?.json()?;
+    Ok(created["token"].as_str().context("a token")?.to_owned())
 }
 
-async fn is_good_everywhere(group: &Group, token: &str) -> Result<()> {
-    for at in 0..3 {
-        let ask = Ask::get("/v1/nodes").header("authorization", format!("Bearer {token}"));
-        ask.send(group.http(at), LIMIT).await?.ok()?;
+async fn assert_token_valid_everywhere(group: &ManagerGroup, token: &str) -> Result<()> {
+    for index in 0..3 {
+        let request =
+            HttpRequest::get("/v1/nodes").header("authorization", format!("Bearer {token}"));
+        request.send(group.http(index), TIMEOUT).await?.ok()?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_a_year_ahead_writes_nothing_hands_on_and_is_named() -> Result<()> {
-    let Some(library) = faketime() else {
+async fn a_leader_a_year_ahead_writes_nothing_steps_down_and_raises_an_alarm() -> Result<()> {
+    let Some(library) = faketime_library() else {
         common::skip("libfaketime is not installed");
         return Ok(());
     };
-    let group = Group::start_with(3, |home, program| wrap(library, home, program)).await?;
-    let wrong = goes_wrong(&group, "+365d").await?;
-    let token = short_token(&group, (wrong + 1) % 3).await?;
-    is_good_everywhere(&group, &token).await?;
-    goes_right(&group, wrong).await?;
-    the_operator_speaks_through_a_follower(&group).await
+    let group =
+        ManagerGroup::start_wrapped(3, |home, binary| with_fake_clock(library, home, binary))
+            .await?;
+    let skewed = skew_leader_clock(&group, "+365d").await?;
+    let token = create_short_lived_token(&group, (skewed + 1) % 3).await?;
+    assert_token_valid_everywhere(&group, &token).await?;
+    restore_clock(&group, skewed).await?;
+    clock_commands_work_through_a_follower(&group).await
 }
 
 /// There is no jump to confirm; the time may be set all the same.
-async fn the_operator_speaks_through_a_follower(group: &Group) -> Result<()> {
+async fn clock_commands_work_through_a_follower(group: &ManagerGroup) -> Result<()> {
     let follower = group.follower().await?;
-    let refused = says_through(group, follower, &["clock", "confirm"]);
-    let refused = refused.err().context("there is no jump")?.to_string();
-    ensure!(refused.contains("no clock jump to confirm"), "{refused}");
-    let said = says_through(group, follower, &["clock", "reset"])?;
-    ensure!(said.contains("the group's time changed"), "{said}");
+    let rejected = cli_stdout_via(group, follower, &["clock", "confirm"]);
+    let rejected = rejected.err().context("there is no jump")?.to_string();
+    ensure!(rejected.contains("no clock jump to confirm"), "{rejected}");
+    let output = cli_stdout_via(group, follower, &["clock", "reset"])?;
+    ensure!(output.contains("the group's time changed"), "{output}");
     Ok(())
 }
 
-async fn node(group: &Group, at: usize, id: &str) -> Result<Value> {
-    let ask = Ask::get(format!("/v1/nodes/{id}"));
-    group.ask(at, ask).await?.ok()?.json()
+async fn get_node(group: &ManagerGroup, index: usize, id: &str) -> Result<Value> {
+    let request = HttpRequest::get(format!("/v1/nodes/{id}"));
+    group.request(index, request).await?.ok()?.json()
 }
 
 /// Nor does anything end when its clock is right again, which is a year ahead of what it said before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_a_year_behind_expires_and_reaps_nothing_hands_on_and_is_named() -> Result<()> {
-    let Some(library) = faketime() else {
+async fn a_leader_a_year_behind_expires_nothing_steps_down_and_raises_an_alarm() -> Result<()> {
+    let Some(library) = faketime_library() else {
         common::skip("libfaketime is not installed");
         return Ok(());
     };
-    let group = Group::start_with(3, |home, program| wrap(library, home, program)).await?;
+    let group =
+        ManagerGroup::start_wrapped(3, |home, binary| with_fake_clock(library, home, binary))
+            .await?;
     let secret = group.dir.path().join("group-secret");
     let secret = secret.to_str().context("a path in UTF-8")?;
     let issue = ["license", "issue", "--subscriber", "Acme"];
     let issue = [&issue[..], &["--max-nodes", "5", "--secret-file", secret]].concat();
-    let license = json!({ "token": says(&group, &issue)?.trim() });
-    let install = Ask::json("PUT", "/v1/license", &license);
-    group.ask(0, install).await?.ok()?;
-    let token = short_token(&group, 0).await?;
-    let mut pool = Pool::start(&group, 2).await?;
-    pool.all_joined(LIMIT).await?;
+    let license = json!({ "token": cli_stdout(&group, &issue)?.trim() });
+    let install = HttpRequest::json("PUT", "/v1/license", &license);
+    group.request(0, install).await?.ok()?;
+    let token = create_short_lived_token(&group, 0).await?;
+    let mut pool = NodePool::start(&group, 2).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
     pool.kill(0).await?;
     let dead = pool.id(0).to_owned();
-    until("the node is down", LIMIT, || async {
-        let node = node(&group, 0, &dead).await?;
+    until("the node is down", TIMEOUT, || async {
+        let node = get_node(&group, 0, &dead).await?;
         Ok(match node["state"] == "down" {
-            true => Seen::Yes(()),
-            false => Seen::No(node["state"].to_string()),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(node["state"].to_string()),
         })
     })
     .await?;
 
-    let wrong = goes_wrong(&group, "-365d").await?;
-    is_good_everywhere(&group, &token).await?;
-    goes_right(&group, wrong).await?;
+    let skewed = skew_leader_clock(&group, "-365d").await?;
+    assert_token_valid_everywhere(&group, &token).await?;
+    restore_clock(&group, skewed).await?;
     // With a write the group's time goes on, and what has run out by it ends.
-    short_token(&group, wrong).await?;
-    is_good_everywhere(&group, &token).await?;
-    for at in 0..3 {
-        let license = group.ask(at, Ask::get("/v1/license")).await?.ok()?.json()?;
+    create_short_lived_token(&group, skewed).await?;
+    assert_token_valid_everywhere(&group, &token).await?;
+    for index in 0..3 {
+        let license = group
+            .request(index, HttpRequest::get("/v1/license"))
+            .await?
+            .ok()?
+            .json()?;
         ensure!(license["state"] == "valid", "{license}");
-        ensure!(node(&group, at, &dead).await?["state"] == "down");
-        ensure!(node(&group, at, pool.id(1)).await?["state"] == "active");
+        ensure!(get_node(&group, index, &dead).await?["state"] == "down");
+        ensure!(get_node(&group, index, pool.id(1)).await?["state"] == "active");
     }
-    let ask = Ask::get("/v1/events?history=true&limit=1000");
-    let events = group.ask(wrong, ask).await?.ok()?.json()?.to_string();
+    let request = HttpRequest::get("/v1/events?history=true&limit=1000");
+    let events = group
+        .request(skewed, request)
+        .await?
+        .ok()?
+        .json()?
+        .to_string();
     for kind in [
         "node_removed",
         "node_lease_ended",
@@ -204,30 +226,40 @@ async fn a_leader_a_year_behind_expires_and_reaps_nothing_hands_on_and_is_named(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_manager_holds_a_jump_until_an_operator_speaks() -> Result<()> {
-    let Some(library) = faketime() else {
+async fn a_single_manager_holds_a_clock_jump_until_an_operator_resolves_it() -> Result<()> {
+    let Some(library) = faketime_library() else {
         common::skip("libfaketime is not installed");
         return Ok(());
     };
-    let group = Group::start_with(1, |home, program| wrap(library, home, program)).await?;
+    let group =
+        ManagerGroup::start_wrapped(1, |home, binary| with_fake_clock(library, home, binary))
+            .await?;
     set_clock(&group, 0, "+365d")?;
     let body = json!({ "name": "robot", "role": "viewer", "ttl_s": 600 });
     group
-        .ask(0, Ask::json("POST", "/v1/tokens", &body))
+        .request(0, HttpRequest::json("POST", "/v1/tokens", &body))
         .await?
         .ok()?;
-    alarm(&group, 0, "clock-held", "manager-1").await?;
-    let clock = group.ask(0, Ask::get("/v1/clock")).await?.ok()?.json()?;
+    wait_for_alarm(&group, 0, "clock-held", "manager-1").await?;
+    let clock = group
+        .request(0, HttpRequest::get("/v1/clock"))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(clock["hold"]["manager_name"] == "manager-1", "{clock}");
     set_clock(&group, 0, "+0")?;
-    let post = |path: &str| Ask::json("POST", path, &json!({}));
-    group.ask(0, post("/v1/clock/reset")).await?.ok()?;
-    let clock = group.ask(0, Ask::get("/v1/clock")).await?.ok()?.json()?;
+    let post = |path: &str| HttpRequest::json("POST", path, &json!({}));
+    group.request(0, post("/v1/clock/reset")).await?.ok()?;
+    let clock = group
+        .request(0, HttpRequest::get("/v1/clock"))
+        .await?
+        .ok()?
+        .json()?;
     ensure!(clock["hold"].is_null(), "{clock}");
-    let again = group.ask(0, post("/v1/clock/confirm")).await?;
-    group::problem(&again, 409, "clock-not-held")?;
+    let confirmation = group.request(0, post("/v1/clock/confirm")).await?;
+    group::assert_problem(&confirmation, 409, "clock-not-held")?;
     let events = group
-        .ask(0, Ask::get("/v1/events?history=true"))
+        .request(0, HttpRequest::get("/v1/events?history=true"))
         .await?
         .ok()?;
     let text = String::from_utf8_lossy(&events.body).into_owned();

@@ -9,21 +9,21 @@ use crate::gateway::{BareProxyArguments, GatewayArguments};
 use crate::gossip::GossipArguments;
 
 /// Clients at a time that write.
-pub const WRITERS: [usize; 4] = [1, 64, 256, 1_000];
+pub const DEFAULT_WRITERS: [usize; 4] = [1, 64, 256, 1_000];
 /// Clients at a time that read.
-pub const READERS: [usize; 3] = [1, 64, 256];
+pub const DEFAULT_READERS: [usize; 3] = [1, 64, 256];
 
 /// The command line.
 #[derive(Debug, Parser)]
 #[command(name = "krakend-bench", about = "Measures against peers, side by side")]
-pub struct Arguments {
+pub struct BenchArguments {
     #[command(subcommand)]
-    pub what: What,
+    pub what: BenchCommand,
 }
 
 /// What is measured.
 #[derive(Debug, Subcommand)]
-pub enum What {
+pub enum BenchCommand {
     /// Three managers against three etcd members: writes, linearizable reads, memory, failover
     Group(GroupArguments),
     /// Simulated nodes against three managers: joins, memory and processor time
@@ -41,24 +41,24 @@ pub enum What {
     BareProxy(BareProxyArguments),
     /// Serves HTTP and keeps the last body of each fleet in memory
     #[command(hide = true)]
-    Bare(BareArguments),
+    Bare(BareServerArguments),
     /// Registers nodes with a running group and measures nothing; they stay silent
     #[command(hide = true)]
-    Fill(FillArguments),
+    Fill(FillFleetArguments),
 }
 
 /// Of `bare`.
 #[derive(Clone, Debug, Args)]
-pub struct BareArguments {
+pub struct BareServerArguments {
     #[arg(long)]
     pub port: u16,
 }
 
 /// Of `fill`.
 #[derive(Clone, Debug, Args)]
-pub struct FillArguments {
+pub struct FillFleetArguments {
     /// How many nodes
-    #[arg(long, value_parser = nodes)]
+    #[arg(long, value_parser = parse_nodes)]
     pub nodes: usize,
     /// `host:port` of the leader's node port
     #[arg(long)]
@@ -89,7 +89,7 @@ pub struct StatisticsArguments {
 #[derive(Clone, Debug, Args)]
 pub struct NodesArguments {
     /// How many nodes
-    #[arg(long, default_value_t = 300, value_parser = nodes)]
+    #[arg(long, default_value_t = 300, value_parser = parse_nodes)]
     pub nodes: usize,
     /// Seconds for which they are left alone while the managers are measured
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
@@ -111,21 +111,21 @@ pub struct NodesArguments {
     pub manager: PathBuf,
 }
 
-fn nodes(text: &str) -> Result<usize, String> {
+fn parse_nodes(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(nodes @ 1..=10_000) => Ok(nodes),
         _ => Err("1 to 10000".into()),
     }
 }
 
-fn clients(text: &str) -> Result<usize, String> {
+fn parse_clients(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(clients @ 0..=1_000) => Ok(clients),
         _ => Err("0 to 1000".into()),
     }
 }
 
-fn registered(text: &str) -> Result<usize, String> {
+fn parse_registered(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(nodes @ 0..=10_000) => Ok(nodes),
         _ => Err("0 to 10000".into()),
@@ -148,20 +148,20 @@ pub struct GroupArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub kills: Option<u32>,
     /// How many clients write at a time, in turn; none of them with 0 [default: 1,64,256,1000]
-    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = clients)]
+    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = parse_clients)]
     pub writers: Option<Vec<usize>>,
     /// How many clients read at a time, in turn; none of them with 0 [default: 1,64,256]
-    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = clients)]
+    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = parse_clients)]
     pub readers: Option<Vec<usize>>,
     /// Nodes that our group holds in its state meanwhile, registered and then silent
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = registered)]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = parse_registered)]
     pub nodes: usize,
     /// First ask a server that does nothing, to see what HTTP and the clients cost; about half a minute with --quick
     #[arg(long)]
     pub floor: bool,
     /// Which member the clients ask, in both groups
-    #[arg(long, value_enum, default_value_t = Target::Leader)]
-    pub to: Target,
+    #[arg(long, value_enum, default_value_t = TargetMember::Leader)]
+    pub to: TargetMember,
     /// Where data and logs go, on a real disk; removed again after success
     #[arg(long)]
     pub dir: PathBuf,
@@ -175,7 +175,7 @@ pub struct GroupArguments {
 
 /// Which member clients ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Target {
+pub enum TargetMember {
     /// All of them the leader
     Leader,
     /// Client after client the next of the three
@@ -184,7 +184,7 @@ pub enum Target {
 
 /// How much is measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct MeasurementPlan {
     /// Clients at a time.
     pub writers: Vec<usize>,
     pub readers: Vec<usize>,
@@ -192,24 +192,24 @@ pub struct Plan {
     pub warm_up: Duration,
     pub window: Duration,
     pub kills: u32,
-    pub to: Target,
+    pub target: TargetMember,
 }
 
 impl GroupArguments {
     /// What the flags add up to.
-    pub fn plan(&self) -> Plan {
+    pub fn plan(&self) -> MeasurementPlan {
         let (warm_up_s, window_s, kills) = if self.quick { (1, 3, 5) } else { (2, 10, 30) };
-        let clients = |asked: &Option<Vec<usize>>, usual: &[usize]| {
-            let asked = asked.as_deref().unwrap_or(usual);
-            asked.iter().copied().filter(|it| *it > 0).collect()
+        let clients = |requested: &Option<Vec<usize>>, defaults: &[usize]| {
+            let requested = requested.as_deref().unwrap_or(defaults);
+            requested.iter().copied().filter(|it| *it > 0).collect()
         };
-        Plan {
-            writers: clients(&self.writers, &WRITERS),
-            readers: clients(&self.readers, &READERS),
+        MeasurementPlan {
+            writers: clients(&self.writers, &DEFAULT_WRITERS),
+            readers: clients(&self.readers, &DEFAULT_READERS),
             warm_up: Duration::from_secs(warm_up_s),
             window: Duration::from_secs(self.seconds_each.unwrap_or(window_s)),
             kills: self.kills.unwrap_or(kills),
-            to: self.to,
+            target: self.to,
         }
     }
 }
@@ -221,8 +221,8 @@ mod tests {
     fn group(line: &str) -> Result<GroupArguments, clap::Error> {
         let fixed = "krakend-bench group --dir d --manager m --etcd e";
         let words = fixed.split(' ').chain(line.split_whitespace());
-        match Arguments::try_parse_from(words)?.what {
-            What::Group(arguments) => Ok(arguments),
+        match BenchArguments::try_parse_from(words)?.what {
+            BenchCommand::Group(arguments) => Ok(arguments),
             _ => unreachable!("the line says group"),
         }
     }
@@ -231,7 +231,7 @@ mod tests {
     fn without_flags_each_measurement_takes_ten_seconds_and_the_leader_dies_thirty_times() {
         let plan = group("").expect("parsed").plan();
         assert_eq!((plan.window.as_secs(), plan.kills), (10, 30));
-        assert_eq!(plan.to, Target::Leader);
+        assert_eq!(plan.target, TargetMember::Leader);
     }
 
     #[test]
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn quick_with_both_groups_leaves_time_for_kills_in_five_minutes() {
         let plan = group("--quick").expect("parsed").plan();
-        let cells = (WRITERS.len() + READERS.len()) as u32;
+        let cells = (DEFAULT_WRITERS.len() + DEFAULT_READERS.len()) as u32;
         let load = (plan.warm_up + plan.window) * cells * 2;
         assert!(load.as_secs() <= 60, "{load:?}");
     }
@@ -269,6 +269,6 @@ mod tests {
         ] {
             assert!(group(bad).is_err(), "{bad}");
         }
-        assert_eq!(group("--to each").expect("parsed").to, Target::Each);
+        assert_eq!(group("--to each").expect("parsed").to, TargetMember::Each);
     }
 }

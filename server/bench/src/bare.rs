@@ -15,22 +15,22 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use serde_json::json;
 
-use crate::args::BareArguments;
-use crate::managers::{MAX_CLIENTS, Publisher};
-use crate::peer::{Client, Peer, REQUEST_LIMIT};
-use crate::process::{Members, Start, free_ports, loopback};
+use crate::args::BareServerArguments;
+use crate::managers::{MAX_CLIENTS, PublishingClient};
+use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
+use crate::system_under_test::{BenchClient, REQUEST_TIMEOUT, SystemUnderTest};
 
 /// By fleet: how many bodies there were, and the last of them.
-type Kept = Arc<Mutex<HashMap<String, (u64, Bytes)>>>;
+type BodiesByFleet = Arc<Mutex<HashMap<String, (u64, Bytes)>>>;
 
 /// One server, in a process of its own as the others are.
 #[derive(Debug)]
-pub struct Bare {
-    members: Members,
+pub struct BareHttpServer {
+    members: MemberProcesses,
     address: SocketAddr,
 }
 
-impl Bare {
+impl BareHttpServer {
     /// Prepares the server; it does not run yet.
     ///
     /// # Errors
@@ -39,40 +39,40 @@ impl Bare {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let ports = free_ports(1)?;
         let port = *ports.first().context("a free port")?;
-        let start = Start {
+        let spec = ProcessSpec {
             name: "bare-http".into(),
             program: std::env::current_exe().context("find this program's own path")?,
             arguments: vec!["bare".into(), "--port".into(), port.to_string()],
             log: dir.join("bare-http.log"),
         };
         Ok(Self {
-            members: Members::new(vec![start]),
+            members: MemberProcesses::new(vec![spec]),
             address: loopback(port),
         })
     }
 }
 
-impl Peer for Bare {
-    type Client = Publisher;
+impl SystemUnderTest for BareHttpServer {
+    type Client = PublishingClient;
 
     const NAME: &'static str = "bare HTTP";
 
-    fn members(&self) -> &Members {
+    fn members(&self) -> &MemberProcesses {
         &self.members
     }
 
-    fn members_mut(&mut self) -> &mut Members {
+    fn members_mut(&mut self) -> &mut MemberProcesses {
         &mut self.members
     }
 
     /// The only one, once it answers.
     async fn leader(&self) -> Result<usize> {
-        let mut publisher = Publisher::bare(self.address, 0)?;
-        publisher.write(REQUEST_LIMIT).await.map(|()| 0)
+        let mut publisher = PublishingClient::bare(self.address, 0)?;
+        publisher.write(REQUEST_TIMEOUT).await.map(|()| 0)
     }
 
-    async fn connect(&self, _: usize, number: usize) -> Result<Publisher> {
-        Publisher::bare(self.address, number)
+    async fn connect(&self, _: usize, number: usize) -> Result<PublishingClient> {
+        PublishingClient::bare(self.address, number)
     }
 }
 
@@ -80,33 +80,43 @@ impl Peer for Bare {
 ///
 /// # Errors
 /// The port is taken.
-pub async fn serve(arguments: &BareArguments) -> Result<()> {
+pub async fn serve(arguments: &BareServerArguments) -> Result<()> {
     let routes = Router::new()
-        .route("/v1/fleets/{fleet}/versions", get(last).post(keep))
-        .route("/v1/fleets/{fleet}/versions/{number}", get(last_of))
-        .with_state(Kept::default());
+        .route(
+            "/v1/fleets/{fleet}/versions",
+            get(get_latest).post(store_body),
+        )
+        .route("/v1/fleets/{fleet}/versions/{number}", get(get_version))
+        .with_state(BodiesByFleet::default());
     let listener = tokio::net::TcpListener::bind(loopback(arguments.port)).await?;
     axum::serve(listener, routes).await.context("serve")
 }
 
-async fn keep(State(kept): State<Kept>, Path(fleet): Path<String>, body: Bytes) -> Response {
-    let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-    if kept.len() >= MAX_CLIENTS && !kept.contains_key(&fleet) {
+async fn store_body(
+    State(bodies): State<BodiesByFleet>,
+    Path(fleet): Path<String>,
+    body: Bytes,
+) -> Response {
+    let mut bodies = bodies.lock().unwrap_or_else(PoisonError::into_inner);
+    if bodies.len() >= MAX_CLIENTS && !bodies.contains_key(&fleet) {
         return StatusCode::CONFLICT.into_response();
     }
-    let (number, last) = kept.entry(fleet).or_default();
+    let (number, last) = bodies.entry(fleet).or_default();
     (*number, *last) = (*number + 1, body);
     let version = json!({ "number": number, "digest": number.to_string() });
     (StatusCode::CREATED, Json(version)).into_response()
 }
 
-async fn last_of(state: State<Kept>, Path((fleet, _)): Path<(String, u64)>) -> Response {
-    last(state, Path(fleet)).await
+async fn get_version(
+    state: State<BodiesByFleet>,
+    Path((fleet, _)): Path<(String, u64)>,
+) -> Response {
+    get_latest(state, Path(fleet)).await
 }
 
-async fn last(State(kept): State<Kept>, Path(fleet): Path<String>) -> Response {
-    let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-    match kept.get(&fleet) {
+async fn get_latest(State(bodies): State<BodiesByFleet>, Path(fleet): Path<String>) -> Response {
+    let bodies = bodies.lock().unwrap_or_else(PoisonError::into_inner);
+    match bodies.get(&fleet) {
         Some((_, body)) => ([(CONTENT_TYPE, "application/json")], body.clone()).into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }

@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::peer::{Client, Peer, SIZE};
-use crate::process::{Members, Start, free_ports, loopback};
-use crate::value::Values;
+use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
+use crate::system_under_test::{BenchClient, GROUP_SIZE, SystemUnderTest};
+use crate::value::ValueGenerator;
 
 /// Generated from `schema/etcd.proto`.
 #[allow(clippy::all)]
@@ -28,8 +28,8 @@ const MAX_CONNECTIONS: usize = 100;
 
 /// Three etcd members on one machine.
 #[derive(Debug)]
-pub struct Etcd {
-    members: Members,
+pub struct EtcdCluster {
+    members: MemberProcesses,
     endpoints: Vec<String>,
     /// By member and place.
     channels: Mutex<HashMap<(usize, usize), Channel>>,
@@ -37,28 +37,28 @@ pub struct Etcd {
 
 /// A caller who writes a key of its own.
 #[derive(Debug)]
-pub struct Writer {
+pub struct EtcdClient {
     kv: KvClient<Channel>,
     key: Bytes,
-    values: Values,
+    values: ValueGenerator,
 }
 
-impl Etcd {
+impl EtcdCluster {
     /// Lays three members out below `dir`; none runs yet.
     ///
     /// # Errors
     /// The directory cannot be made, or no ports are free.
     pub fn new(dir: &Path, program: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
-        let ports = free_ports(2 * SIZE)?;
+        let ports = free_ports(2 * GROUP_SIZE)?;
         let url = |port: &u16| format!("http://{}", loopback(*port));
-        let clients: Vec<String> = ports[..SIZE].iter().map(url).collect();
-        let peers: Vec<String> = ports[SIZE..].iter().map(url).collect();
+        let clients: Vec<String> = ports[..GROUP_SIZE].iter().map(url).collect();
+        let peers: Vec<String> = ports[GROUP_SIZE..].iter().map(url).collect();
         let name = |member: usize| format!("etcd-{}", member + 1);
-        let cluster: Vec<String> = (0..SIZE)
+        let cluster: Vec<String> = (0..GROUP_SIZE)
             .map(|member| format!("{}={}", name(member), peers[member]))
             .collect();
-        let starts = (0..SIZE).map(|member| {
+        let specs = (0..GROUP_SIZE).map(|member| {
             let settings = [
                 ("name", name(member)),
                 ("data-dir", dir.join(name(member)).display().to_string()),
@@ -70,7 +70,7 @@ impl Etcd {
                 ("initial-cluster-state", "new".into()),
                 ("log-level", "warn".into()),
             ];
-            Start {
+            ProcessSpec {
                 name: name(member),
                 program: program.to_owned(),
                 arguments: settings
@@ -80,7 +80,7 @@ impl Etcd {
             }
         });
         Ok(Self {
-            members: Members::new(starts.collect()),
+            members: MemberProcesses::new(specs.collect()),
             endpoints: clients,
             channels: Mutex::default(),
         })
@@ -100,25 +100,25 @@ impl Etcd {
     }
 }
 
-impl Peer for Etcd {
-    type Client = Writer;
+impl SystemUnderTest for EtcdCluster {
+    type Client = EtcdClient;
 
     const NAME: &'static str = "etcd";
 
-    fn members(&self) -> &Members {
+    fn members(&self) -> &MemberProcesses {
         &self.members
     }
 
-    fn members_mut(&mut self) -> &mut Members {
+    fn members_mut(&mut self) -> &mut MemberProcesses {
         &mut self.members
     }
 
     async fn leader(&self) -> Result<usize> {
-        for member in 0..SIZE {
+        for member in 0..GROUP_SIZE {
             let mut client = MaintenanceClient::new(self.channel(member, 0)?);
-            let asked = patient(StatusRequest {}, Duration::from_secs(2));
+            let request = with_timeout(StatusRequest {}, Duration::from_secs(2));
             // A member that does not answer does not lead.
-            let Ok(status) = client.status(asked).await else {
+            let Ok(status) = client.status(request).await else {
                 continue;
             };
             let status = status.into_inner();
@@ -130,35 +130,36 @@ impl Peer for Etcd {
         bail!("no etcd member says that it leads")
     }
 
-    async fn connect(&self, member: usize, number: usize) -> Result<Writer> {
-        Ok(Writer {
+    async fn connect(&self, member: usize, number: usize) -> Result<EtcdClient> {
+        Ok(EtcdClient {
             kv: KvClient::new(self.channel(member, number)?),
             key: Bytes::from(format!("bench-{number}")),
-            values: Values::new(),
+            values: ValueGenerator::new(),
         })
     }
 }
 
-impl Client for Writer {
-    async fn write(&mut self, limit: Duration) -> Result<()> {
+impl BenchClient for EtcdClient {
+    async fn write(&mut self, timeout: Duration) -> Result<()> {
         let put = PutRequest {
             key: self.key.clone(),
             value: self.values.next_value(),
         };
-        let answered = tokio::time::timeout(limit, self.kv.put(patient(put, limit))).await;
-        answered.context("put: no answer in time")?.context("put")?;
+        let result = tokio::time::timeout(timeout, self.kv.put(with_timeout(put, timeout))).await;
+        result.context("put: no answer in time")?.context("put")?;
         Ok(())
     }
 
-    async fn read(&mut self, limit: Duration) -> Result<()> {
+    async fn read(&mut self, timeout: Duration) -> Result<()> {
         let range = RangeRequest {
             key: self.key.clone(),
         };
-        let answered = tokio::time::timeout(limit, self.kv.range(patient(range, limit))).await;
-        let answer = answered
+        let result =
+            tokio::time::timeout(timeout, self.kv.range(with_timeout(range, timeout))).await;
+        let response = result
             .context("range: no answer in time")?
             .context("range")?;
-        let found = answer.into_inner().kvs.into_iter().next();
+        let found = response.into_inner().kvs.into_iter().next();
         let found = found.context("range: the key is not there")?;
         if !self.values.is_last_in(&found.value) {
             bail!("range: the answer does not hold what was written last");
@@ -168,8 +169,8 @@ impl Client for Writer {
 }
 
 /// A request that the server gives up at `limit` too.
-fn patient<T>(message: T, limit: Duration) -> tonic::Request<T> {
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(limit);
+    request.set_timeout(timeout);
     request
 }

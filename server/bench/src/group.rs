@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::{GroupArguments, Plan};
-use crate::bare::Bare;
-use crate::etcd::Etcd;
+use crate::args::{GroupArguments, MeasurementPlan};
+use crate::bare::BareHttpServer;
+use crate::etcd::EtcdCluster;
 use crate::failover;
-use crate::load::{self, Kind};
-use crate::managers::Managers;
+use crate::load::{self, LoadKind};
+use crate::managers::ManagerGroup;
 use crate::nodes;
-use crate::peer::{Peer, ready};
-use crate::process::in_memory;
-use crate::report::{Memory, Report, Side};
-use crate::summary::Summary;
+use crate::process::in_memory_file_system;
+use crate::report::{ComparisonReport, GroupResults, MemoryUsage};
+use crate::summary::LoadSummary;
+use crate::system_under_test::{SystemUnderTest, ready};
 
 /// Measures both and prints what came of it on standard output; progress goes to standard error.
 ///
@@ -25,9 +25,9 @@ pub async fn run(arguments: &GroupArguments) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     // Whichever way this ends, dropping the groups ends their processes.
     let report = tokio::select! {
-        measured = measure_both(arguments) => measured?,
-        _ = tokio::signal::ctrl_c() => bail!("interrupted; {}", kept(&arguments.dir)),
-        _ = terminate.recv() => bail!("terminated; {}", kept(&arguments.dir)),
+        measured = measure_in_run_dir(arguments) => measured?,
+        _ = tokio::signal::ctrl_c() => bail!("interrupted; {}", retained_files_hint(&arguments.dir)),
+        _ = terminate.recv() => bail!("terminated; {}", retained_files_hint(&arguments.dir)),
     };
     if arguments.json {
         println!("{}", serde_json::to_string(&report)?);
@@ -37,83 +37,90 @@ pub async fn run(arguments: &GroupArguments) -> Result<()> {
     Ok(())
 }
 
-async fn measure_both(arguments: &GroupArguments) -> Result<Report> {
+async fn measure_in_run_dir(arguments: &GroupArguments) -> Result<ComparisonReport> {
     if cfg!(debug_assertions) {
         eprintln!("this is a debug build: its figures show that it works, nothing else");
     }
     let plan = arguments.plan();
-    let dir = own_dir(&arguments.dir)?;
-    if let Some(kind) = in_memory(&dir) {
-        let shown = dir.display();
-        eprintln!("{shown} is on {kind}, so no fsync reaches a disk: give another --dir");
+    let dir = create_run_dir(&arguments.dir)?;
+    if let Some(kind) = in_memory_file_system(&dir) {
+        let path = dir.display();
+        eprintln!("{path} is on {kind}, so no fsync reaches a disk: give another --dir");
     }
-    let measured = both(arguments, &plan, &dir).await;
-    let report = measured.with_context(|| kept(&dir))?;
+    let measured = measure_groups(arguments, &plan, &dir).await;
+    let report = measured.with_context(|| retained_files_hint(&dir))?;
     std::fs::remove_dir_all(&dir).with_context(|| format!("remove {}", dir.display()))?;
     Ok(report)
 }
 
-async fn both(arguments: &GroupArguments, plan: &Plan, dir: &Path) -> Result<Report> {
+async fn measure_groups(
+    arguments: &GroupArguments,
+    plan: &MeasurementPlan,
+    dir: &Path,
+) -> Result<ComparisonReport> {
     if arguments.floor {
-        let mut bare = Bare::new(&dir.join("bare"))?;
+        let mut bare = BareHttpServer::new(&dir.join("bare"))?;
         bare.members_mut().start_all()?;
         await_leader(&mut bare).await?;
-        loads(&mut bare, Kind::Write, &plan.writers, plan).await?;
-        loads(&mut bare, Kind::Read, &plan.readers, plan).await?;
+        measure_loads(&mut bare, LoadKind::Write, &plan.writers, plan).await?;
+        measure_loads(&mut bare, LoadKind::Read, &plan.readers, plan).await?;
     }
-    let mut managers = Managers::new(&dir.join("ours"), &arguments.manager)?;
+    let mut managers = ManagerGroup::new(&dir.join("ours"), &arguments.manager)?;
     managers.members_mut().start_all()?;
     let clients = plan.writers.iter().chain(&plan.readers);
     // The first fleet is there from the beginning; the others can be made only when there is a leader.
     await_leader(&mut managers).await?;
     managers
-        .make_fleets(clients.copied().max().unwrap_or(1).max(failover::CLIENTS))
+        .create_fleets(clients.copied().max().unwrap_or(1).max(failover::CLIENTS))
         .await?;
     if arguments.nodes > 0 {
         nodes::populate(&mut managers, &arguments.manager, arguments.nodes).await?;
     }
     let ours = measure(&mut managers, plan).await?;
     drop(managers);
-    let mut etcd = Etcd::new(&dir.join("etcd"), &arguments.etcd)?;
+    let mut etcd = EtcdCluster::new(&dir.join("etcd"), &arguments.etcd)?;
     etcd.members_mut().start_all()?;
     let etcd = measure(&mut etcd, plan).await?;
-    Ok(Report::new(ours, etcd))
+    Ok(ComparisonReport::new(ours, etcd))
 }
 
-async fn measure<P: Peer>(peer: &mut P, plan: &Plan) -> Result<Side> {
-    ready(peer).await?;
-    let at_start_mb = peer.members().memory_mb()?;
-    let writes = loads(peer, Kind::Write, &plan.writers, plan).await?;
-    let reads = loads(peer, Kind::Read, &plan.readers, plan).await?;
-    let after_load_mb = peer.members().memory_mb()?;
-    ready(peer).await?;
-    Ok(Side {
+async fn measure<P: SystemUnderTest>(
+    system: &mut P,
+    plan: &MeasurementPlan,
+) -> Result<GroupResults> {
+    ready(system).await?;
+    let at_start_mb = system.members().memory_mb()?;
+    let writes = measure_loads(system, LoadKind::Write, &plan.writers, plan).await?;
+    let reads = measure_loads(system, LoadKind::Read, &plan.readers, plan).await?;
+    let after_load_mb = system.members().memory_mb()?;
+    ready(system).await?;
+    Ok(GroupResults {
         writes,
         reads,
-        memory: Memory {
+        memory: MemoryUsage {
             at_start_mb,
             after_load_mb,
         },
-        failover: failover::run(peer, plan.kills).await?,
+        failover: failover::run(system, plan.kills).await?,
     })
 }
 
-async fn loads<P: Peer>(
-    peer: &mut P,
-    kind: Kind,
+async fn measure_loads<P: SystemUnderTest>(
+    system: &mut P,
+    kind: LoadKind,
     clients: &[usize],
-    plan: &Plan,
-) -> Result<Vec<(usize, Summary)>> {
+    plan: &MeasurementPlan,
+) -> Result<Vec<(usize, LoadSummary)>> {
     let mut summaries = Vec::new();
     for clients in clients.iter().copied() {
-        let what = || format!("{}: {kind:?} with {clients} clients", P::NAME);
-        let summary = load::run(peer, kind, clients, plan)
+        let describe = || format!("{}: {kind:?} with {clients} clients", P::NAME);
+        let summary = load::run(system, kind, clients, plan)
             .await
-            .with_context(what)?;
-        peer.members_mut().expect_running()?;
+            .with_context(describe)?;
+        system.members_mut().expect_running()?;
         eprintln!(
             "{}: {:.0}/s, p50 {} ms, p99 {} ms, {} errors",
-            what(),
+            describe(),
             summary.per_s,
             summary.p50_ms,
             summary.p99_ms,
@@ -124,28 +131,28 @@ async fn loads<P: Peer>(
     Ok(summaries)
 }
 
-pub(crate) async fn await_leader<P: Peer>(peer: &mut P) -> Result<()> {
-    const LIMIT: std::time::Duration = std::time::Duration::from_secs(60);
+pub(crate) async fn await_leader<P: SystemUnderTest>(system: &mut P) -> Result<()> {
+    const LEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
     let waiting = async {
-        while peer.leader().await.is_err() {
-            peer.members_mut().expect_running()?;
+        while system.leader().await.is_err() {
+            system.members_mut().expect_running()?;
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
         anyhow::Ok(())
     };
-    let waited = tokio::time::timeout(LIMIT, waiting).await;
-    waited.with_context(|| format!("{}: no leader within {LIMIT:?}", P::NAME))?
+    let waited = tokio::time::timeout(LEADER_TIMEOUT, waiting).await;
+    waited.with_context(|| format!("{}: no leader within {LEADER_TIMEOUT:?}", P::NAME))?
 }
 
-fn kept(dir: &Path) -> String {
+fn retained_files_hint(dir: &Path) -> String {
     format!("data and logs are kept in {}", dir.display())
 }
 
 /// A directory of this run below the one that was given, so that removing it removes nothing else.
-fn own_dir(base: &Path) -> Result<PathBuf> {
+fn create_run_dir(base: &Path) -> Result<PathBuf> {
     let dir = base.join(format!("group-{}", std::process::id()));
-    let make = std::fs::create_dir_all(base).and_then(|()| std::fs::create_dir(&dir));
-    make.with_context(|| format!("make {}", dir.display()))?;
+    let created = std::fs::create_dir_all(base).and_then(|()| std::fs::create_dir(&dir));
+    created.with_context(|| format!("make {}", dir.display()))?;
     dir.canonicalize()
         .with_context(|| format!("find {}", dir.display()))
 }

@@ -12,13 +12,13 @@ use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-const MAX_ANSWER_BYTES: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// What a manager takes as a caller's patience.
-const PATIENCE_MS: std::ops::RangeInclusive<u128> = 100..=60_000;
+const TIMEOUT_RANGE_MS: std::ops::RangeInclusive<u128> = 100..=60_000;
 
 /// A connection that is made when it is needed, and again after a request that did not end well.
 #[derive(Debug)]
-pub struct Connection {
+pub struct ApiConnection {
     address: SocketAddr,
     host: HeaderValue,
     token: HeaderValue,
@@ -27,12 +27,12 @@ pub struct Connection {
 
 /// An answer, whatever its status.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ApiResponse {
     pub status: StatusCode,
     pub body: Bytes,
 }
 
-impl Connection {
+impl ApiConnection {
     /// To the manager at `address`, with an API token.
     ///
     /// # Errors
@@ -58,17 +58,17 @@ impl Connection {
         path: &str,
         precondition: Option<(&'static str, &str)>,
         body: Bytes,
-        limit: Duration,
-    ) -> Result<Answer> {
-        let patience = limit
+        timeout: Duration,
+    ) -> Result<ApiResponse> {
+        let timeout_ms = timeout
             .as_millis()
-            .clamp(*PATIENCE_MS.start(), *PATIENCE_MS.end());
+            .clamp(*TIMEOUT_RANGE_MS.start(), *TIMEOUT_RANGE_MS.end());
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(HOST, self.host.clone())
             .header(AUTHORIZATION, self.token.clone())
-            .header("x-request-timeout-ms", patience.to_string());
+            .header("x-request-timeout-ms", timeout_ms.to_string());
         if !body.is_empty() {
             request = request.header(CONTENT_TYPE, "application/json");
         }
@@ -79,12 +79,12 @@ impl Connection {
         // Taken out: what is dropped in the middle of a request must not be used for the next one.
         let sender = self.sender.take();
         let exchange = exchange(self.address, sender, request);
-        let (sender, answer) = tokio::time::timeout(limit, exchange)
+        let (sender, response) = tokio::time::timeout(timeout, exchange)
             .await
-            .with_context(|| format!("{path}: no answer within {limit:?}"))?
+            .with_context(|| format!("{path}: no answer within {timeout:?}"))?
             .with_context(|| format!("{path} at {}", self.address))?;
         self.sender = Some(sender);
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -92,7 +92,7 @@ async fn exchange(
     address: SocketAddr,
     sender: Option<SendRequest<Full<Bytes>>>,
     request: Request<Full<Bytes>>,
-) -> Result<(SendRequest<Full<Bytes>>, Answer)> {
+) -> Result<(SendRequest<Full<Bytes>>, ApiResponse)> {
     let mut sender = match sender.filter(|sender| !sender.is_closed()) {
         Some(sender) => sender,
         None => {
@@ -106,16 +106,16 @@ async fn exchange(
     };
     sender.ready().await?;
     let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
     let body = body.map_err(|error| anyhow::anyhow!("the answer's body: {error}"))?;
-    let answer = Answer {
+    let response = ApiResponse {
         status: head.status,
         body: body.to_bytes(),
     };
-    Ok((sender, answer))
+    Ok((sender, response))
 }
 
-impl Answer {
+impl ApiResponse {
     /// Fails unless the status is 2xx.
     ///
     /// # Errors

@@ -7,33 +7,33 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt};
 use tokio::task::JoinSet;
 
-use crate::args::{Plan, Target};
-use crate::peer::{Client, Peer, REQUEST_LIMIT, SIZE};
-use crate::summary::{Recorder, Summary};
+use crate::args::{MeasurementPlan, TargetMember};
+use crate::summary::{LatencyRecorder, LoadSummary};
+use crate::system_under_test::{BenchClient, GROUP_SIZE, REQUEST_TIMEOUT, SystemUnderTest};
 
 /// Connections that are made at a time.
-const CONNECTING: usize = 32;
+const MAX_CONCURRENT_CONNECTS: usize = 32;
 /// A client whose request failed does not hammer.
-const AFTER_ERROR: Duration = Duration::from_millis(10);
+const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum LoadKind {
     Write,
     Read,
 }
 
 /// What all clients of one measurement share.
 #[derive(Debug)]
-struct Measurement {
-    kind: Kind,
+struct LoadMeasurement {
+    kind: LoadKind,
     from: Instant,
     until: Instant,
-    recorder: Mutex<Recorder>,
+    recorder: Mutex<LatencyRecorder>,
 }
 
-impl Measurement {
-    fn recorder(&self) -> MutexGuard<'_, Recorder> {
+impl LoadMeasurement {
+    fn recorder(&self) -> MutexGuard<'_, LatencyRecorder> {
         self.recorder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -42,21 +42,26 @@ impl Measurement {
 ///
 /// # Errors
 /// A client cannot connect, or nothing was answered at all.
-pub async fn run<P: Peer>(peer: &P, kind: Kind, clients: usize, plan: &Plan) -> Result<Summary> {
-    let clients = connect(peer, kind, clients, plan.to).await?;
+pub async fn run<P: SystemUnderTest>(
+    system: &P,
+    kind: LoadKind,
+    clients: usize,
+    plan: &MeasurementPlan,
+) -> Result<LoadSummary> {
+    let clients = connect(system, kind, clients, plan.target).await?;
     let from = Instant::now() + plan.warm_up;
-    let measurement = Arc::new(Measurement {
+    let measurement = Arc::new(LoadMeasurement {
         kind,
         from,
         until: from + plan.window,
-        recorder: Mutex::new(Recorder::new()?),
+        recorder: Mutex::new(LatencyRecorder::new()?),
     });
     let mut tasks = JoinSet::new();
     for client in clients {
-        tasks.spawn(work(client, measurement.clone()));
+        tasks.spawn(run_client(client, measurement.clone()));
     }
-    while let Some(ended) = tasks.join_next().await {
-        ended.context("a client")?;
+    while let Some(result) = tasks.join_next().await {
+        result.context("a client")?;
     }
     let recorder = measurement.recorder();
     if let Some(error) = recorder.first_error() {
@@ -66,48 +71,48 @@ pub async fn run<P: Peer>(peer: &P, kind: Kind, clients: usize, plan: &Plan) -> 
 }
 
 /// Everyone connected before anyone starts; a reader has written what it will read.
-async fn connect<P: Peer>(
-    peer: &P,
-    kind: Kind,
+async fn connect<P: SystemUnderTest>(
+    system: &P,
+    kind: LoadKind,
     clients: usize,
-    to: Target,
+    target: TargetMember,
 ) -> Result<Vec<P::Client>> {
-    let leader = peer.leader().await?;
+    let leader = system.leader().await?;
     futures::stream::iter(0..clients)
         .map(|number| async move {
-            let member = match to {
-                Target::Leader => leader,
-                Target::Each => number % SIZE,
+            let member = match target {
+                TargetMember::Leader => leader,
+                TargetMember::Each => number % GROUP_SIZE,
             };
-            let mut client = peer.connect(member, number).await?;
-            if kind == Kind::Read {
-                client.write(REQUEST_LIMIT).await?;
+            let mut client = system.connect(member, number).await?;
+            if kind == LoadKind::Read {
+                client.write(REQUEST_TIMEOUT).await?;
             }
             anyhow::Ok(client)
         })
-        .buffer_unordered(CONNECTING)
+        .buffer_unordered(MAX_CONCURRENT_CONNECTS)
         .try_collect()
         .await
         .with_context(|| format!("{}: connect {clients} clients", P::NAME))
 }
 
-async fn work<C: Client>(mut client: C, measurement: Arc<Measurement>) {
+async fn run_client<C: BenchClient>(mut client: C, measurement: Arc<LoadMeasurement>) {
     loop {
         let start = Instant::now();
         if start >= measurement.until {
             return;
         }
-        let answered = match measurement.kind {
-            Kind::Write => client.write(REQUEST_LIMIT).await,
-            Kind::Read => client.read(REQUEST_LIMIT).await,
+        let result = match measurement.kind {
+            LoadKind::Write => client.write(REQUEST_TIMEOUT).await,
+            LoadKind::Read => client.read(REQUEST_TIMEOUT).await,
         };
         let end = Instant::now();
-        let failed = answered.is_err();
+        let failed = result.is_err();
         if end >= measurement.from && end < measurement.until {
-            measurement.recorder().record(end - start, answered);
+            measurement.recorder().record(end - start, result);
         }
         if failed {
-            tokio::time::sleep(AFTER_ERROR).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
 }

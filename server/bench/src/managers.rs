@@ -13,53 +13,53 @@ use hyper::{Method, StatusCode};
 use rand::RngCore;
 use serde::Deserialize;
 
-use crate::http::Connection;
-use crate::peer::{Client, Peer, REQUEST_LIMIT, SIZE};
-use crate::process::{Members, Start, free_ports, loopback};
-use crate::value::Values;
+use crate::http::ApiConnection;
+use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
+use crate::system_under_test::{BenchClient, GROUP_SIZE, REQUEST_TIMEOUT, SystemUnderTest};
+use crate::value::ValueGenerator;
 
 /// Clients that can be told apart: the fleets that a group may have, one of which is there from the beginning.
 pub const MAX_CLIENTS: usize = 1_000;
 
 /// Three managers on one machine.
 #[derive(Debug)]
-pub struct Managers {
-    members: Members,
+pub struct ManagerGroup {
+    members: MemberProcesses,
     api: Vec<SocketAddr>,
-    nodes: Vec<SocketAddr>,
+    node_addresses: Vec<SocketAddr>,
     secret: PathBuf,
     admin_token: PathBuf,
 }
 
 /// A caller who publishes to a fleet that is its own.
 #[derive(Debug)]
-pub struct Publisher {
-    connection: Connection,
+pub struct PublishingClient {
+    connection: ApiConnection,
     fleet: String,
     /// Number and digest of the fleet's newest version, as far as this caller knows.
-    newest: Option<Version>,
-    values: Values,
+    newest: Option<VersionSummary>,
+    values: ValueGenerator,
 }
 
 #[derive(Clone, Debug, Deserialize)]
-struct Version {
+struct VersionSummary {
     number: u64,
     digest: String,
 }
 
 /// The part of a 409 that matters here.
 #[derive(Debug, Deserialize)]
-struct Stale {
-    current: Option<Version>,
+struct ConflictResponse {
+    current: Option<VersionSummary>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Status {
+struct ManagerStatus {
     answered_by: String,
     leader_id: Option<String>,
 }
 
-impl Managers {
+impl ManagerGroup {
     /// Lays three managers out below `dir`; none runs yet.
     ///
     /// # Errors
@@ -68,19 +68,19 @@ impl Managers {
         std::fs::create_dir_all(dir).with_context(|| format!("make {}", dir.display()))?;
         let secret = dir.join("group-secret");
         write_secret(&secret)?;
-        let ports = free_ports(3 * SIZE)?;
-        let (api, rest) = ports.split_at(SIZE);
-        let (nodes, managers) = rest.split_at(SIZE);
+        let ports = free_ports(3 * GROUP_SIZE)?;
+        let (api, rest) = ports.split_at(GROUP_SIZE);
+        let (nodes, managers) = rest.split_at(GROUP_SIZE);
         let peers: String = managers
             .iter()
             .map(|port| format!("  - {}\n", loopback(*port)))
             .collect();
-        let starts = (0..SIZE).map(|member| {
+        let specs = (0..GROUP_SIZE).map(|member| {
             let name = format!("manager-{}", member + 1);
             let data = dir.join(&name);
             let settings = dir.join(format!("{name}.yml"));
             let text = format!(
-                "name: {name}\ndata_dir: {}\nlisten_http: {}\nlisten_nodes: {}\nlisten_managers: {}\nadvertise: 127.0.0.1\npeers:\n{peers}bootstrap_expect: {SIZE}\nsecret_file: {}\n",
+                "name: {name}\ndata_dir: {}\nlisten_http: {}\nlisten_nodes: {}\nlisten_managers: {}\nadvertise: 127.0.0.1\npeers:\n{peers}bootstrap_expect: {GROUP_SIZE}\nsecret_file: {}\n",
                 data.display(),
                 loopback(api[member]),
                 loopback(nodes[member]),
@@ -89,7 +89,7 @@ impl Managers {
             );
             std::fs::write(&settings, text)
                 .with_context(|| format!("write {}", settings.display()))?;
-            Ok(Start {
+            Ok(ProcessSpec {
                 log: dir.join(format!("{name}.log")),
                 name,
                 program: program.to_owned(),
@@ -97,9 +97,9 @@ impl Managers {
             })
         });
         Ok(Self {
-            members: Members::new(starts.collect::<Result<_>>()?),
+            members: MemberProcesses::new(specs.collect::<Result<_>>()?),
             api: api.iter().map(|port| loopback(*port)).collect(),
-            nodes: nodes.iter().map(|port| loopback(*port)).collect(),
+            node_addresses: nodes.iter().map(|port| loopback(*port)).collect(),
             secret,
             admin_token: dir.join("manager-1/admin-token"),
         })
@@ -109,16 +109,16 @@ impl Managers {
     ///
     /// # Errors
     /// One is refused.
-    pub async fn make_fleets(&self, clients: usize) -> Result<()> {
+    pub async fn create_fleets(&self, clients: usize) -> Result<()> {
         let leader = self.leader().await?;
         futures::stream::iter(1..clients.min(MAX_CLIENTS))
             .map(|client| async move {
-                let path = format!("/v1/fleets/{}", fleet(client));
+                let path = format!("/v1/fleets/{}", fleet_name(client));
                 let mut connection = self.connection(leader)?;
-                let answer = connection
-                    .send(Method::PUT, &path, None, Bytes::new(), REQUEST_LIMIT)
+                let response = connection
+                    .send(Method::PUT, &path, None, Bytes::new(), REQUEST_TIMEOUT)
                     .await?;
-                answer.ok().map(drop)
+                response.ok().map(drop)
             })
             .buffer_unordered(32)
             .try_collect()
@@ -126,8 +126,8 @@ impl Managers {
     }
 
     /// Where nodes reach them.
-    pub fn nodes(&self) -> &[SocketAddr] {
-        &self.nodes
+    pub fn node_addresses(&self) -> &[SocketAddr] {
+        &self.node_addresses
     }
 
     /// The file with the group's secret.
@@ -139,17 +139,17 @@ impl Managers {
     ///
     /// # Errors
     /// It is refused, or nobody leads.
-    pub async fn ask(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+    pub async fn send_to_leader(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
         let mut connection = self.connection(self.leader().await?)?;
-        let answer = connection.send(method, path, None, body, REQUEST_LIMIT);
-        Ok(answer.await?.ok()?.body)
+        let response = connection.send(method, path, None, body, REQUEST_TIMEOUT);
+        Ok(response.await?.ok()?.body)
     }
 
     /// Nodes that the leader shows as active.
     ///
     /// # Errors
     /// It does not answer.
-    pub async fn active(&self) -> Result<usize> {
+    pub async fn nodes_active(&self) -> Result<usize> {
         Ok(self.nodes_by_state().await?.nodes_active)
     }
 
@@ -165,7 +165,7 @@ impl Managers {
             path,
             Some(("if-match", &etag)),
             document,
-            REQUEST_LIMIT,
+            REQUEST_TIMEOUT,
         );
         sent.await?.ok().map(drop)
     }
@@ -180,8 +180,8 @@ impl Managers {
 
     async fn nodes_by_state(&self) -> Result<NodesByState> {
         let path = "/v1/status?consistency=stale";
-        let answer = self.ask(Method::GET, path, Bytes::new()).await?;
-        serde_json::from_slice(&answer).context("the status")
+        let response = self.send_to_leader(Method::GET, path, Bytes::new()).await?;
+        serde_json::from_slice(&response).context("the status")
     }
 
     /// Whether it is a member of the group that keeps up with the leader.
@@ -189,24 +189,24 @@ impl Managers {
         let Ok(mut connection) = self.connection(member) else {
             return false;
         };
-        let asked = connection.send(Method::GET, "/readyz", None, Bytes::new(), REQUEST_LIMIT);
-        asked.await.is_ok_and(|answer| answer.ok().is_ok())
+        let request = connection.send(Method::GET, "/readyz", None, Bytes::new(), REQUEST_TIMEOUT);
+        request.await.is_ok_and(|response| response.ok().is_ok())
     }
 
-    fn connection(&self, member: usize) -> Result<Connection> {
+    fn connection(&self, member: usize) -> Result<ApiConnection> {
         let token = std::fs::read_to_string(&self.admin_token)
             .with_context(|| format!("read {}", self.admin_token.display()))?;
-        Connection::new(self.api[member], token.trim())
+        ApiConnection::new(self.api[member], token.trim())
     }
 
-    async fn status(&self, member: usize) -> Result<Status> {
+    async fn status(&self, member: usize) -> Result<ManagerStatus> {
         const PATH: &str = "/v1/status?consistency=stale";
-        let limit = Duration::from_secs(2);
-        let answer = self
+        let timeout = Duration::from_secs(2);
+        let response = self
             .connection(member)?
-            .send(Method::GET, PATH, None, Bytes::new(), limit)
+            .send(Method::GET, PATH, None, Bytes::new(), timeout)
             .await?;
-        serde_json::from_slice(&answer.ok()?.body).context("the status")
+        serde_json::from_slice(&response.ok()?.body).context("the status")
     }
 }
 
@@ -216,21 +216,21 @@ struct NodesByState {
     nodes_down: usize,
 }
 
-impl Peer for Managers {
-    type Client = Publisher;
+impl SystemUnderTest for ManagerGroup {
+    type Client = PublishingClient;
 
     const NAME: &'static str = "ours";
 
-    fn members(&self) -> &Members {
+    fn members(&self) -> &MemberProcesses {
         &self.members
     }
 
-    fn members_mut(&mut self) -> &mut Members {
+    fn members_mut(&mut self) -> &mut MemberProcesses {
         &mut self.members
     }
 
     async fn leader(&self) -> Result<usize> {
-        for member in 0..SIZE {
+        for member in 0..GROUP_SIZE {
             // A member that does not answer does not lead.
             let Ok(status) = self.status(member).await else {
                 continue;
@@ -242,59 +242,60 @@ impl Peer for Managers {
         bail!("no manager says that it leads")
     }
 
-    async fn connect(&self, member: usize, number: usize) -> Result<Publisher> {
-        let mut publisher = Publisher {
+    async fn connect(&self, member: usize, number: usize) -> Result<PublishingClient> {
+        let mut publisher = PublishingClient {
             connection: self.connection(member)?,
-            fleet: fleet(number),
+            fleet: fleet_name(number),
             newest: None,
-            values: Values::new(),
+            values: ValueGenerator::new(),
         };
-        publisher.look().await?;
+        publisher.fetch_newest().await?;
         Ok(publisher)
     }
 }
 
 /// Clients have fleets of their own, so that no two publish on one parent.
-fn fleet(client: usize) -> String {
+fn fleet_name(client: usize) -> String {
     match client {
         0 => "default".into(),
         client => format!("bench-{client}"),
     }
 }
 
-impl Publisher {
+impl PublishingClient {
     /// One who asks a server without a group behind it.
     ///
     /// # Errors
     /// None: the token is a constant.
     pub fn bare(address: SocketAddr, number: usize) -> Result<Self> {
         Ok(Self {
-            connection: Connection::new(address, "none")?,
-            fleet: fleet(number),
+            connection: ApiConnection::new(address, "none")?,
+            fleet: fleet_name(number),
             newest: None,
-            values: Values::new(),
+            values: ValueGenerator::new(),
         })
     }
 
     /// Where the fleet stands, from earlier callers.
-    async fn look(&mut self) -> Result<()> {
+    async fn fetch_newest(&mut self) -> Result<()> {
         #[derive(Deserialize)]
-        struct List {
-            versions: Vec<Version>,
+        struct VersionList {
+            versions: Vec<VersionSummary>,
         }
         let path = format!("/v1/fleets/{}/versions?limit=1", self.fleet);
-        let answer = self
+        let response = self
             .connection
-            .send(Method::GET, &path, None, Bytes::new(), REQUEST_LIMIT)
+            .send(Method::GET, &path, None, Bytes::new(), REQUEST_TIMEOUT)
             .await?;
-        let list: List = serde_json::from_slice(&answer.ok()?.body).context("the versions")?;
+        let list: VersionList =
+            serde_json::from_slice(&response.ok()?.body).context("the versions")?;
         self.newest = list.versions.into_iter().next();
         Ok(())
     }
 }
 
-impl Client for Publisher {
-    async fn write(&mut self, limit: Duration) -> Result<()> {
+impl BenchClient for PublishingClient {
+    async fn write(&mut self, timeout: Duration) -> Result<()> {
         let path = format!("/v1/fleets/{}/versions", self.fleet);
         let etag = self.newest.as_ref().map(|it| format!("\"{}\"", it.digest));
         let precondition = match &etag {
@@ -302,28 +303,29 @@ impl Client for Publisher {
             None => ("if-none-match", "*"),
         };
         let body = self.values.next_value();
-        let answer = self
+        let response = self
             .connection
-            .send(Method::POST, &path, Some(precondition), body, limit)
+            .send(Method::POST, &path, Some(precondition), body, timeout)
             .await?;
-        if answer.status == StatusCode::CONFLICT {
+        if response.status == StatusCode::CONFLICT {
             // An earlier write had no answer and was done after all: the next one continues from it.
-            let stale: Stale = serde_json::from_slice(&answer.body).context("the conflict")?;
-            self.newest = stale.current.or(self.newest.take());
+            let conflict: ConflictResponse =
+                serde_json::from_slice(&response.body).context("the conflict")?;
+            self.newest = conflict.current.or(self.newest.take());
         }
-        let answer = answer.ok()?;
-        self.newest = Some(serde_json::from_slice(&answer.body).context("the publication")?);
+        let response = response.ok()?;
+        self.newest = Some(serde_json::from_slice(&response.body).context("the publication")?);
         Ok(())
     }
 
-    async fn read(&mut self, limit: Duration) -> Result<()> {
+    async fn read(&mut self, timeout: Duration) -> Result<()> {
         let number = self.newest.as_ref().map_or(0, |newest| newest.number);
         let path = format!("/v1/fleets/{}/versions/{number}", self.fleet);
-        let answer = self
+        let response = self
             .connection
-            .send(Method::GET, &path, None, Bytes::new(), limit)
+            .send(Method::GET, &path, None, Bytes::new(), timeout)
             .await?;
-        if !self.values.is_last_in(&answer.ok()?.body) {
+        if !self.values.is_last_in(&response.ok()?.body) {
             bail!("{path}: the answer does not hold what was written last");
         }
         Ok(())

@@ -2,9 +2,9 @@
 //! over a TLS connection of its own, with heartbeats and statistics as `krakend-node` sends them, and is a member of the gossip pool
 //! with a socket of its own. There is no gateway.
 
-mod node;
-mod pool;
+mod gossip_pool;
 mod publishing;
+mod simulated_node;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,28 +17,28 @@ use futures::{StreamExt, TryStreamExt};
 use hyper::Method;
 use krakend_proto::join::{JoinToken, connect};
 use krakend_proto::node::NodeMessage;
-use krakend_proto::node::manager_message::Message as In;
+use krakend_proto::node::manager_message::Message as InboundMessage;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::args::{FillArguments, NodesArguments};
+use crate::args::{FillFleetArguments, NodesArguments};
 use crate::group::await_leader;
-use crate::managers::Managers;
-use crate::peer::{Peer, SIZE, ready};
+use crate::managers::ManagerGroup;
+use crate::system_under_test::{GROUP_SIZE, SystemUnderTest, ready};
 
 /// Of `fill`, for each node.
-const ATTEMPTS: u32 = 20;
-const ENROL_AT_ONCE: usize = 16;
-const LIMIT: Duration = Duration::from_secs(600);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const MAX_REGISTER_ATTEMPTS: u32 = 20;
+const MAX_CONCURRENT_ENROLMENTS: usize = 16;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// For what may take less.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-use node::{Node, enrol, hello};
-use pool::{PoolReport, Seat, SharedPool};
+use gossip_pool::{GossipMembership, GossipPoolReport, SharedGossipPool};
 use publishing::PublishingReport;
+use simulated_node::{SimulatedNode, enrol, hello};
 
 /// What was measured.
 #[derive(Debug, Serialize)]
@@ -52,7 +52,7 @@ pub struct NodesReport {
     pub all_active_s: f64,
     pub joins_per_s: f64,
     /// None without gossip.
-    pub gossip: Option<PoolReport>,
+    pub gossip: Option<GossipPoolReport>,
     /// Of each manager, in MiB: with all nodes at rest, after some have died and returned.
     pub memory_mb: Vec<f64>,
     /// Of each manager, with all nodes at rest, in percent of one processor.
@@ -92,74 +92,78 @@ pub async fn run(arguments: &NodesArguments) -> Result<()> {
 }
 
 async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> {
-    let mut managers = Managers::new(dir, &arguments.manager)?;
+    let mut managers = ManagerGroup::new(dir, &arguments.manager)?;
     managers.members_mut().start_all()?;
     // Whether they serve is found out by a write to each of them, and each of these has a fleet of its own.
     await_leader(&mut managers).await?;
-    managers.make_fleets(SIZE).await?;
+    managers.create_fleets(GROUP_SIZE).await?;
     ready(&mut managers).await?;
-    license(&managers, &arguments.manager, arguments.nodes).await?;
-    let token = join_token(&managers, arguments.nodes).await?;
+    install_license(&managers, &arguments.manager, arguments.nodes).await?;
+    let token = create_join_token(&managers, arguments.nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
     let leader = managers.leader().await?;
     eprintln!("enrolling {} nodes", arguments.nodes);
-    let began = Instant::now();
-    let address = managers.nodes()[leader].to_string();
+    let started = Instant::now();
+    let address = managers.node_addresses()[leader].to_string();
     let identities: Vec<_> = futures::stream::iter(0..arguments.nodes)
         .map(|_| enrol(&token, &address))
-        .buffer_unordered(ENROL_AT_ONCE)
+        .buffer_unordered(MAX_CONCURRENT_ENROLMENTS)
         .try_collect()
         .await?;
-    let enrolled_s = began.elapsed().as_secs_f64();
+    let enrolled_s = started.elapsed().as_secs_f64();
     eprintln!("all join at once");
-    let began = Instant::now();
-    let pool = (!arguments.no_gossip).then(|| SharedPool::new(managers.nodes()));
-    let addresses: Arc<[_]> = managers.nodes().into();
-    let kept = arguments.kept_h * 60;
-    let untold = Arc::new(AtomicU64::new(kept * arguments.nodes as u64));
+    let started = Instant::now();
+    let pool = (!arguments.no_gossip).then(|| SharedGossipPool::new(managers.node_addresses()));
+    let addresses: Arc<[_]> = managers.node_addresses().into();
+    let backlog_minutes = arguments.kept_h * 60;
+    let total_backlog = Arc::new(AtomicU64::new(backlog_minutes * arguments.nodes as u64));
     let nodes = identities.into_iter().enumerate();
-    let nodes = nodes.map(|(number, identity)| Node {
+    let nodes = nodes.map(|(number, identity)| SimulatedNode {
         number,
         identity: Arc::new(identity),
         managers: addresses.clone(),
         leader,
-        kept,
-        untold: untold.clone(),
+        backlog_minutes,
+        total_backlog: total_backlog.clone(),
     });
-    let mut crowd = Crowd::begun(nodes.collect(), pool.clone());
-    are_active(&mut managers, arguments.nodes, began).await?;
-    let all_active_s = began.elapsed().as_secs_f64();
+    let mut fleet = SimulatedFleet::start(nodes.collect(), pool.clone());
+    wait_for_active(&mut managers, arguments.nodes, started).await?;
+    let all_active_s = started.elapsed().as_secs_f64();
     eprintln!("all are active after {all_active_s:.1} s");
     let mut all_known_s = 0.0;
     if let Some(pool) = &pool {
-        all_known_s = pool.all_known(arguments.nodes, began, LIMIT).await?;
+        all_known_s = pool
+            .wait_for_convergence(arguments.nodes, started, WAIT_TIMEOUT)
+            .await?;
         eprintln!("all know all after {all_known_s:.1} s");
     }
-    all_told(&mut managers, &untold).await?;
+    wait_for_backlog(&mut managers, &total_backlog).await?;
     eprintln!("at rest for {} s", arguments.rest_s);
     // The joins' own work is done.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let gossip = pool.as_ref().map(|pool| pool.measure(all_known_s));
+    let gossip = pool
+        .as_ref()
+        .map(|pool| pool.start_measurement(all_known_s));
     let before = managers.members().cpu_s()?;
-    let rest = Instant::now();
+    let idle_start = Instant::now();
     tokio::time::sleep(Duration::from_secs(arguments.rest_s)).await;
-    let rest_s = rest.elapsed().as_secs_f64();
+    let rest_s = idle_start.elapsed().as_secs_f64();
     let after = managers.members().cpu_s()?;
     let busy = before.iter().zip(&after);
     let cpu_percent = busy.map(|(before, after)| (after - before) * 100.0 / rest_s);
-    let still = managers.active().await?;
-    if still != arguments.nodes {
+    let active = managers.nodes_active().await?;
+    if active != arguments.nodes {
         bail!(
-            "{still} of {} nodes are active after the rest",
+            "{active} of {} nodes are active after the rest",
             arguments.nodes
         );
     }
     managers.members_mut().expect_running()?;
-    let gossip = gossip.map(|begun| begun.end());
-    let (gone_s, back_s) = crowd.die_and_return(&mut managers).await?;
+    let gossip = gossip.map(|measurement| measurement.finish());
+    let (gone_s, back_s) = fleet.kill_and_restart_tenth(&mut managers).await?;
     let memory_mb = managers.members().memory_mb()?;
     let publishing = publishing::measure(&managers, arguments.nodes).await?;
-    let (restarted_s, restarted_mb) = restart(&mut managers).await?;
+    let (restarted_s, restarted_mb) = restart_follower(&mut managers).await?;
     Ok(NodesReport {
         nodes: arguments.nodes,
         debug_build: cfg!(debug_assertions),
@@ -183,27 +187,27 @@ async fn measure(arguments: &NodesArguments, dir: &Path) -> Result<NodesReport> 
 ///
 /// # Errors
 /// A node is not taken, or not all are down within ten minutes.
-pub async fn populate(managers: &mut Managers, program: &Path, nodes: usize) -> Result<()> {
+pub async fn populate(managers: &mut ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    license(managers, program, nodes).await?;
-    let token = join_token(managers, nodes).await?;
+    install_license(managers, program, nodes).await?;
+    let token = create_join_token(managers, nodes).await?;
     let token = JoinToken::parse(&token).map_err(|error| anyhow::anyhow!("the token: {error}"))?;
     let leader = managers.leader().await?;
-    let address = managers.nodes()[leader].to_string();
+    let address = managers.node_addresses()[leader].to_string();
     eprintln!("registering {nodes} nodes");
     register_all(nodes, &token, &address).await?;
     eprintln!("waiting until they count as down");
-    let began = Instant::now();
+    let started = Instant::now();
     loop {
         let down = managers.nodes_down().await.unwrap_or(0);
         if down >= nodes {
             return Ok(());
         }
         managers.members_mut().expect_running()?;
-        if began.elapsed() > LIMIT {
-            bail!("{down} of {nodes} nodes are down after {LIMIT:?}");
+        if started.elapsed() > WAIT_TIMEOUT {
+            bail!("{down} of {nodes} nodes are down after {WAIT_TIMEOUT:?}");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -211,31 +215,31 @@ pub async fn populate(managers: &mut Managers, program: &Path, nodes: usize) -> 
 ///
 /// # Errors
 /// The token cannot be read, or a node is not taken.
-pub async fn fill(arguments: &FillArguments) -> Result<()> {
+pub async fn fill(arguments: &FillFleetArguments) -> Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let file = &arguments.join_token_file;
     let token = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let token = JoinToken::parse(token.trim())
         .map_err(|error| anyhow::anyhow!("the token in {}: {error}", file.display()))?;
     futures::stream::iter(0..arguments.nodes)
-        .map(|number| register_surely(number, &token, &arguments.leader))
-        .buffer_unordered(ENROL_AT_ONCE)
+        .map(|number| register_with_retry(number, &token, &arguments.leader))
+        .buffer_unordered(MAX_CONCURRENT_ENROLMENTS)
         .try_collect::<Vec<()>>()
         .await
         .map(drop)
 }
 
 /// On a busy machine an answer may not come in time; then the node may be there twice.
-async fn register_surely(number: usize, token: &JoinToken, address: &str) -> Result<()> {
+async fn register_with_retry(number: usize, token: &JoinToken, address: &str) -> Result<()> {
     let mut attempt = 0;
     loop {
         attempt += 1;
         match register(number, token, address).await {
-            Err(error) if attempt < ATTEMPTS => {
+            Err(error) if attempt < MAX_REGISTER_ATTEMPTS => {
                 eprintln!("node {number}: {error:#}; again");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            ended => return ended,
+            result => return result,
         }
     }
 }
@@ -243,7 +247,7 @@ async fn register_surely(number: usize, token: &JoinToken, address: &str) -> Res
 async fn register_all(nodes: usize, token: &JoinToken, address: &str) -> Result<()> {
     futures::stream::iter(0..nodes)
         .map(|number| register(number, token, address))
-        .buffer_unordered(ENROL_AT_ONCE)
+        .buffer_unordered(MAX_CONCURRENT_ENROLMENTS)
         .try_collect::<Vec<()>>()
         .await
         .map(drop)
@@ -252,24 +256,29 @@ async fn register_all(nodes: usize, token: &JoinToken, address: &str) -> Result<
 /// Enrols a node, has it take its seat, and ends its session.
 async fn register(number: usize, token: &JoinToken, address: &str) -> Result<()> {
     let identity = enrol(token, address).await?;
-    let mut connection = connect(address, identity.material.clone()).await?;
-    let (out, outgoing) = mpsc::channel(1);
+    let mut connection = connect(address, identity.tls_config.clone()).await?;
+    let (sender, outgoing) = mpsc::channel(1);
     let message = Some(hello(number, &identity, ""));
-    out.try_send(NodeMessage { message })
+    sender
+        .try_send(NodeMessage { message })
         .context("the channel is new")?;
     let incoming = connection.client.session(ReceiverStream::new(outgoing));
     let mut incoming = incoming.await?.into_inner();
     while let Some(message) = incoming.message().await? {
         match message.message {
-            Some(In::Welcome(_)) => return Ok(()),
-            Some(In::Redirect(_) | In::Refused(_) | In::Farewell(_)) => break,
+            Some(InboundMessage::Welcome(_)) => return Ok(()),
+            Some(
+                InboundMessage::Redirect(_)
+                | InboundMessage::Refused(_)
+                | InboundMessage::Farewell(_),
+            ) => break,
             _ => {}
         }
     }
     bail!("node {number} was not taken")
 }
 
-async fn license(managers: &Managers, program: &Path, nodes: usize) -> Result<()> {
+async fn install_license(managers: &ManagerGroup, program: &Path, nodes: usize) -> Result<()> {
     let issued = tokio::process::Command::new(program)
         .args(["license", "issue", "--subscriber", "Bench", "--secret-file"])
         .arg(managers.secret())
@@ -280,110 +289,126 @@ async fn license(managers: &Managers, program: &Path, nodes: usize) -> Result<()
     let token = String::from_utf8_lossy(&issued.stdout).trim().to_owned();
     let body = serde_json::json!({ "token": token }).to_string();
     managers
-        .ask(Method::PUT, "/v1/license", body.into())
+        .send_to_leader(Method::PUT, "/v1/license", body.into())
         .await
         .map(drop)
 }
 
-async fn join_token(managers: &Managers, uses: usize) -> Result<String> {
+async fn create_join_token(managers: &ManagerGroup, uses: usize) -> Result<String> {
     let body = serde_json::json!({"fleet": "default", "ttl_s": 86_400, "max_uses": uses});
     let body = Bytes::from(body.to_string());
-    let made = managers.ask(Method::POST, "/v1/join-tokens", body).await?;
-    let made: serde_json::Value = serde_json::from_slice(&made)?;
-    let token = made["token"].as_str().context("no token in the answer")?;
+    let response = managers
+        .send_to_leader(Method::POST, "/v1/join-tokens", body)
+        .await?;
+    let response: serde_json::Value = serde_json::from_slice(&response)?;
+    let token = response["token"]
+        .as_str()
+        .context("no token in the answer")?;
     Ok(token.to_owned())
 }
 
 /// All nodes, and what ends them.
-struct Crowd {
-    nodes: Vec<Node>,
-    pool: Option<SharedPool>,
-    lives: JoinSet<()>,
-    ends: Vec<AbortHandle>,
+struct SimulatedFleet {
+    nodes: Vec<SimulatedNode>,
+    pool: Option<SharedGossipPool>,
+    tasks: JoinSet<()>,
+    abort_handles: Vec<AbortHandle>,
 }
 
-impl Crowd {
-    fn begun(nodes: Vec<Node>, pool: Option<SharedPool>) -> Self {
-        let mut crowd = Self {
+impl SimulatedFleet {
+    fn start(nodes: Vec<SimulatedNode>, pool: Option<SharedGossipPool>) -> Self {
+        let mut fleet = Self {
             nodes: Vec::new(),
             pool,
-            lives: JoinSet::new(),
-            ends: Vec::new(),
+            tasks: JoinSet::new(),
+            abort_handles: Vec::new(),
         };
-        crowd.ends = nodes.iter().map(|node| crowd.begin(node.clone())).collect();
-        crowd.nodes = nodes;
-        crowd
+        fleet.abort_handles = nodes
+            .iter()
+            .map(|node| fleet.spawn_node(node.clone()))
+            .collect();
+        fleet.nodes = nodes;
+        fleet
     }
 
-    fn begin(&mut self, node: Node) -> AbortHandle {
-        let seat = self.pool.clone();
-        let seat = seat.map(|pool| Seat::new(pool, node.identity.id));
-        self.lives.spawn(node.live(seat))
+    fn spawn_node(&mut self, node: SimulatedNode) -> AbortHandle {
+        let membership = self.pool.clone();
+        let membership = membership.map(|pool| GossipMembership::new(pool, node.identity.id));
+        self.tasks.spawn(node.run(membership))
     }
 
     /// A tenth of them, all at once. How long it takes until the group shows these as gone, and then until it shows them as back.
-    async fn die_and_return(&mut self, managers: &mut Managers) -> Result<(f64, f64)> {
+    async fn kill_and_restart_tenth(&mut self, managers: &mut ManagerGroup) -> Result<(f64, f64)> {
         let (all, dying) = (self.nodes.len(), self.nodes.len() / 10);
         eprintln!("{dying} nodes die");
-        let began = Instant::now();
-        self.ends[..dying].iter().for_each(AbortHandle::abort);
-        are_active(managers, all - dying, began).await?;
-        let gone_s = began.elapsed().as_secs_f64();
+        let started = Instant::now();
+        self.abort_handles[..dying]
+            .iter()
+            .for_each(AbortHandle::abort);
+        wait_for_active(managers, all - dying, started).await?;
+        let gone_s = started.elapsed().as_secs_f64();
         eprintln!("they are gone after {gone_s:.1} s, and return");
-        let began = Instant::now();
-        for at in 0..dying {
-            let node = self.nodes[at].clone();
-            self.begin(Node { kept: 0, ..node });
+        let started = Instant::now();
+        for index in 0..dying {
+            let node = self.nodes[index].clone();
+            self.spawn_node(SimulatedNode {
+                backlog_minutes: 0,
+                ..node
+            });
         }
-        are_active(managers, all, began).await?;
-        Ok((gone_s, began.elapsed().as_secs_f64()))
+        wait_for_active(managers, all, started).await?;
+        Ok((gone_s, started.elapsed().as_secs_f64()))
     }
 }
 
 /// Kills a manager that does not lead and starts it again. Seconds until it was ready, and MiB that it occupied then.
-async fn restart(managers: &mut Managers) -> Result<(f64, f64)> {
-    let member = (managers.leader().await? + 1) % SIZE;
+async fn restart_follower(managers: &mut ManagerGroup) -> Result<(f64, f64)> {
+    let member = (managers.leader().await? + 1) % GROUP_SIZE;
     managers.members_mut().kill(member).await?;
-    let began = Instant::now();
+    let started = Instant::now();
     managers.members_mut().start(member)?;
     while !managers.is_ready(member).await {
         managers.members_mut().expect_running()?;
-        if began.elapsed() > LIMIT {
-            bail!("a manager that was started again is not ready after {LIMIT:?}");
+        if started.elapsed() > WAIT_TIMEOUT {
+            bail!("a manager that was started again is not ready after {WAIT_TIMEOUT:?}");
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(FAST_POLL_INTERVAL).await;
     }
-    let ready_s = began.elapsed().as_secs_f64();
+    let ready_s = started.elapsed().as_secs_f64();
     Ok((ready_s, managers.members().memory_mb()?[member]))
 }
 
 /// Waits until the nodes have told what they had kept.
-async fn all_told(managers: &mut Managers, untold: &AtomicU64) -> Result<()> {
-    let mut told = 0;
+async fn wait_for_backlog(managers: &mut ManagerGroup, total_backlog: &AtomicU64) -> Result<()> {
+    let mut polls = 0;
     loop {
-        match untold.load(Ordering::Relaxed) {
+        match total_backlog.load(Ordering::Relaxed) {
             0 => return Ok(()),
-            _ if told % 40 > 0 => {}
+            _ if polls % 40 > 0 => {}
             minutes => eprintln!("{minutes} minutes of single nodes are not told yet"),
         }
-        told += 1;
+        polls += 1;
         managers.members_mut().expect_running()?;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits until the group shows so many nodes as active.
-async fn are_active(managers: &mut Managers, nodes: usize, began: Instant) -> Result<()> {
+async fn wait_for_active(
+    managers: &mut ManagerGroup,
+    nodes: usize,
+    started: Instant,
+) -> Result<()> {
     loop {
-        let active = managers.active().await.unwrap_or(0);
+        let active = managers.nodes_active().await.unwrap_or(0);
         if active == nodes {
             return Ok(());
         }
         managers.members_mut().expect_running()?;
-        if began.elapsed() > LIMIT {
-            bail!("{active} nodes are active after {LIMIT:?}, not {nodes}");
+        if started.elapsed() > WAIT_TIMEOUT {
+            bail!("{active} nodes are active after {WAIT_TIMEOUT:?}, not {nodes}");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

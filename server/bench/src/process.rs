@@ -16,11 +16,11 @@ use tokio::process::{Child, Command};
 const PORTS: std::ops::Range<u16> = 15_000..32_000;
 
 /// Longer than a gateway gives its open requests.
-const ENDS_WITHIN: Duration = Duration::from_secs(40);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How one member is started.
 #[derive(Clone, Debug)]
-pub struct Start {
+pub struct ProcessSpec {
     pub name: String,
     pub program: PathBuf,
     pub arguments: Vec<String>,
@@ -29,15 +29,15 @@ pub struct Start {
 
 /// All members of one group. Dropping it kills those that run.
 #[derive(Debug)]
-pub struct Members {
-    list: Vec<(Start, Option<Child>)>,
+pub struct MemberProcesses {
+    list: Vec<(ProcessSpec, Option<Child>)>,
 }
 
-impl Members {
+impl MemberProcesses {
     /// None runs yet.
-    pub fn new(starts: Vec<Start>) -> Self {
+    pub fn new(specs: Vec<ProcessSpec>) -> Self {
         Self {
-            list: starts.into_iter().map(|start| (start, None)).collect(),
+            list: specs.into_iter().map(|spec| (spec, None)).collect(),
         }
     }
 
@@ -54,8 +54,8 @@ impl Members {
     /// # Errors
     /// Its log cannot be opened or its program not be started.
     pub fn start(&mut self, member: usize) -> Result<()> {
-        let (start, child) = &mut self.list[member];
-        *child = Some(spawn(start)?);
+        let (spec, child) = &mut self.list[member];
+        *child = Some(spawn(spec)?);
         Ok(())
     }
 
@@ -64,16 +64,16 @@ impl Members {
     /// # Errors
     /// It was not running.
     pub async fn kill(&mut self, member: usize) -> Result<()> {
-        let (start, child) = &mut self.list[member];
+        let (spec, child) = &mut self.list[member];
         let mut child = child
             .take()
-            .with_context(|| format!("{} does not run", start.name))?;
-        let pid = pid(&child).with_context(|| format!("{} ended by itself", start.name))?;
-        kill(pid, Signal::SIGKILL).with_context(|| format!("kill -9 {}", start.name))?;
+            .with_context(|| format!("{} does not run", spec.name))?;
+        let pid = pid(&child).with_context(|| format!("{} ended by itself", spec.name))?;
+        kill(pid, Signal::SIGKILL).with_context(|| format!("kill -9 {}", spec.name))?;
         child
             .wait()
             .await
-            .with_context(|| format!("wait for {}", start.name))?;
+            .with_context(|| format!("wait for {}", spec.name))?;
         Ok(())
     }
 
@@ -82,14 +82,14 @@ impl Members {
     /// # Errors
     /// It was not running, or does not end.
     pub async fn terminate(&mut self, member: usize) -> Result<()> {
-        let (start, child) = &mut self.list[member];
+        let (spec, child) = &mut self.list[member];
         let mut child = child
             .take()
-            .with_context(|| format!("{} does not run", start.name))?;
-        let pid = pid(&child).with_context(|| format!("{} ended by itself", start.name))?;
-        kill(pid, Signal::SIGTERM).with_context(|| format!("end {}", start.name))?;
-        let ended = tokio::time::timeout(ENDS_WITHIN, child.wait()).await;
-        ended.with_context(|| format!("{} does not end", start.name))??;
+            .with_context(|| format!("{} does not run", spec.name))?;
+        let pid = pid(&child).with_context(|| format!("{} ended by itself", spec.name))?;
+        kill(pid, Signal::SIGTERM).with_context(|| format!("end {}", spec.name))?;
+        let exited = tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await;
+        exited.with_context(|| format!("{} does not end", spec.name))??;
         Ok(())
     }
 
@@ -98,11 +98,11 @@ impl Members {
     /// # Errors
     /// Says which, how it ended, and where its log is.
     pub fn expect_running(&mut self) -> Result<()> {
-        for (start, child) in &mut self.list {
+        for (spec, child) in &mut self.list {
             let Some(child) = child else { continue };
             if let Some(status) = child.try_wait()? {
-                let log = start.log.display();
-                bail!("{} ended by itself ({status}): see {log}", start.name);
+                let log = spec.log.display();
+                bail!("{} ended by itself ({status}): see {log}", spec.name);
             }
         }
         Ok(())
@@ -120,13 +120,13 @@ impl Members {
                 let file = format!("/proc/{pid}/status");
                 let text =
                     std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
-                resident_mb(&text).with_context(|| format!("{file} has no VmRSS"))
+                parse_resident_mb(&text).with_context(|| format!("{file} has no VmRSS"))
             })
             .collect()
     }
 }
 
-impl Members {
+impl MemberProcesses {
     /// Processor time of each running member so far, in seconds.
     ///
     /// # Errors
@@ -139,13 +139,13 @@ impl Members {
                 let file = format!("/proc/{pid}/stat");
                 let text =
                     std::fs::read_to_string(&file).with_context(|| format!("read {file}"))?;
-                busy_s(&text).with_context(|| format!("{file} has no times"))
+                parse_cpu_s(&text).with_context(|| format!("{file} has no times"))
             })
             .collect()
     }
 }
 
-impl Members {
+impl MemberProcesses {
     /// The directory in `/proc` of a member that runs.
     pub fn proc_dir(&self, member: usize) -> Option<PathBuf> {
         let pid = pid(self.list.get(member)?.1.as_ref()?)?;
@@ -154,7 +154,7 @@ impl Members {
 }
 
 /// Fields 14 and 15 of `/proc/PID/stat`, in the hundredths of a second that Linux counts in.
-fn busy_s(stat: &str) -> Option<f64> {
+fn parse_cpu_s(stat: &str) -> Option<f64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: f64 = fields.next()?.parse().ok()?;
     let system: f64 = fields.next()?.parse().ok()?;
@@ -174,10 +174,10 @@ fn pid(child: &Child) -> Option<Pid> {
 /// The kernel does not say.
 pub fn own_memory_mb() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/self/status")?;
-    resident_mb(&text).context("/proc/self/status has no VmRSS")
+    parse_resident_mb(&text).context("/proc/self/status has no VmRSS")
 }
 
-fn resident_mb(status: &str) -> Option<f64> {
+fn parse_resident_mb(status: &str) -> Option<f64> {
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -185,16 +185,13 @@ fn resident_mb(status: &str) -> Option<f64> {
     Some(kib / 1024.0)
 }
 
-fn spawn(start: &Start) -> Result<Child> {
-    let log = || format!("open the log {}", start.log.display());
-    let file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&start.log);
+fn spawn(spec: &ProcessSpec) -> Result<Child> {
+    let log = || format!("open the log {}", spec.log.display());
+    let file = OpenOptions::new().create(true).append(true).open(&spec.log);
     let file = file.with_context(log)?;
-    let mut command = Command::new(&start.program);
+    let mut command = Command::new(&spec.program);
     command
-        .args(&start.arguments)
+        .args(&spec.arguments)
         .stdin(Stdio::null())
         .stdout(file.try_clone().with_context(log)?)
         .stderr(file)
@@ -208,10 +205,10 @@ fn spawn(start: &Start) -> Result<Child> {
         }
     }
     command.spawn().with_context(|| {
-        let program = start.program.display();
+        let program = spec.program.display();
         format!(
             "start {} ({program}): `cargo xtask bench` builds it",
-            start.name
+            spec.name
         )
     })
 }
@@ -245,20 +242,20 @@ pub fn loopback(port: u16) -> SocketAddr {
 }
 
 /// The file system that `dir` is on, when it is one that keeps nothing on a disk.
-pub fn in_memory(dir: &Path) -> Option<String> {
+pub fn in_memory_file_system(dir: &Path) -> Option<String> {
     let dir = dir.canonicalize().ok()?;
     let mounts = std::fs::read_to_string("/proc/self/mounts").ok()?;
-    kind_of(&dir, &mounts).filter(|kind| ["tmpfs", "ramfs"].contains(&kind.as_str()))
+    file_system_type(&dir, &mounts).filter(|kind| ["tmpfs", "ramfs"].contains(&kind.as_str()))
 }
 
-fn kind_of(dir: &Path, mounts: &str) -> Option<String> {
+fn file_system_type(dir: &Path, mounts: &str) -> Option<String> {
     let lines = mounts.lines().filter_map(|line| {
-        let mut words = line.split(' ').skip(1);
-        Some((words.next()?, words.next()?))
+        let mut fields = line.split(' ').skip(1);
+        Some((fields.next()?, fields.next()?))
     });
     lines
-        .filter(|(point, _)| dir.starts_with(point))
-        .max_by_key(|(point, _)| point.len())
+        .filter(|(mount_point, _)| dir.starts_with(mount_point))
+        .max_by_key(|(mount_point, _)| mount_point.len())
         .map(|(_, kind)| kind.to_owned())
 }
 
@@ -269,15 +266,15 @@ mod tests {
     #[test]
     fn resident_memory_is_read_in_mebibytes() {
         let text = "Name:\tx\nVmHWM:\t  9999 kB\nVmRSS:\t   2048 kB\nThreads:\t3\n";
-        assert_eq!(resident_mb(text), Some(2.0));
-        assert_eq!(resident_mb("Name:\tx\n"), None);
+        assert_eq!(parse_resident_mb(text), Some(2.0));
+        assert_eq!(parse_resident_mb("Name:\tx\n"), None);
     }
 
     #[test]
     fn the_deepest_mount_decides_what_disk_a_directory_is_on() {
         let mounts =
             "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vdb /tmp/disk xfs rw 0 0\n";
-        let kind = |dir: &str| kind_of(Path::new(dir), mounts);
+        let kind = |dir: &str| file_system_type(Path::new(dir), mounts);
         assert_eq!(kind("/home/x").as_deref(), Some("ext4"));
         assert_eq!(kind("/tmp/x").as_deref(), Some("tmpfs"));
         assert_eq!(kind("/tmp/disk/x").as_deref(), Some("xfs"));

@@ -3,22 +3,22 @@
 use comfy_table::Table;
 use serde::Serialize;
 
-use crate::load::Kind;
-use crate::summary::{Failover, Summary};
+use crate::load::LoadKind;
+use crate::summary::{FailoverSummary, LoadSummary};
 
 /// Figures of one group.
 #[derive(Clone, Debug)]
-pub struct Side {
+pub struct GroupResults {
     /// With the number of clients.
-    pub writes: Vec<(usize, Summary)>,
-    pub reads: Vec<(usize, Summary)>,
-    pub memory: Memory,
-    pub failover: Failover,
+    pub writes: Vec<(usize, LoadSummary)>,
+    pub reads: Vec<(usize, LoadSummary)>,
+    pub memory: MemoryUsage,
+    pub failover: FailoverSummary,
 }
 
 /// Resident memory of each member in MiB.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Memory {
+pub struct MemoryUsage {
     pub at_start_mb: Vec<f64>,
     /// After all writes and reads. Neither group forgets old versions in a run, so the faster one holds more.
     pub after_load_mb: Vec<f64>,
@@ -26,48 +26,48 @@ pub struct Memory {
 
 /// One of each.
 #[derive(Clone, Debug, Serialize)]
-pub struct Both<T> {
+pub struct OursAndEtcd<T> {
     pub ours: T,
     pub etcd: T,
 }
 
 /// One number of clients.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub struct ComparisonRow {
     pub clients: usize,
     #[serde(flatten)]
-    pub both: Both<Summary>,
+    pub both: OursAndEtcd<LoadSummary>,
 }
 
 /// The whole run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
-    pub writes: Vec<Row>,
-    pub reads: Vec<Row>,
-    pub failover: Both<Failover>,
-    pub memory: Both<Memory>,
+pub struct ComparisonReport {
+    pub writes: Vec<ComparisonRow>,
+    pub reads: Vec<ComparisonRow>,
+    pub failover: OursAndEtcd<FailoverSummary>,
+    pub memory: OursAndEtcd<MemoryUsage>,
 }
 
-impl Report {
+impl ComparisonReport {
     /// Puts the two side by side; both must have been asked the same.
-    pub fn new(ours: Side, etcd: Side) -> Self {
-        let rows = |ours: Vec<(usize, Summary)>, etcd: Vec<(usize, Summary)>| {
+    pub fn new(ours: GroupResults, etcd: GroupResults) -> Self {
+        let rows = |ours: Vec<(usize, LoadSummary)>, etcd: Vec<(usize, LoadSummary)>| {
             let pairs = ours.into_iter().zip(etcd);
             pairs
-                .map(|((clients, ours), (_, etcd))| Row {
+                .map(|((clients, ours), (_, etcd))| ComparisonRow {
                     clients,
-                    both: Both { ours, etcd },
+                    both: OursAndEtcd { ours, etcd },
                 })
                 .collect()
         };
         Self {
             writes: rows(ours.writes, etcd.writes),
             reads: rows(ours.reads, etcd.reads),
-            failover: Both {
+            failover: OursAndEtcd {
                 ours: ours.failover,
                 etcd: etcd.failover,
             },
-            memory: Both {
+            memory: OursAndEtcd {
                 ours: ours.memory,
                 etcd: etcd.memory,
             },
@@ -78,7 +78,7 @@ impl Report {
     pub fn text(&self) -> String {
         let mut failover = Table::new();
         failover.set_header(["kill -9 of the leader", "ours", "etcd"]);
-        let Both { ours, etcd } = &self.failover;
+        let OursAndEtcd { ours, etcd } = &self.failover;
         failover.add_row(cells("median, s", ours.median_s, etcd.median_s, 3));
         failover.add_row(cells("maximum, s", ours.max_s, etcd.max_s, 3));
         failover.add_row([
@@ -88,29 +88,29 @@ impl Report {
         ]);
         let mut memory = Table::new();
         memory.set_header(["memory of each member, MiB", "ours", "etcd"]);
-        let Both { ours, etcd } = &self.memory;
-        for (what, ours, etcd) in [
+        let OursAndEtcd { ours, etcd } = &self.memory;
+        for (label, ours, etcd) in [
             ("at the start", &ours.at_start_mb, &etcd.at_start_mb),
             ("after all load", &ours.after_load_mb, &etcd.after_load_mb),
         ] {
-            memory.add_row([what.to_owned(), listed(ours), listed(etcd)]);
+            memory.add_row([label.to_owned(), format_list(ours), format_list(etcd)]);
         }
         format!(
             "{}\n{}\n{failover}\n{memory}",
-            table(Kind::Write, &self.writes),
-            table(Kind::Read, &self.reads)
+            table(LoadKind::Write, &self.writes),
+            table(LoadKind::Read, &self.reads)
         )
     }
 }
 
-fn table(kind: Kind, rows: &[Row]) -> Table {
+fn table(kind: LoadKind, rows: &[ComparisonRow]) -> Table {
     let mut table = Table::new();
-    let what = match kind {
-        Kind::Write => "writers",
-        Kind::Read => "readers",
+    let label = match kind {
+        LoadKind::Write => "writers",
+        LoadKind::Read => "readers",
     };
     table.set_header([
-        what,
+        label,
         "ours/s",
         "etcd/s",
         "ratio",
@@ -120,8 +120,8 @@ fn table(kind: Kind, rows: &[Row]) -> Table {
         "etcd p99, ms",
         "errors",
     ]);
-    for Row { clients, both } in rows {
-        let Both { ours, etcd } = both;
+    for ComparisonRow { clients, both } in rows {
+        let OursAndEtcd { ours, etcd } = both;
         table.add_row([
             clients.to_string(),
             format!("{:.0}", ours.per_s),
@@ -137,17 +137,17 @@ fn table(kind: Kind, rows: &[Row]) -> Table {
     table
 }
 
-fn cells(what: &str, ours: f64, etcd: f64, places: usize) -> [String; 3] {
+fn cells(label: &str, ours: f64, etcd: f64, decimals: usize) -> [String; 3] {
     [
-        what.to_owned(),
-        format!("{ours:.places$}"),
-        format!("{etcd:.places$}"),
+        label.to_owned(),
+        format!("{ours:.decimals$}"),
+        format!("{etcd:.decimals$}"),
     ]
 }
 
-fn listed(figures: &[f64]) -> String {
-    let shown: Vec<String> = figures.iter().map(|mb| format!("{mb:.0}")).collect();
-    shown.join(", ")
+fn format_list(values: &[f64]) -> String {
+    let formatted: Vec<String> = values.iter().map(|mb| format!("{mb:.0}")).collect();
+    formatted.join(", ")
 }
 
 #[cfg(test)]
@@ -155,21 +155,21 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn side(per_s: f64) -> Side {
-        let summary = Summary {
+    fn group_results(per_s: f64) -> GroupResults {
+        let summary = LoadSummary {
             per_s,
             p50_ms: 1.5,
             p99_ms: 2.5,
             errors: 0,
         };
-        Side {
+        GroupResults {
             writes: vec![(1, summary), (64, summary)],
             reads: vec![(1, summary)],
-            memory: Memory {
+            memory: MemoryUsage {
                 at_start_mb: vec![10.0, 11.0, 12.0],
                 after_load_mb: vec![20.0, 21.0, 22.0],
             },
-            failover: Failover {
+            failover: FailoverSummary {
                 median_s: 0.2,
                 max_s: 0.4,
                 kills: 5,
@@ -179,12 +179,12 @@ mod tests {
 
     #[test]
     fn the_json_has_rows_by_clients_with_both_groups_and_the_failover() {
-        let report = Report::new(side(100.0), side(50.0));
+        let report = ComparisonReport::new(group_results(100.0), group_results(50.0));
         let value = serde_json::to_value(&report).expect("json");
-        let figures = |per_s| json!({"per_s": per_s, "p50_ms": 1.5, "p99_ms": 2.5, "errors": 0});
+        let expected = |per_s| json!({"per_s": per_s, "p50_ms": 1.5, "p99_ms": 2.5, "errors": 0});
         assert_eq!(
             value["writes"][1],
-            json!({"clients": 64, "ours": figures(100.0), "etcd": figures(50.0)})
+            json!({"clients": 64, "ours": expected(100.0), "etcd": expected(50.0)})
         );
         assert_eq!(value["reads"].as_array().map(Vec::len), Some(1));
         assert_eq!(value["failover"]["etcd"]["median_s"], 0.2);
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn the_tables_show_the_ratio_of_both() {
-        let text = Report::new(side(100.0), side(50.0)).text();
+        let text = ComparisonReport::new(group_results(100.0), group_results(50.0)).text();
         assert!(text.contains("2.00"), "{text}");
         assert!(text.contains("20, 21, 22"), "{text}");
     }

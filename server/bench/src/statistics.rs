@@ -23,10 +23,10 @@ use crate::process::own_memory_mb;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 /// Requests to each endpoint of each node in a minute.
-const REQUESTS: u64 = 20;
+const REQUESTS_PER_MINUTE: u64 = 20;
 /// Different samples that are made; nodes and minutes take turns.
-const VARIANTS: usize = 32;
-const RUNS: usize = 15;
+const SAMPLE_VARIANTS: usize = 32;
+const QUERY_RUNS: usize = 15;
 /// A tick drops some thousand windows, so it takes a few until a month fits into the room.
 const SETTLE_MINUTES: usize = 20;
 
@@ -43,28 +43,28 @@ pub struct StatisticsReport {
     pub bytes_by_tier: BTreeMap<String, (u64, u64)>,
     pub windows: u64,
     /// Applying one sample of a node, in microseconds.
-    pub apply_us: Figures,
+    pub apply_us: TimingSummary,
     /// Applying one tick, in milliseconds.
-    pub tick_ms: Figures,
+    pub tick_ms: TimingSummary,
     /// Answering, in milliseconds.
-    pub query_ms: BTreeMap<String, Figures>,
-    pub last_minutes: LastMinutes,
-    pub room: Room,
+    pub query_ms: BTreeMap<String, TimingSummary>,
+    pub last_minutes: LiveSeriesReport,
+    pub room: EvictionReport,
 }
 
 /// Ten minutes in steps of ten seconds, as a leader has them in its memory.
 #[derive(Debug, Serialize)]
-pub struct LastMinutes {
+pub struct LiveSeriesReport {
     pub bytes: u64,
     /// Adding one sample of a node, in microseconds.
-    pub add_us: Figures,
+    pub add_us: TimingSummary,
     /// Answering, in milliseconds.
-    pub query_ms: BTreeMap<String, Figures>,
+    pub query_ms: BTreeMap<String, TimingSummary>,
 }
 
 /// What is left when the oldest had to go.
 #[derive(Debug, Serialize)]
-pub struct Room {
+pub struct EvictionReport {
     pub max_bytes: u64,
     pub bytes: u64,
     pub evicted: u64,
@@ -73,18 +73,18 @@ pub struct Room {
     /// How far hours reach back, in days.
     pub hours_reach_days: f64,
     /// Applying a tick that drops windows, in milliseconds.
-    pub tick_ms: Figures,
+    pub tick_ms: TimingSummary,
 }
 
 /// Of several runs.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Figures {
+pub struct TimingSummary {
     pub median: f64,
     pub max: f64,
 }
 
-impl Figures {
-    fn of(mut values: Vec<f64>) -> Self {
+impl TimingSummary {
+    fn from_values(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
         Self {
             median: values.get(values.len() / 2).copied().unwrap_or(0.0),
@@ -93,7 +93,7 @@ impl Figures {
     }
 }
 
-struct World {
+struct StateSimulation {
     state: ClusterState,
     index: u64,
     now: u64,
@@ -107,48 +107,51 @@ struct World {
 /// # Errors
 /// The state refuses what it must take.
 pub fn run(arguments: &StatisticsArguments) -> Result<()> {
-    let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::begun(arguments.nodes)?;
-    let minutes: Vec<StatisticsSample> = variants(arguments, REQUESTS, &mut random);
-    let first = world.now;
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut simulation = StateSimulation::new(arguments.nodes)?;
+    let minutes: Vec<StatisticsSample> = sample_variants(arguments, REQUESTS_PER_MINUTE, &mut rng);
+    let first_ms = simulation.now;
     for minute in 0..60 {
-        world.all_nodes(arguments.nodes, &minutes)?;
-        world.pass(MINUTE_MS)?;
+        simulation.record_samples(arguments.nodes, &minutes)?;
+        simulation.advance(MINUTE_MS)?;
         if minute % 10 == 9 {
-            eprintln!("minute {minute}: {} MiB", world.state.series_bytes() >> 20);
+            eprintln!(
+                "minute {minute}: {} MiB",
+                simulation.state.series_bytes() >> 20
+            );
         }
     }
     // Into its hour, too, as the next minutes' ticks would.
-    world.pass(3 * MINUTE_MS)?;
+    simulation.advance(3 * MINUTE_MS)?;
     let days = arguments.days;
-    let mut hour: Vec<Record> = Vec::new();
-    for (key, value) in world.state.records() {
+    let mut hour: Vec<StateRecord> = Vec::new();
+    for (key, value) in simulation.state.records() {
         hour.push((RecordKey::from_bytes(&key)?, value));
     }
     let before_mb = own_memory_mb()?;
-    let whole = repeated(&hour, first, u64::from(days) * 24)?;
+    let full_state = repeat_hour(&hour, first_ms, u64::from(days) * 24)?;
     let memory_mb = own_memory_mb()? - before_mb;
-    let mut bytes_by_day = BTreeMap::from([(days, whole.series_bytes())]);
+    let mut bytes_by_day = BTreeMap::from([(days, full_state.series_bytes())]);
     for day in [1, 2, 7, 14, 30] {
         if day < days {
-            let state = repeated(&hour, first, u64::from(day) * 24)?;
+            let state = repeat_hour(&hour, first_ms, u64::from(day) * 24)?;
             bytes_by_day.insert(day, state.series_bytes());
         }
     }
-    world.state = whole;
+    simulation.state = full_state;
     let report = StatisticsReport {
         nodes: arguments.nodes,
         endpoints: arguments.endpoints,
         debug_build: cfg!(debug_assertions),
         bytes_by_day,
         memory_mb,
-        bytes_by_tier: by_tier(&world.state),
-        windows: world.state.series_count() as u64,
-        apply_us: Figures::of(std::mem::take(&mut world.apply_us)),
-        tick_ms: Figures::of(std::mem::take(&mut world.tick_ms)),
-        query_ms: queries(&world, arguments),
-        last_minutes: last_minutes(&world, arguments, &mut random),
-        room: settled(&mut world, arguments.nodes, &minutes)?,
+        bytes_by_tier: by_tier(&simulation.state),
+        windows: simulation.state.series_count() as u64,
+        apply_us: TimingSummary::from_values(std::mem::take(&mut simulation.apply_us)),
+        tick_ms: TimingSummary::from_values(std::mem::take(&mut simulation.tick_ms)),
+        query_ms: measure_queries(&simulation, arguments),
+        last_minutes: measure_live_series(&simulation, arguments, &mut rng),
+        room: measure_eviction(&mut simulation, arguments.nodes, &minutes)?,
     };
     match arguments.json {
         true => println!("{}", serde_json::to_string(&report)?),
@@ -158,56 +161,67 @@ pub fn run(arguments: &StatisticsArguments) -> Result<()> {
 }
 
 /// Goes on as a group does, until what is kept fits.
-fn settled(world: &mut World, nodes: u32, samples: &[StatisticsSample]) -> Result<Room> {
-    world.apply(Command::SetStatisticsLimit {
+fn measure_eviction(
+    simulation: &mut StateSimulation,
+    nodes: u32,
+    samples: &[StatisticsSample],
+) -> Result<EvictionReport> {
+    simulation.apply(Command::SetStatisticsLimit {
         max_bytes: DEFAULT_STATISTICS_BYTES,
         by: "manager-1".into(),
     })?;
     for _ in 0..SETTLE_MINUTES {
-        world.all_nodes(nodes, samples)?;
-        world.pass(MINUTE_MS)?;
+        simulation.record_samples(nodes, samples)?;
+        simulation.advance(MINUTE_MS)?;
     }
-    let (bytes, meta) = (world.state.series_bytes(), world.state.series_meta());
+    let (bytes, meta) = (
+        simulation.state.series_bytes(),
+        simulation.state.series_meta(),
+    );
     let max_bytes = meta.max_bytes;
     ensure!(bytes <= max_bytes, "{bytes} bytes in a room of {max_bytes}");
     let reach_ms = |tier| {
-        let oldest = world.state.windows_from(tier, 0).next();
-        oldest.map_or(0, |(key, _)| world.now - key.start_ms) as f64
+        let oldest = simulation.state.windows_from(tier, 0).next();
+        oldest.map_or(0, |(key, _)| simulation.now - key.start_ms) as f64
     };
-    Ok(Room {
+    Ok(EvictionReport {
         max_bytes,
         bytes,
         evicted: meta.evicted,
         minutes_reach_h: reach_ms(WindowTier::FleetMinute) / HOUR_MS as f64,
         hours_reach_days: reach_ms(WindowTier::FleetHour) / DAY_MS as f64,
-        tick_ms: Figures::of(world.tick_ms.clone()),
+        tick_ms: TimingSummary::from_values(simulation.tick_ms.clone()),
     })
 }
 
-type Record = (RecordKey, Vec<u8>);
+type StateRecord = (RecordKey, Vec<u8>);
 
 /// The same hour again and again, ending with the one that was simulated: every window is one that the state made itself,
 /// at another time. Hour by hour, so that no more of it is in memory than the state keeps.
-fn repeated(hour: &[Record], first: u64, hours: u64) -> Result<ClusterState> {
-    let records = (0..hours).flat_map(|back| {
+fn repeat_hour(hour: &[StateRecord], first_ms: u64, hours: u64) -> Result<ClusterState> {
+    let records = (0..hours).flat_map(|hours_back| {
         let records = hour.iter();
         records.filter_map(move |(key, value)| {
-            Some((moved(key, first, back)?.to_bytes(), value.clone()))
+            Some((
+                shift_key(key, first_ms, hours_back)?.to_bytes(),
+                value.clone(),
+            ))
         })
     });
     Ok(ClusterState::from_records(records)?)
 }
 
 /// The record so many hours earlier; `None` where it would have run out, or is there once.
-fn moved(key: &RecordKey, first: u64, hours: u64) -> Option<RecordKey> {
+fn shift_key(key: &RecordKey, first_ms: u64, hours: u64) -> Option<RecordKey> {
     let RecordKey::Series(series) = key else {
         return (hours == 0).then(|| key.clone());
     };
     let back_ms = hours * HOUR_MS;
     // The hour that the ticks have begun is the same one again.
-    let other = series.tier != WindowTier::FleetTotal && series.start_ms >= first + HOUR_MS;
-    let over = back_ms >= series.tier.retention_ms().unwrap_or(0);
-    if hours > 0 && (other || over) {
+    let is_next_hour =
+        series.tier != WindowTier::FleetTotal && series.start_ms >= first_ms + HOUR_MS;
+    let is_expired = back_ms >= series.tier.retention_ms().unwrap_or(0);
+    if hours > 0 && (is_next_hour || is_expired) {
         return None;
     }
     let mut series = series.clone();
@@ -234,9 +248,12 @@ fn by_tier(state: &ClusterState) -> BTreeMap<String, (u64, u64)> {
     tiers.map(|tier| (format!("{tier:?}"), sum(tier))).into()
 }
 
-fn queries(world: &World, arguments: &StatisticsArguments) -> BTreeMap<String, Figures> {
+fn measure_queries(
+    simulation: &StateSimulation,
+    arguments: &StatisticsArguments,
+) -> BTreeMap<String, TimingSummary> {
     let node = Some(id(u128::from(arguments.nodes / 2 + 1)));
-    let asked = [
+    let cases = [
         ("fleet, 1 hour", HOUR_MS, None, None, None),
         ("fleet, 24 hours", DAY_MS, None, None, None),
         ("fleet, 24 hours, top 10", DAY_MS, None, None, Some(10)),
@@ -246,18 +263,20 @@ fn queries(world: &World, arguments: &StatisticsArguments) -> BTreeMap<String, F
         ("fleet, 30 days", 30 * DAY_MS, None, None, None),
     ];
     let mut out = BTreeMap::new();
-    for (name, range, node, endpoint, top) in asked {
+    for (name, range, node, endpoint, top) in cases {
         let mut times = Vec::new();
-        for _ in 0..RUNS {
-            let Ok((from_ms, to_ms, step_ms)) =
-                plan_step((world.now - range, world.now), None, world.now)
-            else {
+        for _ in 0..QUERY_RUNS {
+            let Ok((from_ms, to_ms, step_ms)) = plan_step(
+                (simulation.now - range, simulation.now),
+                None,
+                simulation.now,
+            ) else {
                 continue;
             };
             let query = StatisticsQuery {
                 fleet: FleetName::default_fleet(),
                 node,
-                endpoint: endpoint.map(name_of),
+                endpoint: endpoint.map(endpoint_name),
                 method: None,
                 backend: None,
                 from_ms,
@@ -266,25 +285,25 @@ fn queries(world: &World, arguments: &StatisticsArguments) -> BTreeMap<String, F
                 top,
                 order: RowSortOrder::Requests,
             };
-            let began = Instant::now();
-            let answer = query_statistics(&world.state, &query);
-            times.push(began.elapsed().as_secs_f64() * 1e3);
-            std::hint::black_box(answer);
+            let started = Instant::now();
+            let result = query_statistics(&simulation.state, &query);
+            times.push(started.elapsed().as_secs_f64() * 1e3);
+            std::hint::black_box(result);
         }
-        out.insert(name.to_owned(), Figures::of(times));
+        out.insert(name.to_owned(), TimingSummary::from_values(times));
     }
     out
 }
 
-fn last_minutes(
-    world: &World,
+fn measure_live_series(
+    simulation: &StateSimulation,
     arguments: &StatisticsArguments,
-    random: &mut StdRng,
-) -> LastMinutes {
+    rng: &mut StdRng,
+) -> LiveSeriesReport {
     const STEP_MS: u64 = 10_000;
-    let samples = variants(arguments, REQUESTS * STEP_MS / MINUTE_MS, random);
+    let samples = sample_variants(arguments, REQUESTS_PER_MINUTE * STEP_MS / MINUTE_MS, rng);
     let fleet = FleetName::default_fleet();
-    let begin = world.now - 10 * MINUTE_MS;
+    let begin = simulation.now - 10 * MINUTE_MS;
     let mut live = LiveSeries::new(begin, u64::MAX);
     let mut add_us = Vec::new();
     for step in 0..60 {
@@ -297,14 +316,14 @@ fn last_minutes(
                 ..sample.clone()
             };
             let from = (id(node), SampleStreamId(Uuid::from_u128(node)));
-            let began = Instant::now();
+            let started = Instant::now();
             live.add(
                 start_ms + STEP_MS,
                 &fleet,
                 from,
                 &[LiveSample::from_sample(&sample)],
             );
-            add_us.push(began.elapsed().as_secs_f64() * 1e6);
+            add_us.push(started.elapsed().as_secs_f64() * 1e6);
         }
     }
     let mut query_ms = BTreeMap::new();
@@ -313,29 +332,29 @@ fn last_minutes(
         ("one endpoint", None, Some(7)),
     ] {
         let mut times = Vec::new();
-        for _ in 0..RUNS {
+        for _ in 0..QUERY_RUNS {
             let mut query = StatisticsQuery {
                 fleet: fleet.clone(),
                 node,
-                endpoint: endpoint.map(name_of),
+                endpoint: endpoint.map(endpoint_name),
                 method: None,
                 backend: None,
                 from_ms: begin,
-                to_ms: world.now,
+                to_ms: simulation.now,
                 step_ms: STEP_MS,
                 top: None,
                 order: RowSortOrder::Requests,
             };
-            let began = Instant::now();
-            let answer = live.steps(&query).run_query(&world.state, &mut query);
-            times.push(began.elapsed().as_secs_f64() * 1e3);
-            std::hint::black_box(answer);
+            let started = Instant::now();
+            let result = live.steps(&query).run_query(&simulation.state, &mut query);
+            times.push(started.elapsed().as_secs_f64() * 1e3);
+            std::hint::black_box(result);
         }
-        query_ms.insert(name.to_owned(), Figures::of(times));
+        query_ms.insert(name.to_owned(), TimingSummary::from_values(times));
     }
-    LastMinutes {
+    LiveSeriesReport {
         bytes: live.bytes(),
-        add_us: Figures::of(add_us),
+        add_us: TimingSummary::from_values(add_us),
         query_ms,
     }
 }
@@ -344,47 +363,47 @@ fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
 }
 
-fn name_of(at: u32) -> String {
-    format!("/v1/resource-{at:03}/{{id}}/items")
+fn endpoint_name(index: u32) -> String {
+    format!("/v1/resource-{index:03}/{{id}}/items")
 }
 
 /// Log-normal latencies of other medians for each endpoint.
-fn latency(median_ms: f64, requests: u64, random: &mut StdRng) -> LatencySketch {
+fn latency(median_ms: f64, requests: u64, rng: &mut StdRng) -> LatencySketch {
     let mut sketch = LatencySketch::default();
     for _ in 0..requests {
         // The sum of twelve uniform numbers is normal enough.
-        let normal = (0..12).map(|_| random.random::<f64>()).sum::<f64>() - 6.0;
+        let normal = (0..12).map(|_| rng.random::<f64>()).sum::<f64>() - 6.0;
         sketch.add(median_ms * (0.5 * normal).exp());
     }
     sketch
 }
 
-fn variants(
+fn sample_variants(
     arguments: &StatisticsArguments,
     requests: u64,
-    random: &mut StdRng,
+    rng: &mut StdRng,
 ) -> Vec<StatisticsSample> {
-    (0..VARIANTS)
+    (0..SAMPLE_VARIANTS)
         .map(|_| StatisticsSample {
             seq: 0,
             start_ms: 0,
             end_ms: 0,
             endpoints: (0..arguments.endpoints)
-                .map(|at| EndpointSample {
-                    endpoint: name_of(at),
+                .map(|index| EndpointSample {
+                    endpoint: endpoint_name(index),
                     method: "GET".into(),
                     status: vec![(200, requests - 2), (404, 1), (500, 1)],
-                    latency: latency(2.0 + f64::from(at), requests, random),
+                    latency: latency(2.0 + f64::from(index), requests, rng),
                 })
                 .collect(),
             backends: (0..arguments.endpoints)
-                .map(|at| BackendSample {
+                .map(|index| BackendSample {
                     host: "http://backend.example.org:8000".into(),
-                    url_pattern: name_of(at),
+                    url_pattern: endpoint_name(index),
                     calls: requests,
                     errors: 1,
                     timeouts: 0,
-                    latency: latency(1.5 + f64::from(at), requests, random),
+                    latency: latency(1.5 + f64::from(index), requests, rng),
                 })
                 .collect(),
             connections: 40,
@@ -395,9 +414,9 @@ fn variants(
         .collect()
 }
 
-impl World {
-    fn begun(nodes: u32) -> Result<Self> {
-        let mut world = Self {
+impl StateSimulation {
+    fn new(nodes: u32) -> Result<Self> {
+        let mut simulation = Self {
             state: ClusterState::default(),
             index: 0,
             now: 1_800_000_000_000 / DAY_MS * DAY_MS,
@@ -413,17 +432,17 @@ impl World {
             created_by: "bench".into(),
             expires_ms: None,
         };
-        world.apply(Command::Bootstrap {
+        simulation.apply(Command::Bootstrap {
             group_id: Uuid::from_u128(1),
             first_token,
         })?;
-        world.apply(Command::RaiseFeatureLevel {
+        simulation.apply(Command::RaiseFeatureLevel {
             level: krakend_domain::FEATURE_LEVEL,
             by: "bench".into(),
         })?;
-        world.apply(Command::InstallLicense(license(nodes)))?;
+        simulation.apply(Command::InstallLicense(license(nodes)))?;
         for node in 1..=u128::from(nodes) {
-            world.apply(Command::RegisterNode(NodeRegistration {
+            simulation.apply(Command::RegisterNode(NodeRegistration {
                 node_id: id(node),
                 store_id: Uuid::from_u128(node),
                 fleet: FleetName::default_fleet(),
@@ -436,7 +455,7 @@ impl World {
                 lease_until_ms: u64::MAX,
             }))?;
         }
-        Ok(world)
+        Ok(simulation)
     }
 
     fn apply(&mut self, command: Command) -> Result<()> {
@@ -450,7 +469,7 @@ impl World {
         Ok(())
     }
 
-    fn all_nodes(&mut self, nodes: u32, variants: &[StatisticsSample]) -> Result<()> {
+    fn record_samples(&mut self, nodes: u32, variants: &[StatisticsSample]) -> Result<()> {
         for node in 1..=nodes {
             self.seq += 1;
             let mut sample = variants[(self.seq % variants.len() as u64) as usize].clone();
@@ -461,19 +480,19 @@ impl World {
                 stream: SampleStreamId(Uuid::from_u128(9)),
                 samples: vec![sample],
             };
-            let began = Instant::now();
+            let started = Instant::now();
             self.apply(command)?;
-            self.apply_us.push(began.elapsed().as_secs_f64() * 1e6);
+            self.apply_us.push(started.elapsed().as_secs_f64() * 1e6);
         }
         Ok(())
     }
 
-    fn pass(&mut self, ms: u64) -> Result<()> {
+    fn advance(&mut self, ms: u64) -> Result<()> {
         for _ in 0..ms / MINUTE_MS {
             self.now += MINUTE_MS;
-            let began = Instant::now();
+            let started = Instant::now();
             self.apply(Command::Tick)?;
-            self.tick_ms.push(began.elapsed().as_secs_f64() * 1e3);
+            self.tick_ms.push(started.elapsed().as_secs_f64() * 1e3);
         }
         Ok(())
     }

@@ -8,14 +8,14 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::load::Load;
-use super::report::{Report, rounded_seconds};
-use super::shell::{documented, retry, sh};
+use super::load::LoadGenerator;
+use super::report::{ScenarioReport, rounded_seconds};
+use super::shell::{ensure_documented, retry, sh};
 use super::{http, images};
 use crate::debian::{HAPROXY, PROMETHEUS};
 use crate::run;
 
-const PAGE: &str = "deploy/handbook/containers.md";
+const HANDBOOK_PAGE: &str = "deploy/handbook/containers.md";
 const GATEWAY: SocketAddr = localhost(8080);
 const DASHBOARD: SocketAddr = localhost(9897);
 const PROMETHEUS_API: SocketAddr = localhost(9090);
@@ -29,7 +29,7 @@ const fn localhost(port: u16) -> SocketAddr {
 /// # Errors
 /// An image cannot be built.
 pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
-    images::write_ours(programs, state)?;
+    images::write_product_images(programs, state)?;
     let haproxy = json!({"Cmd": ["/usr/bin/haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]});
     images::write_stand_in(&HAPROXY, "haproxy:2.6-alpine", &haproxy, state)?;
     let prometheus =
@@ -48,37 +48,38 @@ pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
 ///
 /// # Errors
 /// A step fails.
-pub fn run(report: &mut Report) -> Result<()> {
+pub fn run(report: &mut ScenarioReport) -> Result<()> {
     report.step("Docker starts and loads the images", || {
-        run::run(&mut Command::new(super::script("docker.sh")))?;
+        run::run(&mut Command::new(super::script_path("docker.sh")))?;
         sh("mkdir -p .docker/cli-plugins; ln -s \"$(command -v docker-compose)\" .docker/cli-plugins/")?;
-        handbook("docker load -i target/images/krakend-node-0.2.0.tar")?;
-        handbook("docker load -i target/images/krakend-cluster-manager-0.2.0.tar")?;
+        run_handbook_command("docker load -i target/images/krakend-node-0.2.0.tar")?;
+        run_handbook_command("docker load -i target/images/krakend-cluster-manager-0.2.0.tar")?;
         sh("for image in stand-ins/*.tar; do docker load -i $image; done")
     })?;
     images::measure_sizes(report)?;
     std::env::set_current_dir("deploy/compose")?;
     report.step(
         "the node's image keeps the contract of KrakenD's",
-        image_contract,
+        check_image_contract,
     )?;
     report.step("two variables make it join a fleet", join_fleet)?;
-    let outcome = stack(report);
+    let outcome = check_stack(report);
     sh("docker compose logs --timestamps > /var/log/compose.log || true")?;
     outcome?;
     report.step("`down --volumes` leaves nothing", || {
-        handbook("docker compose down --volumes")?;
-        let left = sh("docker ps --all --quiet; docker volume ls --quiet --filter name=krakend")?;
-        ensure!(left.is_empty(), "left over: {left}");
+        run_handbook_command("docker compose down --volumes")?;
+        let leftovers =
+            sh("docker ps --all --quiet; docker volume ls --quiet --filter name=krakend")?;
+        ensure!(leftovers.is_empty(), "left over: {leftovers}");
         Ok(())
     })
 }
 
-fn handbook(command: &str) -> Result<String> {
-    sh(documented(PAGE, command)?)
+fn run_handbook_command(command: &str) -> Result<String> {
+    sh(ensure_documented(HANDBOOK_PAGE, command)?)
 }
 
-fn image_contract() -> Result<()> {
+fn check_image_contract() -> Result<()> {
     let run = |arguments: &str| {
         sh(&format!(
             "docker run --rm --read-only krakend-node:0.2.0 {arguments} 2>&1"
@@ -99,8 +100,8 @@ fn image_contract() -> Result<()> {
     sh(&format!(
         "echo '{derived}' | docker build --tag derived --file - gateway"
     ))?;
-    let start = documented(
-        PAGE,
+    let start = ensure_documented(
+        HANDBOOK_PAGE,
         r#"docker run -d --name gateway -p 8080:8080 -v "$PWD:/etc/krakend:ro" krakend-node:0.2.0"#,
     )?;
     let variants = [
@@ -145,10 +146,10 @@ fn join_fleet() -> Result<()> {
     sh("docker rm --force --volumes gateway manager; docker network rm fleet").map(drop)
 }
 
-fn stack(report: &mut Report) -> Result<()> {
+fn check_stack(report: &mut ScenarioReport) -> Result<()> {
     let start = Instant::now();
     report.step("one command starts the stack", || {
-        handbook("docker compose up -d")?;
+        run_handbook_command("docker compose up -d")?;
         retry(60, || http::get(GATEWAY, "/orders"))
     })?;
     report.measure("seconds_to_first_response", rounded_seconds(start));
@@ -156,8 +157,9 @@ fn stack(report: &mut Report) -> Result<()> {
         "the group is healthy, and Prometheus scrapes all six",
         || {
             wait_until_healthy()?;
-            let token =
-                handbook("docker compose exec manager-1 cat /run/secrets/manager/admin-token")?;
+            let token = run_handbook_command(
+                "docker compose exec manager-1 cat /run/secrets/manager/admin-token",
+            )?;
             ensure!(
                 token.len() == 64,
                 "the admin token has {} characters",
@@ -178,10 +180,10 @@ fn stack(report: &mut Report) -> Result<()> {
         },
     )?;
 
-    let load = Load::start(GATEWAY, "/orders");
+    let load = LoadGenerator::start(GATEWAY, "/orders");
     load.step(report, "an edited configuration is published", || {
         sh(r#"sed -i 's|"url_pattern"|"group": "edited", &|' gateway/krakend.json"#)?;
-        handbook("docker compose run --rm publish")?;
+        run_handbook_command("docker compose run --rm publish")?;
         let body = http::get(GATEWAY, "/orders")?;
         ensure!(body.contains("edited"), "{body}");
         Ok(())
@@ -208,5 +210,5 @@ fn stack(report: &mut Report) -> Result<()> {
 
 fn wait_until_healthy() -> Result<()> {
     let status = "docker compose exec manager-1 krakend-cluster-manager status";
-    retry(120, || handbook(status)).map(drop)
+    retry(120, || run_handbook_command(status)).map(drop)
 }

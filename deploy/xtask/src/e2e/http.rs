@@ -8,14 +8,14 @@ use anyhow::{Context, Result, ensure};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Response {
+pub struct HttpResponse {
     pub status: u16,
     pub body: String,
     /// The server sent `Connection: close`.
     pub closes: bool,
 }
 
-impl Response {
+impl HttpResponse {
     /// The body of a 200.
     ///
     /// # Errors
@@ -26,9 +26,9 @@ impl Response {
     }
 }
 
-pub struct Connection(BufReader<TcpStream>);
+pub struct HttpConnection(BufReader<TcpStream>);
 
-impl Connection {
+impl HttpConnection {
     /// # Errors
     /// The connection is refused or times out.
     pub fn open(address: SocketAddr) -> Result<Self> {
@@ -40,7 +40,7 @@ impl Connection {
 
     /// # Errors
     /// The connection breaks, or the response is malformed.
-    pub fn get(&mut self, path: &str) -> Result<Response> {
+    pub fn get(&mut self, path: &str) -> Result<HttpResponse> {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         self.0.get_mut().write_all(request.as_bytes())?;
         read_response(&mut self.0)
@@ -52,10 +52,10 @@ impl Connection {
 /// # Errors
 /// The request fails, or has another status.
 pub fn get(address: SocketAddr, path: &str) -> Result<String> {
-    Connection::open(address)?.get(path)?.into_ok()
+    HttpConnection::open(address)?.get(path)?.into_ok()
 }
 
-fn read_response(reader: &mut impl BufRead) -> Result<Response> {
+fn read_response(reader: &mut impl BufRead) -> Result<HttpResponse> {
     let status_line = read_line(reader)?;
     let status = status_line
         .split(' ')
@@ -81,7 +81,7 @@ fn read_response(reader: &mut impl BufRead) -> Result<Response> {
         chunked = size > 0;
     }
     let body = String::from_utf8_lossy(&body).into_owned();
-    Ok(Response {
+    Ok(HttpResponse {
         status,
         body,
         closes,

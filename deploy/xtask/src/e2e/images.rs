@@ -7,10 +7,10 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::report::Report;
-use crate::debian::Unpacked;
-use crate::image::{self, ImageArchive, Owner, PROGRAMS, VERSION};
-use crate::package::Release;
+use super::report::ScenarioReport;
+use crate::debian::DebianTool;
+use crate::image::{self, ImageArchive, LayerOwner, PROGRAMS, VERSION};
+use crate::package::ReleaseMetadata;
 use crate::run::{self, TempDir};
 
 /// Relative to the state directory, as the handbook has it relative to the repository.
@@ -18,7 +18,7 @@ const IMAGES_DIR: &str = "target/images";
 
 /// # Errors
 /// See [`image::write`].
-pub fn write_ours(programs: &Path, state: &Path) -> Result<()> {
+pub fn write_product_images(programs: &Path, state: &Path) -> Result<()> {
     for program in PROGRAMS {
         image::write(program, programs, VERSION, &state.join(IMAGES_DIR))?;
     }
@@ -29,7 +29,7 @@ pub fn write_ours(programs: &Path, state: &Path) -> Result<()> {
 ///
 /// # Errors
 /// An archive is missing.
-pub fn measure_sizes(report: &mut Report) -> Result<()> {
+pub fn measure_sizes(report: &mut ScenarioReport) -> Result<()> {
     for program in PROGRAMS {
         let bytes = fs::metadata(format!("{IMAGES_DIR}/{program}-{VERSION}.tar"))?.len();
         report.measure(&format!("{program}_image_bytes"), bytes);
@@ -42,7 +42,7 @@ pub fn measure_sizes(report: &mut Report) -> Result<()> {
 /// # Errors
 /// The program cannot be fetched.
 pub fn write_stand_in(
-    package: &Unpacked,
+    package: &DebianTool,
     reference: &str,
     config: &Value,
     state: &Path,
@@ -73,15 +73,15 @@ pub fn write_stand_in(
         .filter(|word| word.starts_with('/'))
         .map(Path::new)
     {
-        let inside = library
+        let path_in_image = library
             .strip_prefix(&unpacked)
             .or_else(|_| library.strip_prefix("/"))?;
-        install(library, &inside.to_string_lossy())?;
+        install(library, &path_in_image.to_string_lossy())?;
     }
 
-    let release = Release::read(VERSION)?;
+    let release = ReleaseMetadata::read(VERSION)?;
     let mut archive = ImageArchive::new(work.path().join("layout"), &release)?;
-    archive.add_layer(&root, ".", Owner::Root)?;
+    archive.add_layer(&root, ".", LayerOwner::Root)?;
     let output = state.join("stand-ins");
     fs::create_dir_all(&output)?;
     archive.finish(reference, config, &output.join(format!("{name}.tar")))

@@ -10,17 +10,17 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use super::load::Load;
-use super::report::{Report, rounded_seconds};
-use super::shell::{documented, retry, sh};
+use super::load::LoadGenerator;
+use super::report::{ScenarioReport, rounded_seconds};
+use super::shell::{ensure_documented, retry, sh};
 use super::tools::RUNTIME;
 use super::{http, images};
 use crate::run;
 use release::{DEPLOYMENT, GatewayConfig};
 
-const PAGE: &str = "deploy/handbook/kubernetes.md";
+const HANDBOOK_PAGE: &str = "deploy/handbook/kubernetes.md";
 /// BusyBox's web server from the node's image, in a namespace that outlives the releases.
-const BACKEND: &str = "kubectl run backend --image krakend-node:0.2.0 --port 8000 --expose -- \
+const START_BACKEND: &str = "kubectl run backend --image krakend-node:0.2.0 --port 8000 --expose -- \
     sh -c 'echo {} > /tmp/orders.json; exec httpd -f -p 8000 -h /tmp'; kubectl wait --for condition=Ready pod/backend --timeout 2m";
 
 /// Builds the images.
@@ -28,11 +28,11 @@ const BACKEND: &str = "kubectl run backend --image krakend-node:0.2.0 --port 800
 /// # Errors
 /// An image cannot be built.
 pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
-    images::write_ours(programs, state)?;
+    images::write_product_images(programs, state)?;
     let pause = json!({"Entrypoint": ["/usr/bin/catatonit", "-P"]});
     images::write_stand_in(&RUNTIME, "pause:1", &pause, state)?;
     Ok(std::os::unix::fs::symlink(
-        run::root().join("deploy"),
+        run::repo_root().join("deploy"),
         state.join("deploy"),
     )?)
 }
@@ -41,12 +41,12 @@ pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
 ///
 /// # Errors
 /// A step fails.
-pub fn run(report: &mut Report) -> Result<()> {
+pub fn run(report: &mut ScenarioReport) -> Result<()> {
     report.step("Kubernetes starts and imports the images", || {
         let plugins = std::env::var_os("CNI_PLUGINS").context("CNI_PLUGINS is not set")?;
-        run::run(Command::new(super::script("kubernetes.sh")).arg(plugins))?;
+        run::run(Command::new(super::script_path("kubernetes.sh")).arg(plugins))?;
         sh("for image in target/images/*.tar stand-ins/*.tar; do ctr --namespace k8s.io images import $image; done")?;
-        sh(BACKEND)?;
+        sh(START_BACKEND)?;
         release::enter_namespace("first")
     })?;
     images::measure_sizes(report)?;
@@ -57,9 +57,9 @@ pub fn run(report: &mut Report) -> Result<()> {
     outcome
 }
 
-fn scenario(report: &mut Report) -> Result<()> {
+fn scenario(report: &mut ScenarioReport) -> Result<()> {
     install(report)?;
-    let load = Load::start(release::gateway_address()?, "/orders");
+    let load = LoadGenerator::start(release::gateway_address()?, "/orders");
     load.step(
         report,
         "three rolling updates without a licence",
@@ -111,17 +111,17 @@ fn scenario(report: &mut Report) -> Result<()> {
     report.step("a backup restores into a new installation", restore)
 }
 
-fn handbook(command: &str) -> Result<String> {
-    sh(documented(PAGE, command)?)
+fn run_handbook_command(command: &str) -> Result<String> {
+    sh(ensure_documented(HANDBOOK_PAGE, command)?)
 }
 
-fn install(report: &mut Report) -> Result<()> {
+fn install(report: &mut ScenarioReport) -> Result<()> {
     GatewayConfig::good("v1").write()?;
     let start = Instant::now();
     report.step("`helm install` leads to a response", || {
         // The images are on the machine, so the registry is left out.
         let command = "helm install krakend deploy/helm/krakend-cluster --set image.registry=$REGISTRY --set-file fleets.default.config=krakend.json --wait";
-        sh(&format!("REGISTRY=; {}", documented(PAGE, command)?))?;
+        sh(&format!("REGISTRY=; {}", ensure_documented(HANDBOOK_PAGE, command)?))?;
         retry(60, || http::get(release::gateway_address()?, "/orders"))
     })?;
     report.measure("seconds_to_first_response", rounded_seconds(start));
@@ -136,11 +136,11 @@ fn rolling_updates() -> Result<()> {
 }
 
 fn install_license() -> Result<()> {
-    handbook(
+    run_handbook_command(
         "kubectl exec krakend-manager-0 -- krakend-cluster-manager license issue --secret-file /run/secrets/krakend/manager/group-secret --subscriber Acme --max-nodes 10 > license",
     )?;
-    handbook("kubectl create secret generic krakend-license --from-file license")?;
-    handbook(
+    run_handbook_command("kubectl create secret generic krakend-license --from-file license")?;
+    run_handbook_command(
         "helm upgrade krakend deploy/helm/krakend-cluster --reuse-values --set existingSecret.license=krakend-license --wait",
     )?;
     sh("kubectl rollout status statefulset/krakend-manager --timeout 5m")?;
@@ -222,10 +222,10 @@ fn add_fleet() -> Result<()> {
 
 fn restore() -> Result<()> {
     let serving = http::get(release::gateway_address()?, "/orders")?;
-    handbook(
+    run_handbook_command(
         "kubectl exec krakend-manager-0 -- krakend-cluster-manager snapshot save - > cluster.backup",
     )?;
-    handbook(
+    run_handbook_command(
         "kubectl get secret krakend-manager krakend-join krakend-fleet-tokens -o yaml | grep -vE '^    (namespace|resourceVersion|uid):' > secrets.yaml",
     )?;
     let scheduled =
@@ -246,14 +246,16 @@ fn restore() -> Result<()> {
         "values.yaml",
         json!({"fleets": {"default": {"config": config}}}).to_string(),
     )?;
-    handbook("kubectl create -f secrets.yaml")?;
-    handbook(
+    run_handbook_command("kubectl create -f secrets.yaml")?;
+    run_handbook_command(
         "helm install krakend deploy/helm/krakend-cluster -f values.yaml --set managers.restore=true",
     )?;
     retry(120, || {
         sh("kubectl logs krakend-manager-0 -c restore | grep waiting")
     })?;
-    handbook("kubectl exec -i krakend-manager-0 -c restore -- restore - < cluster.backup")?;
+    run_handbook_command(
+        "kubectl exec -i krakend-manager-0 -c restore -- restore - < cluster.backup",
+    )?;
     sh("kubectl rollout status statefulset/krakend-manager --timeout 5m")?;
     let restored = retry(180, || http::get(release::gateway_address()?, "/orders"))?;
     ensure!(

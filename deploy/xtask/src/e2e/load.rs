@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::http::Connection;
-use super::report::Report;
+use super::http::HttpConnection;
+use super::report::ScenarioReport;
 
 const CLIENTS_OF_EACH_KIND: usize = 3;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
@@ -21,21 +21,21 @@ enum ClientKind {
 }
 
 #[derive(Default)]
-struct Counters {
+struct LoadCounters {
     stopped: AtomicBool,
     requests: AtomicU64,
     failures: Mutex<Vec<String>>,
 }
 
 /// Sends requests until it is finished or dropped.
-pub struct Load {
-    counters: Arc<Counters>,
+pub struct LoadGenerator {
+    counters: Arc<LoadCounters>,
     clients: Vec<JoinHandle<()>>,
 }
 
-impl Load {
+impl LoadGenerator {
     pub fn start(address: SocketAddr, path: &'static str) -> Self {
-        let counters = Arc::new(Counters::default());
+        let counters = Arc::new(LoadCounters::default());
         let kinds = [ClientKind::NewConnection, ClientKind::KeepAlive].repeat(CLIENTS_OF_EACH_KIND);
         let spawn = |kind| {
             let counters = Arc::clone(&counters);
@@ -51,7 +51,7 @@ impl Load {
     /// The step or a request failed.
     pub fn step(
         &self,
-        report: &mut Report,
+        report: &mut ScenarioReport,
         name: &str,
         step: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
@@ -64,13 +64,13 @@ impl Load {
     ///
     /// # Errors
     /// A request failed.
-    pub fn finish(mut self, report: &mut Report) -> Result<()> {
+    pub fn finish(mut self, report: &mut ScenarioReport) -> Result<()> {
         self.stop();
         self.record(report);
         self.check()
     }
 
-    fn record(&self, report: &mut Report) {
+    fn record(&self, report: &mut ScenarioReport) {
         report.measure("requests", self.counters.requests.load(Ordering::Relaxed));
         report.measure("failed_requests", self.failures().len());
     }
@@ -99,18 +99,18 @@ impl Load {
     }
 }
 
-impl Drop for Load {
+impl Drop for LoadGenerator {
     fn drop(&mut self) {
         self.stop();
     }
 }
 
-fn run_client(kind: ClientKind, address: SocketAddr, path: &str, counters: &Counters) {
-    let mut idle: Option<Connection> = None;
+fn run_client(kind: ClientKind, address: SocketAddr, path: &str, counters: &LoadCounters) {
+    let mut idle: Option<HttpConnection> = None;
     while !counters.stopped.load(Ordering::Relaxed) {
         let outcome = idle
             .take()
-            .map_or_else(|| Connection::open(address), Ok)
+            .map_or_else(|| HttpConnection::open(address), Ok)
             .and_then(|mut connection| {
                 let response = connection.get(path)?;
                 if kind == ClientKind::KeepAlive && !response.closes {

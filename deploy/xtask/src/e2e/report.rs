@@ -6,12 +6,12 @@ use anyhow::{Context, Result};
 use serde_json::{Map, Value, json};
 
 #[derive(Default)]
-pub struct Report {
+pub struct ScenarioReport {
     steps: Vec<Value>,
     measurements: Map<String, Value>,
 }
 
-impl Report {
+impl ScenarioReport {
     /// Runs and times a step.
     ///
     /// # Errors

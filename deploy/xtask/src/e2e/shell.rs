@@ -36,8 +36,8 @@ pub fn retry<T>(timeout_s: u64, mut attempt: impl FnMut() -> Result<T>) -> Resul
 ///
 /// # Errors
 /// The page has changed, so the scenario no longer tests what users read.
-pub fn documented<'a>(page: &str, command: &'a str) -> Result<&'a str> {
-    let text = std::fs::read_to_string(run::root().join(page))?;
+pub fn ensure_documented<'a>(page: &str, command: &'a str) -> Result<&'a str> {
+    let text = std::fs::read_to_string(run::repo_root().join(page))?;
     let mut lines = text.lines().filter(|line| line.starts_with("    "));
     if !lines.any(|line| line.split("  #").next().unwrap_or_default().trim() == command) {
         bail!("{page} does not show `{command}`");

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::Load;
-use super::report::Report;
-use super::shell::{documented, retry, sh};
-use super::{http, script};
+use super::load::LoadGenerator;
+use super::report::ScenarioReport;
+use super::shell::{ensure_documented, retry, sh};
+use super::{http, script_path};
 use crate::run::{self, TempDir};
 
 const GATEWAY: &str = "10.56.0.2:8080";
@@ -19,19 +19,19 @@ const CONFIG: &str = r#"{"version": 3, "endpoints": [{"endpoint": "/alive", "out
 
 /// A machine of `deploy/e2e/systemd.sh`, by its number.
 #[derive(Clone, Copy)]
-struct Machine(u8);
+struct SystemdMachine(u8);
 
-const MANAGER: Machine = Machine(1);
-const NODE: Machine = Machine(2);
+const MANAGER: SystemdMachine = SystemdMachine(1);
+const NODE: SystemdMachine = SystemdMachine(2);
 
-impl Machine {
+impl SystemdMachine {
     /// Its root directory, relative to the state directory.
     fn root(self) -> PathBuf {
         PathBuf::from(format!("m{}", self.0))
     }
 
     fn command(self, action: &str) -> Command {
-        let mut command = Command::new(script("systemd.sh"));
+        let mut command = Command::new(script_path("systemd.sh"));
         command.args([action, &self.0.to_string()]);
         command
     }
@@ -45,9 +45,9 @@ impl Machine {
     }
 
     /// Runs a command line of the README.
-    fn readme(self, line: &str) -> Result<String> {
+    fn run_readme_command(self, line: &str) -> Result<String> {
         let architecture = sh("dpkg --print-architecture")?;
-        self.sh(&documented("README.md", line)?.replace("amd64", &architecture))
+        self.sh(&ensure_documented("README.md", line)?.replace("amd64", &architecture))
     }
 }
 
@@ -66,7 +66,7 @@ pub fn prepare(programs: &Path, state: &Path) -> Result<()> {
         // Compressing would take longer than the scenario.
         .envs([("DPKG_DEB_COMPRESSOR_TYPE", "none"), ("XZ_OPT", "-0")]);
     run::capture(&mut package)?;
-    run::run(Command::new(script("krakend-deb.sh")).arg(packages.join("krakend.deb")))?;
+    run::run(Command::new(script_path("krakend-deb.sh")).arg(packages.join("krakend.deb")))?;
     std::fs::write(packages.join("krakend.json"), CONFIG)?;
     let debian = debian_root()?;
     for machine in [MANAGER, NODE] {
@@ -102,7 +102,7 @@ fn debian_root() -> Result<PathBuf> {
     let mirror = mirror.context("apt has no mirror of this Debian release; run apt-get update")?;
     eprintln!("setup: bootstrapping Debian {suite} with systemd, once; some minutes");
     let work = TempDir::new(&cache, "unfinished")?;
-    let unfinished = work.path().join("root");
+    let temp_root = work.path().join("root");
     let mut debootstrap = Command::new("/usr/sbin/debootstrap");
     debootstrap
         .args([
@@ -110,11 +110,11 @@ fn debian_root() -> Result<PathBuf> {
             "--include=systemd,systemd-sysv,dbus,sudo,iproute2",
             &suite,
         ])
-        .arg(&unfinished)
+        .arg(&temp_root)
         .arg(mirror);
     run::capture(&mut debootstrap).context("`cargo xtask setup` installs debootstrap")?;
-    std::fs::remove_dir_all(unfinished.join("var/cache/apt"))?;
-    std::fs::rename(unfinished, &root)?;
+    std::fs::remove_dir_all(temp_root.join("var/cache/apt"))?;
+    std::fs::rename(temp_root, &root)?;
     Ok(root)
 }
 
@@ -122,7 +122,7 @@ fn debian_root() -> Result<PathBuf> {
 ///
 /// # Errors
 /// A step fails.
-pub fn run(report: &mut Report) -> Result<()> {
+pub fn run(report: &mut ScenarioReport) -> Result<()> {
     report.step("two machines boot", || {
         for machine in [MANAGER, NODE] {
             let root = std::path::absolute(machine.root())?;
@@ -138,13 +138,17 @@ pub fn run(report: &mut Report) -> Result<()> {
     outcome
 }
 
-fn scenario(report: &mut Report) -> Result<()> {
+fn scenario(report: &mut ScenarioReport) -> Result<()> {
     let gateway: SocketAddr = GATEWAY.parse()?;
     report.step(
         "a manager makes a join token right after its installation",
         || {
-            MANAGER.readme("sudo apt install ./krakend-cluster-manager_0.2.0-1_amd64.deb")?;
-            MANAGER.readme("sudo krakend-cluster-manager token create-join > join-token")?;
+            MANAGER.run_readme_command(
+                "sudo apt install ./krakend-cluster-manager_0.2.0-1_amd64.deb",
+            )?;
+            MANAGER.run_readme_command(
+                "sudo krakend-cluster-manager token create-join > join-token",
+            )?;
             let [from, to] = [MANAGER, NODE].map(|machine| machine.root().join("srv/join-token"));
             Ok(std::fs::rename(from, to)?)
         },
@@ -153,20 +157,23 @@ fn scenario(report: &mut Report) -> Result<()> {
         "a node installs beside KrakenD's package, joins and serves",
         || {
             NODE.sh("apt install ./krakend.deb")?;
-            NODE.readme("sudo apt install ./krakend-node_0.2.0-1_amd64.deb")?;
-            NODE.readme("sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token")?;
-            NODE.readme(
+            NODE.run_readme_command("sudo apt install ./krakend-node_0.2.0-1_amd64.deb")?;
+            NODE.run_readme_command(
+                "sudo install -D -m 600 -o krakend join-token /etc/krakend/join-token",
+            )?;
+            NODE.run_readme_command(
                 "echo 'seed: manager-1.example.org:7000' | sudo tee /etc/krakend/service.yml",
             )?;
             // The stand-in for KrakenD cannot serve.
             NODE.sh("echo 'gateway: embedded' >> /etc/krakend/service.yml")?;
-            NODE.readme("sudo systemctl enable --now krakend-node")?;
-            MANAGER.readme("sudo krakend-cluster-manager config publish krakend.json")?;
+            NODE.run_readme_command("sudo systemctl enable --now krakend-node")?;
+            MANAGER
+                .run_readme_command("sudo krakend-cluster-manager config publish krakend.json")?;
             retry(60, || http::get(gateway, "/alive")).map(drop)
         },
     )?;
 
-    let load = Load::start(gateway, "/alive");
+    let load = LoadGenerator::start(gateway, "/alive");
     load.step(report, "the node reloads, and the manager's package is upgraded", || {
         NODE.sh("systemctl reload krakend-node")?;
         MANAGER.sh("apt install --reinstall --yes ./krakend-cluster-manager_*.deb; krakend-cluster-manager nodes")?;

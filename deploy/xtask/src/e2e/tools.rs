@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::Platform;
-use crate::conda::Environment;
-use crate::debian::Unpacked;
+use super::DeploymentPlatform;
+use crate::conda::CondaEnvironment;
+use crate::debian::DebianTool;
 use crate::deploy_lint::LINTERS;
 
-const KUBERNETES: Environment = Environment {
+const KUBERNETES: CondaEnvironment = CondaEnvironment {
     name: "e2e-kubernetes",
     packages: &[
         "kubernetes-server=1.34",
@@ -21,13 +21,13 @@ const KUBERNETES: Environment = Environment {
         "coredns",
     ],
 };
-const COMPOSE: Environment = Environment {
+const COMPOSE: CondaEnvironment = CondaEnvironment {
     name: "e2e-compose",
     packages: &["docker-compose"],
 };
 
 /// Container runtimes and what they need for networking. `catatonit` is pid 1 of the sandbox, and the pause container.
-pub const RUNTIME: Unpacked = Unpacked {
+pub const RUNTIME: DebianTool = DebianTool {
     name: "e2e-runtime",
     packages: &[
         "catatonit",
@@ -46,40 +46,42 @@ pub const RUNTIME: Unpacked = Unpacked {
         "libxtables12",
     ],
     program: "usr/bin/catatonit",
-    beside: &[],
+    companions: &[],
 };
-const NSPAWN: Unpacked = Unpacked {
+const NSPAWN: DebianTool = DebianTool {
     name: "e2e-nspawn",
     packages: &["systemd-container", "libsystemd-shared"],
     program: "usr/bin/systemd-nspawn",
-    beside: &[],
+    companions: &[],
 };
 
 /// Fetches what the platform needs, and returns the variables through which the sandbox finds it.
 ///
 /// # Errors
 /// A tool cannot be fetched.
-pub fn environment(platform: Platform) -> Result<Vec<(&'static str, OsString)>> {
+pub fn environment(platform: DeploymentPlatform) -> Result<Vec<(&'static str, OsString)>> {
     let runtime = RUNTIME.require()?;
     let library_dir = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let mut programs = vec![
+    let mut bin_dirs = vec![
         link_commands(&runtime)?,
         runtime.join("usr/bin"),
         runtime.join("usr/sbin"),
     ];
     let mut libraries = vec![runtime.join(&library_dir)];
     match platform {
-        Platform::Kubernetes => programs.extend([KUBERNETES.require()?, LINTERS.require()?]),
-        Platform::Compose => programs.push(COMPOSE.require()?),
-        Platform::Systemd => {
+        DeploymentPlatform::Kubernetes => {
+            bin_dirs.extend([KUBERNETES.require()?, LINTERS.require()?])
+        }
+        DeploymentPlatform::Compose => bin_dirs.push(COMPOSE.require()?),
+        DeploymentPlatform::Systemd => {
             let nspawn = NSPAWN.require()?;
-            programs.push(nspawn.join("usr/bin"));
+            bin_dirs.push(nspawn.join("usr/bin"));
             libraries.push(nspawn.join(&library_dir).join("systemd"));
         }
     }
-    programs.extend(["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from));
+    bin_dirs.extend(["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from));
     Ok(vec![
-        ("PATH", std::env::join_paths(programs)?),
+        ("PATH", std::env::join_paths(bin_dirs)?),
         ("LD_LIBRARY_PATH", std::env::join_paths(libraries)?),
         (
             "XTABLES_LIBDIR",

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use crate::package::Release;
+use crate::package::ReleaseMetadata;
 use crate::run;
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -16,7 +16,7 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
 /// The owner of all files of a layer, as user and group id.
 #[derive(Clone, Copy)]
-pub enum Owner {
+pub enum LayerOwner {
     Root = 0,
     Krakend = 1000,
 }
@@ -24,7 +24,7 @@ pub enum Owner {
 /// An image under construction. The same files and commit give the same bytes.
 pub struct ImageArchive<'a> {
     layout: PathBuf,
-    release: &'a Release,
+    release: &'a ReleaseMetadata,
     /// Descriptors of the compressed layers.
     layers: Vec<Value>,
     /// Digests of the uncompressed layers.
@@ -36,7 +36,7 @@ impl<'a> ImageArchive<'a> {
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn new(layout: PathBuf, release: &'a Release) -> Result<Self> {
+    pub fn new(layout: PathBuf, release: &'a ReleaseMetadata) -> Result<Self> {
         fs::create_dir_all(layout.join("blobs/sha256"))
             .with_context(|| format!("create {}", layout.display()))?;
         Ok(Self {
@@ -51,7 +51,7 @@ impl<'a> ImageArchive<'a> {
     ///
     /// # Errors
     /// `tar` or `gzip` fails.
-    pub fn add_layer(&mut self, root: &Path, member: &str, owner: Owner) -> Result<()> {
+    pub fn add_layer(&mut self, root: &Path, member: &str, owner: LayerOwner) -> Result<()> {
         let layer = self.layout.join("layer");
         run::run(self.tar(root, &layer, owner).arg(member))?;
         self.diff_ids.push(digest(&layer)?);
@@ -80,7 +80,7 @@ impl<'a> ImageArchive<'a> {
         let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": config, "layers": self.layers});
         let mut manifest = self.store_json(&manifest, MANIFEST_TYPE)?;
         manifest["annotations"] = json!({
-            "io.containerd.image.name": normalized(reference),
+            "io.containerd.image.name": normalize_reference(reference),
             "org.opencontainers.image.ref.name": reference.rsplit(':').next(),
         });
         let layers: Vec<String> = self.layers.iter().map(blob_path).collect();
@@ -95,7 +95,7 @@ impl<'a> ImageArchive<'a> {
                 json!([{"Config": blob_path(&config), "RepoTags": [reference], "Layers": layers}]),
             ),
         ];
-        let mut tar = self.tar(&self.layout, output, Owner::Root);
+        let mut tar = self.tar(&self.layout, output, LayerOwner::Root);
         for (name, content) in files {
             fs::write(self.layout.join(name), content.to_string())?;
             tar.arg(name);
@@ -103,7 +103,7 @@ impl<'a> ImageArchive<'a> {
         run::run(tar.args(["--mode=u=rwX,go=rX", "blobs"]))
     }
 
-    fn tar(&self, root: &Path, output: &Path, owner: Owner) -> Command {
+    fn tar(&self, root: &Path, output: &Path, owner: LayerOwner) -> Command {
         let id = owner as u32;
         let mut tar = Command::new("tar");
         tar.args(["--create", "--sort=name", "--format=gnu", "--numeric-owner"])
@@ -143,7 +143,7 @@ fn blob_path(descriptor: &Value) -> String {
 }
 
 /// The full name under which containerd looks up a reference without a registry.
-fn normalized(reference: &str) -> String {
+fn normalize_reference(reference: &str) -> String {
     let library = if reference.contains('/') {
         ""
     } else {

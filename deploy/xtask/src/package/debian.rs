@@ -6,43 +6,46 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::files::{Tree, shipped};
+use super::files::{PackageTree, read_repo_file};
 use super::libraries;
-use super::release::{Release, said_by};
+use super::release::{ReleaseMetadata, capture_stdout};
 use crate::run;
 
-const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+const MAINTAINER_SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Makes the package of `program` in `output`; returns its file's name.
 ///
 /// # Errors
 /// A file or a tool is missing.
 pub fn build(
-    tree: &Tree,
-    release: &Release,
+    tree: &PackageTree,
+    release: &ReleaseMetadata,
     program: &str,
     settings: &str,
     output: &Path,
 ) -> Result<String> {
-    let size = said_by(
+    let size = capture_stdout(
         Command::new("du")
             .args(["--apparent-size", "--block-size=1024", "--summarize"])
             .arg(tree.path("")),
     )?;
     let size = size.split_whitespace().next().unwrap_or_default();
-    let libraries = libraries::needed(&tree.path("usr/bin").join(program))?;
-    let control = shipped(&format!("deploy/packages/{program}.control"))?
+    let libraries = libraries::depends_field(&tree.path("usr/bin").join(program))?;
+    let control = read_repo_file(&format!("deploy/packages/{program}.control"))?
         .replace("@VERSION@", &release.version)
         .replace("@ARCHITECTURE@", &release.architecture)
         .replace("@MAINTAINER@", &release.maintainer)
         .replace("@SIZE@", size)
         .replace("@LIBRARIES@", &libraries);
-    tree.put("DEBIAN/control", control)?;
-    tree.put("DEBIAN/conffiles", format!("/etc/krakend/{settings}\n"))?;
-    tree.put("DEBIAN/triggers", shipped("deploy/packages/triggers")?)?;
-    for script in SCRIPTS {
-        let text = shipped(&format!("deploy/packages/{script}"))?;
-        tree.put_script(
+    tree.write("DEBIAN/control", control)?;
+    tree.write("DEBIAN/conffiles", format!("/etc/krakend/{settings}\n"))?;
+    tree.write(
+        "DEBIAN/triggers",
+        read_repo_file("deploy/packages/triggers")?,
+    )?;
+    for script in MAINTAINER_SCRIPTS {
+        let text = read_repo_file(&format!("deploy/packages/{script}"))?;
+        tree.write_script(
             &format!("DEBIAN/{script}"),
             &text.replace("@PROGRAM@", program),
         )?;
@@ -53,7 +56,7 @@ pub fn build(
         "-c",
         "find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum",
     ]);
-    tree.put("DEBIAN/md5sums", said_by(&mut sums)? + "\n")?;
+    tree.write("DEBIAN/md5sums", capture_stdout(&mut sums)? + "\n")?;
 
     let name = format!("{program}_{}_{}.deb", release.version, release.architecture);
     let mut pack = Command::new("dpkg-deb");

@@ -7,15 +7,15 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use super::manual;
-use super::release::{Release, said_by};
+use super::release::{ReleaseMetadata, capture_stdout};
 use crate::run;
 
 /// A directory that stands for the root of a machine.
-pub struct Tree {
+pub struct PackageTree {
     root: PathBuf,
 }
 
-impl Tree {
+impl PackageTree {
     /// # Errors
     /// The directory cannot be made.
     pub fn new(root: PathBuf) -> Result<Self> {
@@ -31,8 +31,8 @@ impl Tree {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn put(&self, path: &str, content: impl AsRef<[u8]>) -> Result<()> {
-        let file = self.directory_of(path)?;
+    pub fn write(&self, path: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        let file = self.create_parent_dirs(path)?;
         std::fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
         mode(&file, 0o644)
     }
@@ -41,7 +41,7 @@ impl Tree {
     ///
     /// # Errors
     /// There is no gzip.
-    pub fn pack(&self, path: &str) -> Result<()> {
+    pub fn compress(&self, path: &str) -> Result<()> {
         let mut gzip = Command::new("gzip");
         gzip.args(["--best", "--no-name", "--recursive"]);
         run::run(gzip.arg(self.path(path)))
@@ -51,21 +51,21 @@ impl Tree {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn put_script(&self, path: &str, content: &str) -> Result<()> {
-        self.put(path, content)?;
+    pub fn write_script(&self, path: &str, content: &str) -> Result<()> {
+        self.write(path, content)?;
         mode(&self.path(path), 0o755)
     }
 
     /// Where `path` is, with its directory made.
-    fn directory_of(&self, path: &str) -> Result<PathBuf> {
+    fn create_parent_dirs(&self, path: &str) -> Result<PathBuf> {
         let file = self.path(path);
-        let mut made = self.root.clone();
-        for part in Path::new(path).parent().into_iter().flat_map(Path::iter) {
-            made.push(part);
-            if !made.is_dir() {
-                std::fs::create_dir(&made).with_context(|| format!("make {}", made.display()))?;
+        let mut dir = self.root.clone();
+        for component in Path::new(path).parent().into_iter().flat_map(Path::iter) {
+            dir.push(component);
+            if !dir.is_dir() {
+                std::fs::create_dir(&dir).with_context(|| format!("make {}", dir.display()))?;
                 // Whatever the umask is.
-                mode(&made, 0o755)?;
+                mode(&dir, 0o755)?;
             }
         }
         Ok(file)
@@ -81,8 +81,8 @@ fn mode(path: &Path, mode: u32) -> Result<()> {
 ///
 /// # Errors
 /// It cannot be read.
-pub fn shipped(path: &str) -> Result<String> {
-    let path = run::root().join(path);
+pub fn read_repo_file(path: &str) -> Result<String> {
+    let path = run::repo_root().join(path);
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))
 }
 
@@ -90,33 +90,38 @@ pub fn shipped(path: &str) -> Result<String> {
 ///
 /// # Errors
 /// A file is missing, or the program does not run here.
-pub fn fill(tree: &Tree, release: &Release, built: &Path, settings: &str) -> Result<()> {
-    let name = built.file_name().unwrap_or_default().to_string_lossy();
-    let program = tree.directory_of(&format!("usr/bin/{name}"))?;
+pub fn populate(
+    tree: &PackageTree,
+    release: &ReleaseMetadata,
+    binary: &Path,
+    settings: &str,
+) -> Result<()> {
+    let name = binary.file_name().unwrap_or_default().to_string_lossy();
+    let program = tree.create_parent_dirs(&format!("usr/bin/{name}"))?;
     let mut strip = Command::new("strip");
     strip
         .args(["--strip-unneeded", "--remove-section=.comment"])
         .arg("--remove-section=.note");
-    run::run(strip.arg("-o").arg(&program).arg(built))
+    run::run(strip.arg("-o").arg(&program).arg(binary))
         .context("programs are packaged without symbols (package binutils)")?;
     mode(&program, 0o755)?;
-    tree.put(
+    tree.write(
         &format!("usr/lib/systemd/system/{name}.service"),
-        shipped(&format!("deploy/systemd/{name}.service"))?,
+        read_repo_file(&format!("deploy/systemd/{name}.service"))?,
     )?;
 
     let doc = format!("usr/share/doc/{name}");
     let example = match settings {
-        "service.yml" => shipped("deploy/service.yml")?,
-        other => shipped(&format!("deploy/packages/{other}"))?,
+        "service.yml" => read_repo_file("deploy/service.yml")?,
+        other => read_repo_file(&format!("deploy/packages/{other}"))?,
     };
-    tree.put(&format!("{doc}/examples/{settings}"), &example)?;
-    tree.put(&format!("etc/krakend/{settings}"), nothing_set(&example))?;
-    tree.put(
+    tree.write(&format!("{doc}/examples/{settings}"), &example)?;
+    tree.write(&format!("etc/krakend/{settings}"), comment_out(&example))?;
+    tree.write(
         &format!("{doc}/copyright"),
-        shipped("deploy/packages/copyright")?,
+        read_repo_file("deploy/packages/copyright")?,
     )?;
-    let Release {
+    let ReleaseMetadata {
         version,
         maintainer,
         date,
@@ -126,30 +131,33 @@ pub fn fill(tree: &Tree, release: &Release, built: &Path, settings: &str) -> Res
         "{name} ({version}) stable; urgency=medium\n\n  * Built from the sources of this version.\n\n -- {maintainer}  {date}\n"
     );
     let changelog = format!("{doc}/changelog.Debian");
-    tree.put(&changelog, changes)?;
-    tree.pack(&changelog)?;
+    tree.write(&changelog, changes)?;
+    tree.compress(&changelog)?;
 
     let (pages, completions) = match &*name {
         "krakend-node" => manual::from_help(&program, &name)?,
-        _ => (written_pages(&program, tree)?, own_completions(&program)?),
+        _ => (
+            generate_man_pages(&program, tree)?,
+            generate_completions(&program)?,
+        ),
     };
     for (page, text) in pages {
-        tree.put(&format!("usr/share/man/man1/{page}"), text)?;
+        tree.write(&format!("usr/share/man/man1/{page}"), text)?;
     }
-    tree.pack("usr/share/man")?;
+    tree.compress("usr/share/man")?;
     for (shell, script) in completions {
         let path = match shell {
             "zsh" => format!("zsh/vendor-completions/_{name}"),
             "fish" => format!("fish/vendor_completions.d/{name}.fish"),
             _ => format!("bash-completion/completions/{name}"),
         };
-        tree.put(&format!("usr/share/{path}"), script)?;
+        tree.write(&format!("usr/share/{path}"), script)?;
     }
     Ok(())
 }
 
 /// An example as a settings file that changes nothing yet.
-fn nothing_set(example: &str) -> String {
+fn comment_out(example: &str) -> String {
     let lines = example.lines().map(|line| match line.is_empty() {
         false if !line.starts_with('#') => format!("#{line}\n"),
         _ => format!("{line}\n"),
@@ -158,12 +166,12 @@ fn nothing_set(example: &str) -> String {
 }
 
 /// Names and texts.
-pub type Texts<N> = Vec<(N, String)>;
+pub type NamedTexts<N> = Vec<(N, String)>;
 
 /// What the program writes as its manual.
-fn written_pages(program: &Path, tree: &Tree) -> Result<Texts<String>> {
+fn generate_man_pages(program: &Path, tree: &PackageTree) -> Result<NamedTexts<String>> {
     let dir = tree.root.with_extension("man");
-    said_by(Command::new(program).arg("man").arg(&dir))?;
+    capture_stdout(Command::new(program).arg("man").arg(&dir))?;
     let mut pages = Vec::new();
     for entry in std::fs::read_dir(&dir)? {
         let path = entry?.path();
@@ -174,10 +182,10 @@ fn written_pages(program: &Path, tree: &Tree) -> Result<Texts<String>> {
     Ok(pages)
 }
 
-fn own_completions(program: &Path) -> Result<Texts<&'static str>> {
+fn generate_completions(program: &Path) -> Result<NamedTexts<&'static str>> {
     let script = |shell| {
-        let said = said_by(Command::new(program).args(["completion", shell]))?;
-        Ok((shell, said + "\n"))
+        let output = capture_stdout(Command::new(program).args(["completion", shell]))?;
+        Ok((shell, output + "\n"))
     };
     ["bash", "zsh", "fish"].into_iter().map(script).collect()
 }
@@ -189,6 +197,6 @@ mod tests {
     #[test]
     fn an_installed_settings_file_sets_nothing_and_keeps_its_explanations() {
         let example = "# About a.\na: 1\n\n#b: 2\n";
-        assert_eq!(nothing_set(example), "# About a.\n#a: 1\n\n#b: 2\n");
+        assert_eq!(comment_out(example), "# About a.\n#a: 1\n\n#b: 2\n");
     }
 }

@@ -5,28 +5,28 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
-use super::release::said_by;
+use super::release::capture_stdout;
 
 /// The field `Depends` of a program's package, from what its dynamic linker asks for.
 ///
 /// # Errors
 /// It needs a library that this does not know.
-pub fn needed(program: &Path) -> Result<String> {
-    depends(&said_by(
+pub fn depends_field(program: &Path) -> Result<String> {
+    depends_from_headers(&capture_stdout(
         Command::new("objdump")
             .arg("--private-headers")
             .arg(program),
     )?)
 }
 
-fn depends(headers: &str) -> Result<String> {
+fn depends_from_headers(headers: &str) -> Result<String> {
     let (mut version, mut packages) = ((2, 17), Vec::new());
     for line in headers.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             ["NEEDED", library] => packages.push(match *library {
                 "libgcc_s.so.1" => "libgcc-s1",
-                name if OF_LIBC.iter().any(|it| name.starts_with(it)) => continue,
+                name if LIBC_LIBRARIES.iter().any(|it| name.starts_with(it)) => continue,
                 other => bail!("the programs need {other}: add its package here"),
             }),
             [.., symbols] => {
@@ -46,7 +46,7 @@ fn depends(headers: &str) -> Result<String> {
     ))
 }
 
-const OF_LIBC: [&str; 6] = [
+const LIBC_LIBRARIES: [&str; 6] = [
     "libc.so.",
     "libm.so.",
     "libdl.so.",
@@ -72,9 +72,9 @@ Version References:
 
     #[test]
     fn a_package_depends_on_the_newest_libc_that_the_program_asks_for() {
-        let found = depends(HEADERS).expect("known libraries");
+        let found = depends_from_headers(HEADERS).expect("known libraries");
         assert_eq!(found, "libc6 (>= 2.34), libgcc-s1");
         let more = HEADERS.replace("libgcc_s.so.1", "libssl.so.3");
-        assert!(depends(&more).is_err());
+        assert!(depends_from_headers(&more).is_err());
     }
 }

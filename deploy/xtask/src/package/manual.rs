@@ -5,46 +5,49 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::files::Texts;
-use super::release::said_by;
+use super::files::NamedTexts;
+use super::release::capture_stdout;
 
 /// One page, with all commands in it, and a completion for bash.
 ///
 /// # Errors
 /// The program does not print its help.
-pub fn from_help(program: &Path, name: &str) -> Result<(Texts<String>, Texts<&'static str>)> {
+pub fn from_help(
+    program: &Path,
+    name: &str,
+) -> Result<(NamedTexts<String>, NamedTexts<&'static str>)> {
     // A page on a terminal of 80 columns has two margins.
     let help = |command: &[&str]| {
-        let mut ask = Command::new(program);
-        said_by(ask.args(command).arg("--help").env("COLUMNS", "72"))
+        let mut process = Command::new(program);
+        capture_stdout(process.args(command).arg("--help").env("COLUMNS", "72"))
     };
-    let own = help(&[])?;
-    let mut texts = vec![("DESCRIPTION".to_owned(), own.clone())];
-    let commands = commands(&own);
+    let main_help = help(&[])?;
+    let mut sections = vec![("DESCRIPTION".to_owned(), main_help.clone())];
+    let commands = parse_commands(&main_help);
     for command in &commands {
-        texts.push((
+        sections.push((
             format!("{name} {command}").to_uppercase(),
             help(&[command])?,
         ));
     }
-    let words = words(&texts, &commands);
+    let words = completion_words(&sections, &commands);
     let script = format!("complete -o bashdefault -o default -W '{words}' {name}\n");
-    let page = page(name, &texts)?;
+    let page = render_page(name, &sections)?;
     Ok((vec![(format!("{name}.1"), page)], vec![("bash", script)]))
 }
 
-fn page(name: &str, texts: &[(String, String)]) -> Result<String> {
-    let about = texts.first().and_then(|(_, text)| text.lines().next());
+fn render_page(name: &str, sections: &[(String, String)]) -> Result<String> {
+    let about = sections.first().and_then(|(_, text)| text.lines().next());
     let about = about.context("the help says what the program is")?;
     let about = about.split_once(": ").map_or(about, |(_, rest)| rest);
     let mut page = format!(
         ".TH {name} 1\n.SH NAME\n{name} \\- {}\n",
-        escaped(about.trim_end_matches('.'))
+        escape_troff(about.trim_end_matches('.'))
     );
-    for (title, text) in texts {
-        page += &format!(".SH \"{}\"\n.nf\n", escaped(title));
+    for (title, text) in sections {
+        page += &format!(".SH \"{}\"\n.nf\n", escape_troff(title));
         for line in text.lines() {
-            page += &escaped(line.trim_end());
+            page += &escape_troff(line.trim_end());
             page += "\n";
         }
         page += ".fi\n";
@@ -53,7 +56,7 @@ fn page(name: &str, texts: &[(String, String)]) -> Result<String> {
 }
 
 /// So that troff prints it as it is.
-fn escaped(line: &str) -> String {
+fn escape_troff(line: &str) -> String {
     let line = line.replace('\\', "\\e").replace('-', "\\-");
     match line.starts_with(['.', '\'']) {
         true => format!("\\&{line}"),
@@ -62,7 +65,7 @@ fn escaped(line: &str) -> String {
 }
 
 /// Those that the help lists, but `help`.
-fn commands(help: &str) -> Vec<&str> {
+fn parse_commands(help: &str) -> Vec<&str> {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     listed
         .take_while(|line| !line.is_empty())
@@ -74,8 +77,8 @@ fn commands(help: &str) -> Vec<&str> {
 }
 
 /// Commands and flags.
-fn words(texts: &[(String, String)], commands: &[&str]) -> String {
-    let lines = texts.iter().flat_map(|(_, text)| text.lines());
+fn completion_words(sections: &[(String, String)], commands: &[&str]) -> String {
+    let lines = sections.iter().flat_map(|(_, text)| text.lines());
     let flags = lines.flat_map(|line| line.split([' ', ',', '=']));
     let is_flag = |word: &&str| {
         let name = word.strip_prefix("--").unwrap_or_default();
@@ -105,11 +108,14 @@ Options:
 
     #[test]
     fn commands_and_flags_are_found_in_the_help_and_the_page_shows_it_as_it_is() {
-        let commands = commands(HELP);
+        let commands = parse_commands(HELP);
         assert_eq!(commands, ["run"]);
-        let texts = [("DESCRIPTION".to_owned(), HELP.to_owned())];
-        assert_eq!(words(&texts, &commands), "run --help --log-level");
-        let page = page("gate", &texts).expect("a page");
+        let sections = [("DESCRIPTION".to_owned(), HELP.to_owned())];
+        assert_eq!(
+            completion_words(&sections, &commands),
+            "run --help --log-level"
+        );
+        let page = render_page("gate", &sections).expect("a page");
         assert!(page.contains(".SH NAME\ngate \\- serves\n"), "{page}");
         assert!(
             page.contains("\n      \\-\\-log\\-level <LEVEL>  How"),

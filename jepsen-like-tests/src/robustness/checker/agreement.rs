@@ -1,25 +1,27 @@
 use std::collections::HashMap;
 
-use super::Finding;
-use crate::robustness::history::{Operation, Outcome, Seen};
+use super::CheckResult;
+use crate::robustness::history::{ClientOperation, OperationOutcome, OperationOutput};
 
 /// Managers that have applied the same index have the same newest version of a key, and a value has one digest.
-pub fn agreement(operations: &[Operation]) -> Finding {
+pub fn check_agreement(operations: &[ClientOperation]) -> CheckResult {
     let mut by_index = HashMap::new();
     let mut digests: HashMap<u64, (&str, usize)> = HashMap::new();
-    let mut complaints = Vec::new();
-    let mut looked_at = 0_usize;
+    let mut violations = Vec::new();
+    let mut checked = 0_usize;
     for operation in operations {
-        let Outcome::Ok(Seen::Newest { version, index, .. }) = &operation.outcome else {
+        let OperationOutcome::Ok(OperationOutput::Newest { version, index, .. }) =
+            &operation.outcome
+        else {
             continue;
         };
-        looked_at += 1;
+        checked += 1;
         let (first, id) = by_index
             .entry((operation.action.key(), *index))
             .or_insert((version, operation.id));
         if *first != version {
             let text = format!("two states at index {index}: {first:?} and {version:?}");
-            complaints.push((text, vec![*id, operation.id]));
+            violations.push((text, vec![*id, operation.id]));
         }
         let Some(version) = version else { continue };
         let (digest, id) = digests
@@ -27,8 +29,8 @@ pub fn agreement(operations: &[Operation]) -> Finding {
             .or_insert((&version.digest, operation.id));
         if *digest != version.digest {
             let text = format!("two digests for value {}", version.value);
-            complaints.push((text, vec![*id, operation.id]));
+            violations.push((text, vec![*id, operation.id]));
         }
     }
-    Finding::of("agreement", format!("{looked_at} answers"), complaints)
+    CheckResult::from_violations("agreement", format!("{checked} answers"), violations)
 }

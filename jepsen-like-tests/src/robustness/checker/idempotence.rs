@@ -1,62 +1,74 @@
 use std::collections::HashMap;
 
-use super::Finding;
-use crate::robustness::history::{Action, Operation, Outcome, Seen};
+use super::CheckResult;
+use crate::robustness::history::{
+    ClientAction, ClientOperation, OperationOutcome, OperationOutput,
+};
 
 /// A token as a manager lists it at the end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
-pub struct Listed {
+pub struct ListedToken {
     pub name: String,
     pub id: String,
 }
 
 /// Tokens made with an Idempotency-Key, read at the end from every manager: the same everywhere, each acknowledged one there
 /// exactly once, an open one at most once, a failed one not at all.
-pub fn idempotence(lists: &[Vec<Listed>], operations: &[Operation]) -> Finding {
+pub fn check_idempotence(
+    lists: &[Vec<ListedToken>],
+    operations: &[ClientOperation],
+) -> CheckResult {
     const CHECK: &str = "idempotent";
     let Some(list) = lists.first() else {
-        return Finding::fail(CHECK, "no manager listed its tokens", Vec::new());
+        return CheckResult::fail(CHECK, "no manager listed its tokens", Vec::new());
     };
-    let mut complaints = Vec::new();
-    for (at, other) in lists.iter().enumerate().skip(1) {
+    let mut violations = Vec::new();
+    for (index, other) in lists.iter().enumerate().skip(1) {
         if other != list {
-            let text = format!("manager-1 and manager-{} list different tokens", at + 1);
-            complaints.push((text, Vec::new()));
+            let text = format!("manager-1 and manager-{} list different tokens", index + 1);
+            violations.push((text, Vec::new()));
         }
     }
     let mut by_name: HashMap<&str, Vec<&str>> = HashMap::new();
     for token in list {
         by_name.entry(&token.name).or_default().push(&token.id);
     }
-    let mut looked_at = 0_usize;
+    let mut checked = 0_usize;
     for operation in operations {
-        let Action::CreateToken { name } = &operation.action else {
+        let ClientAction::CreateToken { name } = &operation.action else {
             continue;
         };
-        looked_at += 1;
+        checked += 1;
         let found = by_name.get(name.as_str()).map_or(0, Vec::len);
         let allowed = match &operation.outcome {
-            Outcome::Ok(_) => 1..=1,
-            Outcome::Failed(_) | Outcome::Conflict => 0..=0,
-            Outcome::Indeterminate(_) | Outcome::Unexpected(_) => 0..=1,
+            OperationOutcome::Ok(_) => 1..=1,
+            OperationOutcome::Failed(_) | OperationOutcome::Conflict => 0..=0,
+            OperationOutcome::Indeterminate(_) | OperationOutcome::Unexpected(_) => 0..=1,
         };
         if !allowed.contains(&found) {
             let text = format!("{name} (operation {}) was made {found} times", operation.id);
-            complaints.push((text, vec![operation.id]));
+            violations.push((text, vec![operation.id]));
         }
     }
-    Finding::of(CHECK, format!("{looked_at} writes"), complaints)
+    CheckResult::from_violations(CHECK, format!("{checked} writes"), violations)
 }
 
 /// The answer to a retry names what the first attempt made.
-pub fn replayed(lists: &[Vec<Listed>], operations: &[Operation]) -> Finding {
-    let mut complaints = Vec::new();
-    let mut looked_at = 0_usize;
+pub fn check_replayed_responses(
+    lists: &[Vec<ListedToken>],
+    operations: &[ClientOperation],
+) -> CheckResult {
+    let mut violations = Vec::new();
+    let mut checked = 0_usize;
     for operation in operations {
-        let Outcome::Ok(Seen::Token { id, again }) = &operation.outcome else {
+        let OperationOutcome::Ok(OperationOutput::Token {
+            id,
+            again: retry_id,
+        }) = &operation.outcome
+        else {
             continue;
         };
-        looked_at += 1;
+        checked += 1;
         let known = lists
             .first()
             .is_some_and(|list| list.iter().any(|token| token.id == *id));
@@ -65,18 +77,14 @@ pub fn replayed(lists: &[Vec<Listed>], operations: &[Operation]) -> Finding {
                 "operation {}: the answer names a token that does not exist",
                 operation.id
             );
-            complaints.push((text, vec![operation.id]));
-        } else if again.as_ref().is_some_and(|again| again != id) {
+            violations.push((text, vec![operation.id]));
+        } else if retry_id.as_ref().is_some_and(|retry_id| retry_id != id) {
             let text = format!(
                 "operation {}: the same request was answered with two tokens",
                 operation.id
             );
-            complaints.push((text, vec![operation.id]));
+            violations.push((text, vec![operation.id]));
         }
     }
-    Finding::of(
-        "replayed-answers",
-        format!("{looked_at} answers"),
-        complaints,
-    )
+    CheckResult::from_violations("replayed-answers", format!("{checked} answers"), violations)
 }

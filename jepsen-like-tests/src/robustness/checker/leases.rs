@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::Finding;
+use super::CheckResult;
 
 const CHECK: &str = "leases";
 /// Managers show times cut to the second, and the machine is busy. A node's own reckoning ends earlier than the group's, never later.
-const LATE_MS: u64 = 2_500;
+const LATE_TOLERANCE_MS: u64 = 2_500;
 /// Nobody has a lease before it was issued, but for the same reasons.
-const EARLY_MS: u64 = 1_500;
+const EARLY_TOLERANCE_MS: u64 = 1_500;
 /// Answers are made some time between question and answer, and the moments of a start are not known to the tenth.
-const OWN_MS: u64 = 2_500;
+const REMAINING_TOLERANCE_MS: u64 = 2_500;
 /// A start is charged a hundredth of the lease, and half as much for rounding.
 const STARTS_PER_LEASE: u64 = 66;
 
 /// One answer of one node. Times are UTC milliseconds of the machine, whatever the node's own clock says.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Look {
+pub struct NodeLeaseSample {
     pub node: usize,
     /// How often the program had been started.
     pub run: u32,
@@ -35,7 +35,7 @@ pub struct Look {
 
 /// The end of a lease as a manager showed it, and when it did so first.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct LeaseEnd {
+pub struct LeaseExpiry {
     pub id: String,
     pub end_ms: u64,
     pub shown_ms: u64,
@@ -43,15 +43,15 @@ pub struct LeaseEnd {
 
 /// Both sides, as they were seen.
 #[derive(Clone, Debug, Default)]
-pub struct Leases {
-    pub looks: Vec<Look>,
-    pub ends: Vec<LeaseEnd>,
-    known: BTreeMap<String, BTreeSet<u64>>,
+pub struct LeaseObservations {
+    pub samples: Vec<NodeLeaseSample>,
+    pub expiries: Vec<LeaseExpiry>,
+    expiries_by_node: BTreeMap<String, BTreeSet<u64>>,
 }
 
-impl Leases {
+impl LeaseObservations {
     /// What a manager shows of all nodes.
-    pub fn committed(&mut self, nodes: &Value, shown_ms: u64) {
+    pub fn record_committed(&mut self, nodes: &Value, shown_ms: u64) {
         for node in nodes["nodes"].as_array().into_iter().flatten() {
             let end = node["lease_expires_at"].as_str();
             let end = end.and_then(|text| text.parse::<Timestamp>().ok());
@@ -59,9 +59,14 @@ impl Leases {
                 continue;
             };
             let end_ms = u64::try_from(end.as_millisecond()).unwrap_or(0);
-            if self.known.entry(id.to_owned()).or_default().insert(end_ms) {
+            if self
+                .expiries_by_node
+                .entry(id.to_owned())
+                .or_default()
+                .insert(end_ms)
+            {
                 let id = id.to_owned();
-                self.ends.push(LeaseEnd {
+                self.expiries.push(LeaseExpiry {
                     id,
                     end_ms,
                     shown_ms,
@@ -71,62 +76,66 @@ impl Leases {
     }
 
     /// Whether a lease that was committed covers the moment of the question.
-    fn covers(&self, look: &Look, lease_ms: u64) -> bool {
-        let from = look.asked_ms.saturating_sub(LATE_MS);
-        let to = look.answered_ms + lease_ms + EARLY_MS;
-        let ends = self.known.get(&look.id);
-        ends.is_some_and(|ends| ends.range(from..to).next().is_some())
+    fn covers(&self, sample: &NodeLeaseSample, lease_ms: u64) -> bool {
+        let from = sample.asked_ms.saturating_sub(LATE_TOLERANCE_MS);
+        let to = sample.answered_ms + lease_ms + EARLY_TOLERANCE_MS;
+        let expiries = self.expiries_by_node.get(&sample.id);
+        expiries.is_some_and(|expiries| expiries.range(from..to).next().is_some())
     }
 }
 
 /// No node serves with the licence's limits after its lease, and none is degraded while it has one that goes on, also over starts
 /// of the program.
-pub fn leases(seen: &Leases, lease_ms: u64) -> Finding {
-    let mut complaints = Vec::new();
-    let mut complain = |text: String| complaints.push((text, Vec::new()));
-    let mut before: BTreeMap<usize, &Look> = BTreeMap::new();
-    for look in &seen.looks {
-        if look.licensed && !seen.covers(look, lease_ms) {
-            let ends = seen.known.get(&look.id);
-            let last = ends.and_then(|ends| ends.range(..look.asked_ms).next_back());
-            let late = last.map(|end| look.asked_ms - end);
-            complain(format!(
+pub fn check_leases(observations: &LeaseObservations, lease_ms: u64) -> CheckResult {
+    let mut violations = Vec::new();
+    let mut add_violation = |text: String| violations.push((text, Vec::new()));
+    let mut previous_by_node: BTreeMap<usize, &NodeLeaseSample> = BTreeMap::new();
+    for sample in &observations.samples {
+        if sample.licensed && !observations.covers(sample, lease_ms) {
+            let expiries = observations.expiries_by_node.get(&sample.id);
+            let last = expiries.and_then(|expiries| expiries.range(..sample.asked_ms).next_back());
+            let late = last.map(|end| sample.asked_ms - end);
+            add_violation(format!(
                 "node-{} says at {} that it is licensed, {late:?} ms after the end of its last lease",
-                look.node + 1,
-                look.asked_ms,
+                sample.node + 1,
+                sample.asked_ms,
             ));
         }
-        let last = before.insert(look.node, look);
-        let Some(last) = last.filter(|last| last.licensed && !look.licensed) else {
+        let last = previous_by_node.insert(sample.node, sample);
+        let Some(last) = last.filter(|last| last.licensed && !sample.licensed) else {
             continue;
         };
-        let passed_ms = look.answered_ms.saturating_sub(last.asked_ms);
-        let starts = u64::from(look.run.saturating_sub(last.run));
-        let charged_ms = passed_ms + OWN_MS + starts * lease_ms / STARTS_PER_LEASE;
+        let elapsed_ms = sample.answered_ms.saturating_sub(last.asked_ms);
+        let starts = u64::from(sample.run.saturating_sub(last.run));
+        let charged_ms = elapsed_ms + REMAINING_TOLERANCE_MS + starts * lease_ms / STARTS_PER_LEASE;
         if charged_ms < last.remaining_ms {
-            complain(format!(
-                "node-{} degraded at {}, {passed_ms} ms and {starts} starts after it had a lease of {} ms more",
-                look.node + 1,
-                look.asked_ms,
+            add_violation(format!(
+                "node-{} degraded at {}, {elapsed_ms} ms and {starts} starts after it had a lease of {} ms more",
+                sample.node + 1,
+                sample.asked_ms,
                 last.remaining_ms
             ));
         }
     }
-    let licensed = seen.looks.iter().filter(|look| look.licensed).count();
-    if licensed == 0 {
-        complain("no node was ever seen with a lease".into());
-    }
-    let moved = seen
-        .looks
+    let licensed = observations
+        .samples
         .iter()
-        .filter(|look| look.clock_moved_ms.abs() > 3_600_000);
-    let looked_at = format!(
+        .filter(|sample| sample.licensed)
+        .count();
+    if licensed == 0 {
+        add_violation("no node was ever seen with a lease".into());
+    }
+    let moved = observations
+        .samples
+        .iter()
+        .filter(|sample| sample.clock_moved_ms.abs() > 3_600_000);
+    let summary = format!(
         "{} leases, {licensed} looks licensed, {} free, {} with a clock that had jumped",
-        seen.ends.len(),
-        seen.looks.len() - licensed,
+        observations.expiries.len(),
+        observations.samples.len() - licensed,
         moved.count(),
     );
-    Finding::of(CHECK, looked_at, complaints)
+    CheckResult::from_violations(CHECK, summary, violations)
 }
 
 #[cfg(test)]
@@ -135,8 +144,8 @@ mod tests {
 
     const LEASE_MS: u64 = 10_000;
 
-    fn look(asked_ms: u64, licensed: bool, remaining_ms: u64) -> Look {
-        Look {
+    fn sample(asked_ms: u64, licensed: bool, remaining_ms: u64) -> NodeLeaseSample {
+        NodeLeaseSample {
             node: 0,
             run: 1,
             asked_ms,
@@ -148,44 +157,44 @@ mod tests {
         }
     }
 
-    fn seen(looks: &[Look]) -> Finding {
-        let mut seen = Leases::default();
+    fn evaluate(samples: &[NodeLeaseSample]) -> CheckResult {
+        let mut observations = LeaseObservations::default();
         let end = "1970-01-01T00:01:40Z";
         let nodes = serde_json::json!({ "nodes": [{ "id": "n", "lease_expires_at": end }] });
-        seen.committed(&nodes, 90_000);
-        seen.committed(&nodes, 91_000);
-        assert_eq!(seen.ends.len(), 1);
-        seen.looks = looks.to_vec();
-        leases(&seen, LEASE_MS)
+        observations.record_committed(&nodes, 90_000);
+        observations.record_committed(&nodes, 91_000);
+        assert_eq!(observations.expiries.len(), 1);
+        observations.samples = samples.to_vec();
+        check_leases(&observations, LEASE_MS)
     }
 
     #[test]
     fn a_licensed_node_after_its_lease_is_found() {
         let good = [
-            look(95_000, true, 5_000),
-            look(99_900, true, 100),
-            look(100_100, false, 0),
+            sample(95_000, true, 5_000),
+            sample(99_900, true, 100),
+            sample(100_100, false, 0),
         ];
-        assert!(seen(&good).ok);
-        assert!(!seen(&[look(103_000, true, 3_000)]).ok);
+        assert!(evaluate(&good).ok);
+        assert!(!evaluate(&[sample(103_000, true, 3_000)]).ok);
         assert!(
-            !seen(&[look(88_000, true, 3_000)]).ok,
+            !evaluate(&[sample(88_000, true, 3_000)]).ok,
             "before it was issued"
         );
-        assert!(!seen(&[look(100_100, false, 0)]).ok, "nobody had any");
+        assert!(!evaluate(&[sample(100_100, false, 0)]).ok, "nobody had any");
     }
 
     #[test]
-    fn a_degraded_node_with_a_lease_is_found_also_behind_a_start() {
-        let had = look(95_000, true, 5_000);
-        assert!(!seen(&[had.clone(), look(95_250, false, 0)]).ok);
-        let started = |asked_ms| Look {
+    fn a_degraded_node_with_a_lease_is_found_even_after_a_restart() {
+        let with_lease = sample(95_000, true, 5_000);
+        assert!(!evaluate(&[with_lease.clone(), sample(95_250, false, 0)]).ok);
+        let started = |asked_ms| NodeLeaseSample {
             run: 2,
-            ..look(asked_ms, false, 0)
+            ..sample(asked_ms, false, 0)
         };
-        assert!(!seen(&[had.clone(), started(96_000)]).ok);
+        assert!(!evaluate(&[with_lease.clone(), started(96_000)]).ok);
         assert!(
-            seen(&[had, started(97_600)]).ok,
+            evaluate(&[with_lease, started(97_600)]).ok,
             "that may have been its end"
         );
     }

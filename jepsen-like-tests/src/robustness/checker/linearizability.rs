@@ -10,7 +10,7 @@ use std::hash::Hash;
 use std::time::{Duration, Instant};
 
 /// A sequential specification.
-pub trait Model {
+pub trait SequentialModel {
     type State: Clone + Eq + Hash + Debug;
     type Call: Debug;
 
@@ -23,7 +23,7 @@ pub trait Model {
 
 /// An operation with its times. `to_ns` is absent when it is open.
 #[derive(Clone, Debug)]
-pub struct Timed<C> {
+pub struct TimedCall<C> {
     pub call: C,
     pub from_ns: u64,
     pub to_ns: Option<u64>,
@@ -31,12 +31,12 @@ pub struct Timed<C> {
 
 /// How much work is allowed.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct SearchBudget {
     pub steps: u64,
     pub time: Duration,
 }
 
-impl Default for Budget {
+impl Default for SearchBudget {
     fn default() -> Self {
         Self {
             steps: 200_000_000,
@@ -47,7 +47,7 @@ impl Default for Budget {
 
 /// What the search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LinearizabilityVerdict {
     Linearizable,
     /// No order explains the history.
     Violation {
@@ -65,14 +65,18 @@ pub enum Verdict {
 }
 
 /// Searches for an order of `history` that `model` allows.
-pub fn check<M: Model>(model: &M, history: &[Timed<M::Call>], budget: Budget) -> Verdict {
-    Search::new(model, history).run(budget)
+pub fn check<M: SequentialModel>(
+    model: &M,
+    history: &[TimedCall<M::Call>],
+    budget: SearchBudget,
+) -> LinearizabilityVerdict {
+    LinearizationSearch::new(model, history).run(budget)
 }
 
 const END: usize = usize::MAX;
 
 #[derive(Clone, Copy)]
-struct Entry {
+struct HistoryListEntry {
     operation: usize,
     is_call: bool,
     previous: usize,
@@ -81,37 +85,37 @@ struct Entry {
 
 /// Which operations are linearized. Closed ones apart from open ones, because closed ones fill up from the front and
 /// need to be kept as a window only.
-struct Done {
+struct LinearizedSet {
     closed: Vec<u64>,
     open: Vec<u64>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
-struct Key<S> {
+struct MemoKey<S> {
     first_word: usize,
     closed: Box<[u64]>,
     open: Box<[u64]>,
     state: S,
 }
 
-struct Search<'a, M: Model> {
+struct LinearizationSearch<'a, M: SequentialModel> {
     model: &'a M,
-    history: &'a [Timed<M::Call>],
+    history: &'a [TimedCall<M::Call>],
     /// Entry 0 is the head of the list.
-    entries: Vec<Entry>,
+    entries: Vec<HistoryListEntry>,
     returns: Vec<usize>,
     /// Bit of each operation in its set.
     bits: Vec<usize>,
-    done: Done,
+    linearized: LinearizedSet,
     closed_left: usize,
-    seen: HashSet<Key<M::State>>,
+    visited: HashSet<MemoKey<M::State>>,
     stack: Vec<(usize, M::State)>,
     deepest: usize,
     stuck: Option<(usize, Vec<usize>, String)>,
 }
 
-impl<'a, M: Model> Search<'a, M> {
-    fn new(model: &'a M, history: &'a [Timed<M::Call>]) -> Self {
+impl<'a, M: SequentialModel> LinearizationSearch<'a, M> {
+    fn new(model: &'a M, history: &'a [TimedCall<M::Call>]) -> Self {
         let mut times: Vec<(u64, bool, usize)> = Vec::with_capacity(history.len() * 2);
         let (mut closed, mut open) = (0, 0);
         let mut bits = Vec::with_capacity(history.len());
@@ -128,7 +132,7 @@ impl<'a, M: Model> Search<'a, M> {
             *counter += 1;
         }
         times.sort_unstable();
-        let mut entries = vec![Entry {
+        let mut entries = vec![HistoryListEntry {
             operation: END,
             is_call: false,
             previous: END,
@@ -136,16 +140,16 @@ impl<'a, M: Model> Search<'a, M> {
         }];
         let mut returns = vec![END; history.len()];
         for (_, is_return, operation) in times {
-            let at = entries.len();
-            entries[at - 1].next = at;
-            entries.push(Entry {
+            let position = entries.len();
+            entries[position - 1].next = position;
+            entries.push(HistoryListEntry {
                 operation,
                 is_call: !is_return,
-                previous: at - 1,
+                previous: position - 1,
                 next: END,
             });
             if is_return {
-                returns[operation] = at;
+                returns[operation] = position;
             }
         }
         Self {
@@ -154,28 +158,28 @@ impl<'a, M: Model> Search<'a, M> {
             entries,
             returns,
             bits,
-            done: Done {
+            linearized: LinearizedSet {
                 closed: vec![0; closed.div_ceil(64)],
                 open: vec![0; open.div_ceil(64)],
             },
             closed_left: closed,
-            seen: HashSet::new(),
+            visited: HashSet::new(),
             stack: Vec::new(),
             deepest: 0,
             stuck: None,
         }
     }
 
-    fn run(mut self, budget: Budget) -> Verdict {
+    fn run(mut self, budget: SearchBudget) -> LinearizabilityVerdict {
         let start = Instant::now();
         let mut state = self.model.initial();
-        let mut at = self.entries[0].next;
+        let mut position = self.entries[0].next;
         let mut steps = 0_u64;
         while self.closed_left > 0 {
             steps += 1;
             if steps > budget.steps || (steps.is_multiple_of(4096) && start.elapsed() > budget.time)
             {
-                return Verdict::Unknown {
+                return LinearizabilityVerdict::Unknown {
                     reason: format!(
                         "gave up after {steps} steps and {} s: {} of {} operations placed",
                         start.elapsed().as_secs(),
@@ -184,44 +188,45 @@ impl<'a, M: Model> Search<'a, M> {
                     ),
                 };
             }
-            let entry = self.entries[at];
+            let entry = self.entries[position];
             if entry.is_call {
                 let call = &self.history[entry.operation].call;
                 let next = self.model.step(&state, call);
                 match next {
-                    Some(next) if self.is_new(entry.operation, &next) => {
-                        self.stack.push((at, std::mem::replace(&mut state, next)));
-                        self.lift(at);
-                        at = self.entries[0].next;
+                    Some(next) if self.try_linearize(entry.operation, &next) => {
+                        self.stack
+                            .push((position, std::mem::replace(&mut state, next)));
+                        self.lift(position);
+                        position = self.entries[0].next;
                     }
-                    _ => at = entry.next,
+                    _ => position = entry.next,
                 }
                 continue;
             }
-            self.note_stuck(entry.operation, &state);
+            self.record_dead_end(entry.operation, &state);
             let Some((call, before)) = self.stack.pop() else {
                 return self.violation();
             };
             self.unlift(call);
-            self.set(self.entries[call].operation, false);
+            self.set_linearized(self.entries[call].operation, false);
             state = before;
-            at = self.entries[call].next;
+            position = self.entries[call].next;
         }
-        Verdict::Linearizable
+        LinearizabilityVerdict::Linearizable
     }
 
     /// Marks the operation as linearized unless that leads where the search has been.
-    fn is_new(&mut self, operation: usize, state: &M::State) -> bool {
-        self.set(operation, true);
-        let new = self.seen.insert(self.key(state));
+    fn try_linearize(&mut self, operation: usize, state: &M::State) -> bool {
+        self.set_linearized(operation, true);
+        let new = self.visited.insert(self.memo_key(state));
         if !new {
-            self.set(operation, false);
+            self.set_linearized(operation, false);
         }
         new
     }
 
-    fn key(&self, state: &M::State) -> Key<M::State> {
-        let words = &self.done.closed;
+    fn memo_key(&self, state: &M::State) -> MemoKey<M::State> {
+        let words = &self.linearized.closed;
         let first_word = words
             .iter()
             .position(|word| *word != u64::MAX)
@@ -230,29 +235,29 @@ impl<'a, M: Model> Search<'a, M> {
             .iter()
             .rposition(|word| *word != 0)
             .map_or(first_word, |last| (last + 1).max(first_word));
-        Key {
+        MemoKey {
             first_word,
             closed: words[first_word..last].into(),
-            open: self.done.open.as_slice().into(),
+            open: self.linearized.open.as_slice().into(),
             state: state.clone(),
         }
     }
 
-    fn set(&mut self, operation: usize, to: bool) {
+    fn set_linearized(&mut self, operation: usize, is_linearized: bool) {
         let closed = self.returns[operation] != END;
         let bit = self.bits[operation];
         let words = if closed {
-            &mut self.done.closed
+            &mut self.linearized.closed
         } else {
-            &mut self.done.open
+            &mut self.linearized.open
         };
         let mask = 1 << (bit % 64);
-        if to {
+        if is_linearized {
             words[bit / 64] |= mask;
         } else {
             words[bit / 64] &= !mask;
         }
-        match (closed, to) {
+        match (closed, is_linearized) {
             (true, true) => self.closed_left -= 1,
             (true, false) => self.closed_left += 1,
             (false, _) => {}
@@ -275,43 +280,43 @@ impl<'a, M: Model> Search<'a, M> {
         self.relink(call);
     }
 
-    fn unlink(&mut self, at: usize) {
-        let Entry { previous, next, .. } = self.entries[at];
+    fn unlink(&mut self, position: usize) {
+        let HistoryListEntry { previous, next, .. } = self.entries[position];
         self.entries[previous].next = next;
         if next != END {
             self.entries[next].previous = previous;
         }
     }
 
-    fn relink(&mut self, at: usize) {
-        let Entry { previous, next, .. } = self.entries[at];
-        self.entries[previous].next = at;
+    fn relink(&mut self, position: usize) {
+        let HistoryListEntry { previous, next, .. } = self.entries[position];
+        self.entries[previous].next = position;
         if next != END {
-            self.entries[next].previous = at;
+            self.entries[next].previous = position;
         }
     }
 
     /// Keeps the place where the longest way ended, for people.
-    fn note_stuck(&mut self, operation: usize, state: &M::State) {
+    fn record_dead_end(&mut self, operation: usize, state: &M::State) {
         if self.stuck.is_some() && self.stack.len() <= self.deepest {
             return;
         }
         self.deepest = self.stack.len();
         let mut concurrent = Vec::new();
-        let mut at = self.entries[0].next;
-        while at != END && self.entries[at].is_call && concurrent.len() < 20 {
-            let other = self.entries[at].operation;
+        let mut position = self.entries[0].next;
+        while position != END && self.entries[position].is_call && concurrent.len() < 20 {
+            let other = self.entries[position].operation;
             if other != operation && self.returns[other] != END {
                 concurrent.push(other);
             }
-            at = self.entries[at].next;
+            position = self.entries[position].next;
         }
         self.stuck = Some((operation, concurrent, format!("{state:?}")));
     }
 
-    fn violation(self) -> Verdict {
+    fn violation(self) -> LinearizabilityVerdict {
         let (stuck, concurrent, state) = self.stuck.unwrap_or_default();
-        Verdict::Violation {
+        LinearizabilityVerdict::Violation {
             stuck,
             concurrent,
             state,

@@ -1,9 +1,10 @@
 //! What must hold, looked for in the histories alone. Every check gives a [`Finding`] by name.
 
 mod agreement;
-mod blocking;
+mod availability;
+mod blocking_reads;
 mod chain;
-mod expired;
+mod expiry;
 mod idempotence;
 mod leases;
 pub mod linearizability;
@@ -11,36 +12,35 @@ pub mod register;
 mod rollouts;
 mod seats;
 mod snapshots;
-mod stale;
+mod stale_reads;
 mod stops;
 #[cfg(test)]
 mod tests;
-mod unavailable;
 mod watch;
 
-pub use agreement::agreement;
-pub use blocking::blocking_reads;
-pub use chain::{Chains, Link, chain};
-pub use expired::expired;
-pub use idempotence::{Listed, idempotence, replayed};
-pub use leases::{LeaseEnd, Leases, Look, leases};
-pub use rollouts::{Obeyed, rollouts};
-pub use seats::{Shown, Told, seats, stories};
-pub use snapshots::{Snapshots, snapshots};
-pub use stale::stale_reads;
-pub use stops::stops;
-pub use unavailable::longest_unavailable_ms;
-pub use watch::{Stream, watch};
+pub use agreement::check_agreement;
+pub use availability::longest_unavailable_ms;
+pub use blocking_reads::check_blocking_reads;
+pub use chain::{ListedVersion, VersionChains, check_chains};
+pub use expiry::check_nothing_expired;
+pub use idempotence::{ListedToken, check_idempotence, check_replayed_responses};
+pub use leases::{LeaseExpiry, LeaseObservations, NodeLeaseSample, check_leases};
+pub use rollouts::{AppliedOrder, check_rollouts};
+pub use seats::{NodeEvent, SeatCountSample, check_lifecycles, check_seats};
+pub use snapshots::{SnapshotCounts, check_snapshots};
+pub use stale_reads::check_stale_reads;
+pub use stops::check_stops;
+pub use watch::{ReceivedEvents, check_event_streams};
 
 use std::collections::BTreeSet;
 
-use linearizability::{Budget, Verdict};
+use linearizability::{LinearizabilityVerdict, SearchBudget};
 
-use super::history::{Operation, Outcome};
+use super::history::{ClientOperation, OperationOutcome};
 
 /// What one check says.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Finding {
+pub struct CheckResult {
     pub check: &'static str,
     pub ok: bool,
     /// What was wrong, or what was looked at.
@@ -49,7 +49,7 @@ pub struct Finding {
     pub operations: Vec<usize>,
 }
 
-impl Finding {
+impl CheckResult {
     /// It holds.
     pub fn pass(check: &'static str, detail: impl Into<String>) -> Self {
         Self {
@@ -71,16 +71,16 @@ impl Finding {
     }
 
     /// Passes when there are no complaints; otherwise shows the first five.
-    pub(super) fn of(
+    pub(super) fn from_violations(
         check: &'static str,
-        looked_at: String,
-        complaints: Vec<(String, Vec<usize>)>,
+        summary: String,
+        violations: Vec<(String, Vec<usize>)>,
     ) -> Self {
-        if complaints.is_empty() {
-            return Self::pass(check, looked_at);
+        if violations.is_empty() {
+            return Self::pass(check, summary);
         }
-        let count = complaints.len();
-        let (texts, operations): (Vec<_>, Vec<_>) = complaints.into_iter().take(5).unzip();
+        let count = violations.len();
+        let (texts, operations): (Vec<_>, Vec<_>) = violations.into_iter().take(5).unzip();
         let more = if count > 5 {
             format!("; and {} more", count - 5)
         } else {
@@ -98,53 +98,57 @@ const LINEARIZABLE: &str = "linearizable";
 
 /// Whether the history of every register is linearizable. A history of many registers is exactly when each one's is
 /// (Herlihy and Wing, 1990), so each key is searched by itself; the first that is not is shown.
-pub fn linearizable(operations: &[Operation], budget: Budget) -> Finding {
+pub fn check_linearizable(operations: &[ClientOperation], budget: SearchBudget) -> CheckResult {
     let keys: BTreeSet<usize> = operations
         .iter()
         .filter_map(|operation| operation.action.key())
         .collect();
-    let mut looked_at = 0;
+    let mut checked = 0;
     for key in &keys {
-        match one_register(*key, operations, budget) {
-            Ok(count) => looked_at += count,
+        match check_register(*key, operations, budget) {
+            Ok(count) => checked += count,
             Err(finding) => return finding,
         }
     }
-    let detail = format!("{looked_at} operations on {} keys", keys.len());
-    Finding::pass(LINEARIZABLE, detail)
+    let detail = format!("{checked} operations on {} keys", keys.len());
+    CheckResult::pass(LINEARIZABLE, detail)
 }
 
 /// How many operations have an order, or what is wrong.
-fn one_register(key: usize, operations: &[Operation], budget: Budget) -> Result<usize, Finding> {
+fn check_register(
+    key: usize,
+    operations: &[ClientOperation],
+    budget: SearchBudget,
+) -> Result<usize, CheckResult> {
     let (ids, history): (Vec<_>, Vec<_>) = register::calls(key, operations).into_iter().unzip();
-    match linearizability::check(&register::Register, &history, budget) {
-        Verdict::Linearizable => Ok(ids.len()),
-        Verdict::Unknown { reason } => {
+    match linearizability::check(&register::RegisterModel, &history, budget) {
+        LinearizabilityVerdict::Linearizable => Ok(ids.len()),
+        LinearizabilityVerdict::Unknown { reason } => {
             let detail = format!("key {key} unknown: {reason}");
-            Err(Finding::fail(LINEARIZABLE, detail, Vec::new()))
+            Err(CheckResult::fail(LINEARIZABLE, detail, Vec::new()))
         }
-        Verdict::Violation {
+        LinearizabilityVerdict::Violation {
             stuck,
             concurrent,
             state,
         } => {
             let mut marked = vec![ids[stuck]];
-            marked.extend(concurrent.iter().map(|at| ids[*at]));
+            marked.extend(concurrent.iter().map(|index| ids[*index]));
             let detail = format!(
                 "key {key}: operation {} ({:?}) fits no order, the longest one found ends in {state}",
                 ids[stuck], history[stuck].call
             );
-            Err(Finding::fail(LINEARIZABLE, detail, marked))
+            Err(CheckResult::fail(LINEARIZABLE, detail, marked))
         }
     }
 }
 
 /// Whether every answer was one that the API promises.
-pub fn answers(operations: &[Operation]) -> Finding {
-    let wrong = operations
+pub fn check_responses(operations: &[ClientOperation]) -> CheckResult {
+    let violations = operations
         .iter()
         .filter_map(|operation| match &operation.outcome {
-            Outcome::Unexpected(text) => {
+            OperationOutcome::Unexpected(text) => {
                 let text = format!(
                     "operation {} on manager-{}: {text}",
                     operation.id,
@@ -154,9 +158,9 @@ pub fn answers(operations: &[Operation]) -> Finding {
             }
             _ => None,
         });
-    Finding::of(
+    CheckResult::from_violations(
         "answers",
         format!("{} operations", operations.len()),
-        wrong.collect(),
+        violations.collect(),
     )
 }

@@ -1,15 +1,17 @@
 //! One fleet's newest version as a register with compare-and-set.
 
-use super::linearizability::{Model, Timed};
-use crate::robustness::history::{Action, Operation, Outcome, Seen};
+use super::linearizability::{SequentialModel, TimedCall};
+use crate::robustness::history::{
+    ClientAction, ClientOperation, OperationOutcome, OperationOutput,
+};
 
 /// Number and value of the newest version; nothing before the first.
-pub type Newest = Option<(u64, u64)>;
+pub type RegisterState = Option<(u64, u64)>;
 
 /// What an operation on the register did, as the client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
-    Read(Newest),
+pub enum RegisterCall {
+    Read(RegisterState),
     /// `number` is absent when nobody saw the answer.
     Publish {
         parent: Option<u64>,
@@ -24,29 +26,31 @@ pub enum Call {
 
 /// The sequential specification.
 #[derive(Clone, Copy, Debug)]
-pub struct Register;
+pub struct RegisterModel;
 
-impl Model for Register {
-    type State = Newest;
-    type Call = Call;
+impl SequentialModel for RegisterModel {
+    type State = RegisterState;
+    type Call = RegisterCall;
 
-    fn initial(&self) -> Newest {
+    fn initial(&self) -> RegisterState {
         None
     }
 
-    fn step(&self, state: &Newest, call: &Call) -> Option<Newest> {
+    fn step(&self, state: &RegisterState, call: &RegisterCall) -> Option<RegisterState> {
         match call {
-            Call::Read(seen) => (seen == state).then_some(*state),
-            Call::Conflict { parent } => (state.map(|it| it.1) != *parent).then_some(*state),
-            Call::Publish {
+            RegisterCall::Read(observed) => (observed == state).then_some(*state),
+            RegisterCall::Conflict { parent } => {
+                (state.map(|it| it.1) != *parent).then_some(*state)
+            }
+            RegisterCall::Publish {
                 parent,
                 value,
                 number,
             } => {
                 let next = state.map_or(1, |it| it.0 + 1);
-                let fits =
+                let is_valid =
                     state.map(|it| it.1) == *parent && number.is_none_or(|number| number == next);
-                fits.then_some(Some((next, *value)))
+                is_valid.then_some(Some((next, *value)))
             }
         }
     }
@@ -54,44 +58,46 @@ impl Model for Register {
 
 /// The operations on one key that the register's checker looks at, with their ids. Stale reads and open reads say nothing;
 /// failed operations did nothing.
-pub fn calls(key: usize, operations: &[Operation]) -> Vec<(usize, Timed<Call>)> {
-    let of_key = operations
+pub fn calls(key: usize, operations: &[ClientOperation]) -> Vec<(usize, TimedCall<RegisterCall>)> {
+    let key_operations = operations
         .iter()
         .filter(|operation| operation.action.key() == Some(key));
-    of_key.filter_map(timed).collect()
+    key_operations.filter_map(timed_call).collect()
 }
 
-fn timed(operation: &Operation) -> Option<(usize, Timed<Call>)> {
-    let (call, open) = match (&operation.action, &operation.outcome) {
+fn timed_call(operation: &ClientOperation) -> Option<(usize, TimedCall<RegisterCall>)> {
+    let (call, is_indeterminate) = match (&operation.action, &operation.outcome) {
         (
-            Action::Read { .. } | Action::BlockingRead { stale: false, .. },
-            Outcome::Ok(Seen::Newest { version, .. }),
+            ClientAction::Read { .. } | ClientAction::BlockingRead { stale: false, .. },
+            OperationOutcome::Ok(OperationOutput::Newest { version, .. }),
         ) => {
             let newest = version.as_ref().map(|it| (it.number, it.value));
-            (Call::Read(newest), false)
+            (RegisterCall::Read(newest), false)
         }
-        (Action::Publish { parent, .. }, Outcome::Conflict) => {
-            (Call::Conflict { parent: *parent }, false)
+        (ClientAction::Publish { parent, .. }, OperationOutcome::Conflict) => {
+            (RegisterCall::Conflict { parent: *parent }, false)
         }
-        (Action::Publish { parent, value, .. }, outcome) => {
-            let (number, open) = match outcome {
-                Outcome::Ok(Seen::Published { number, .. }) => (Some(*number), false),
-                _ if operation.is_open() => (None, true),
+        (ClientAction::Publish { parent, value, .. }, outcome) => {
+            let (number, is_indeterminate) = match outcome {
+                OperationOutcome::Ok(OperationOutput::Published { number, .. }) => {
+                    (Some(*number), false)
+                }
+                _ if operation.is_indeterminate() => (None, true),
                 _ => return None,
             };
-            let call = Call::Publish {
+            let call = RegisterCall::Publish {
                 parent: *parent,
                 value: *value,
                 number,
             };
-            (call, open)
+            (call, is_indeterminate)
         }
         _ => return None,
     };
-    let timed = Timed {
+    let timed_call = TimedCall {
         call,
         from_ns: operation.invoked_ns,
-        to_ns: (!open).then_some(operation.completed_ns),
+        to_ns: (!is_indeterminate).then_some(operation.completed_ns),
     };
-    Some((operation.id, timed))
+    Some((operation.id, timed_call))
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Finding;
+use super::CheckResult;
 
 const CHECK: &str = "rollouts";
 
 /// What a node said that it serves. The looks at one node are in the order in which they were taken.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Obeyed {
+pub struct AppliedOrder {
     pub node: usize,
     pub generation: u64,
     pub version: u64,
@@ -16,15 +16,15 @@ pub struct Obeyed {
 
 /// `events` are kind and message of all that happened. Each rollout is of a version of its own, which its messages name, so a
 /// step that was taken twice is a message that comes twice.
-pub fn rollouts(looks: &[Obeyed], events: &[(&str, &str)]) -> Finding {
+pub fn check_rollouts(samples: &[AppliedOrder], events: &[(&str, &str)]) -> CheckResult {
     let mut newest = BTreeMap::new();
     let mut versions = BTreeMap::new();
-    for look in looks {
-        let Obeyed {
+    for sample in samples {
+        let AppliedOrder {
             node,
             generation,
             version,
-        } = *look;
+        } = *sample;
         let node = node + 1;
         if let Some(before) = newest
             .insert(node, generation)
@@ -43,7 +43,7 @@ pub fn rollouts(looks: &[Obeyed], events: &[(&str, &str)]) -> Finding {
             ));
         }
     }
-    let mut said = BTreeSet::new();
+    let mut unique_steps = BTreeSet::new();
     let steps = events.iter().filter(|(kind, message)| match *kind {
         "rollout_started" | "rollout_completed" | "rollout_rolled_back" => true,
         "rollout_advanced" => message.ends_with("the next batch follows"),
@@ -56,24 +56,24 @@ pub fn rollouts(looks: &[Obeyed], events: &[(&str, &str)]) -> Finding {
             version,
             (*kind == "rollout_advanced").then_some(*message),
         );
-        if !said.insert(step) {
+        if !unique_steps.insert(step) {
             return fail(format!("done twice: {message}"));
         }
     }
-    let count = |kind| said.iter().filter(|it| it.0 == kind).count();
+    let count = |kind| unique_steps.iter().filter(|it| it.0 == kind).count();
     let (started, completed) = (count("rollout_started"), count("rollout_completed"));
     if started == 0 || versions.len() < 2 {
         return fail("no rollout reached a node, so nothing is shown".into());
     }
-    let (back, orders) = (count("rollout_rolled_back"), versions.len());
+    let (rolled_back, orders) = (count("rollout_rolled_back"), versions.len());
     let text = format!(
-        "{started} begun, {completed} completed, {back} rolled back; {orders} orders seen on nodes"
+        "{started} begun, {completed} completed, {rolled_back} rolled back; {orders} orders seen on nodes"
     );
-    Finding::pass(CHECK, text)
+    CheckResult::pass(CHECK, text)
 }
 
-fn fail(text: String) -> Finding {
-    Finding::fail(CHECK, text, Vec::new())
+fn fail(text: String) -> CheckResult {
+    CheckResult::fail(CHECK, text, Vec::new())
 }
 
 #[cfg(test)]
@@ -82,24 +82,24 @@ mod tests {
 
     #[test]
     fn an_older_order_two_versions_under_one_generation_and_a_repeated_step_are_found() {
-        let looks = |all: &[(usize, u64, u64)]| -> Vec<_> {
-            let look = |(node, generation, version): &_| Obeyed {
+        let samples = |all: &[(usize, u64, u64)]| -> Vec<_> {
+            let sample = |(node, generation, version): &_| AppliedOrder {
                 node: *node,
                 generation: *generation,
                 version: *version,
             };
-            all.iter().map(look).collect()
+            all.iter().map(sample).collect()
         };
-        let begun = ("rollout_started", "admin started rolling out v2 to 3 nodes");
+        let started = ("rollout_started", "admin started rolling out v2 to 3 nodes");
         let step = (
             "rollout_advanced",
             "v2 is on 1 of 3 nodes; the next batch follows",
         );
-        let went_back = looks(&[(0, 1, 1), (0, 2, 2), (1, 1, 1), (0, 3, 1)]);
-        assert!(rollouts(&went_back, &[begun, step]).ok);
-        assert!(!rollouts(&went_back, &[begun, step, step]).ok);
-        assert!(!rollouts(&went_back, &[]).ok);
-        assert!(!rollouts(&looks(&[(0, 2, 2), (0, 1, 1)]), &[begun]).ok);
-        assert!(!rollouts(&looks(&[(0, 1, 1), (0, 2, 2), (1, 2, 3)]), &[begun]).ok);
+        let went_back = samples(&[(0, 1, 1), (0, 2, 2), (1, 1, 1), (0, 3, 1)]);
+        assert!(check_rollouts(&went_back, &[started, step]).ok);
+        assert!(!check_rollouts(&went_back, &[started, step, step]).ok);
+        assert!(!check_rollouts(&went_back, &[]).ok);
+        assert!(!check_rollouts(&samples(&[(0, 2, 2), (0, 1, 1)]), &[started]).ok);
+        assert!(!check_rollouts(&samples(&[(0, 1, 1), (0, 2, 2), (1, 2, 3)]), &[started]).ok);
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Finding;
+use super::CheckResult;
 
 const CHECK: &str = "seats";
 
 /// What is looked at of one event.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Told {
+pub struct NodeEvent {
     pub index: u64,
     pub position: u64,
     /// As the API names it.
@@ -19,9 +19,9 @@ pub struct Told {
     pub message: String,
 }
 
-impl Told {
+impl NodeEvent {
     /// From the API's JSON.
-    pub fn read(event: &serde_json::Value) -> Option<Self> {
+    pub fn from_json(event: &serde_json::Value) -> Option<Self> {
         Some(Self {
             index: event["index"].as_u64()?,
             position: event["position"].as_u64()?,
@@ -34,17 +34,17 @@ impl Told {
 
 /// How many seats one manager showed at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Shown {
+pub struct SeatCountSample {
     pub manager: usize,
     pub index: u64,
     pub seats: u64,
 }
 
 /// Never more seats than the licence has, neither by the trail nor by what any manager showed at any time.
-pub fn seats(events: &[Told], shown: &[Shown], limit: u64) -> Finding {
-    let mut complaints = Vec::new();
+pub fn check_seats(events: &[NodeEvent], samples: &[SeatCountSample], limit: u64) -> CheckResult {
+    let mut violations = Vec::new();
     let mut seated = BTreeSet::new();
-    let mut most = 0;
+    let mut max_seated = 0;
     for event in events {
         match event.kind.as_str() {
             "node_joined" | "node_active" => {
@@ -55,14 +55,14 @@ pub fn seats(events: &[Told], shown: &[Shown], limit: u64) -> Finding {
             }
             _ => {}
         }
-        most = most.max(seated.len());
+        max_seated = max_seated.max(seated.len());
         if seated.len() as u64 > limit {
             let text = format!("{} nodes are seated at index {}", seated.len(), event.index);
-            complaints.push((text, Vec::new()));
+            violations.push((text, Vec::new()));
         }
     }
-    let over = shown.iter().filter(|it| it.seats > limit);
-    complaints.extend(over.map(|it| {
+    let over = samples.iter().filter(|it| it.seats > limit);
+    violations.extend(over.map(|it| {
         let manager = it.manager + 1;
         let text = format!(
             "manager-{manager} shows {} seats at index {}",
@@ -70,25 +70,28 @@ pub fn seats(events: &[Told], shown: &[Shown], limit: u64) -> Finding {
         );
         (text, Vec::new())
     }));
-    let looked_at = format!(
-        "at most {most} of {limit} in {} events, {} looks",
+    let summary = format!(
+        "at most {max_seated} of {limit} in {} events, {} looks",
         events.len(),
-        shown.len()
+        samples.len()
     );
-    Finding::of(CHECK, looked_at, complaints)
+    CheckResult::from_violations(CHECK, summary, violations)
 }
 
 /// One story for each node: it joins first, and nothing is told that cannot follow.
-pub fn stories(events: &[Told]) -> Finding {
+pub fn check_lifecycles(events: &[NodeEvent]) -> CheckResult {
     let mut last: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut complaints = Vec::new();
-    let mut order = (0, 0);
+    let mut violations = Vec::new();
+    let mut previous_position = (0, 0);
     for event in events {
-        let place = (event.index, event.position);
-        if place <= order && order != (0, 0) {
-            complaints.push((format!("{place:?} comes after {order:?}"), Vec::new()));
+        let position = (event.index, event.position);
+        if position <= previous_position && previous_position != (0, 0) {
+            violations.push((
+                format!("{position:?} comes after {previous_position:?}"),
+                Vec::new(),
+            ));
         }
-        order = place;
+        previous_position = position;
         let kind = event.kind.as_str();
         let states = [
             "node_joined",
@@ -101,7 +104,7 @@ pub fn stories(events: &[Told]) -> Finding {
             continue;
         }
         let before = last.insert(&event.node, kind).unwrap_or("");
-        let follows = matches!(
+        let is_valid_transition = matches!(
             (before, kind),
             ("", "node_joined")
                 | (
@@ -115,21 +118,21 @@ pub fn stories(events: &[Told]) -> Finding {
                 | ("node_down", "node_active" | "node_removed")
                 | ("node_removed", "node_active")
         );
-        if !follows {
+        if !is_valid_transition {
             let text = format!("{}: {kind} after {before:?} at {}", event.node, event.index);
-            complaints.push((text, Vec::new()));
+            violations.push((text, Vec::new()));
         }
     }
-    let looked_at = format!("{} nodes, {} events", last.len(), events.len());
-    Finding::of("stories", looked_at, complaints)
+    let summary = format!("{} nodes, {} events", last.len(), events.len());
+    CheckResult::from_violations("stories", summary, violations)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(index: u64, kind: &str, node: &str) -> Told {
-        Told {
+    fn node_event(index: u64, kind: &str, node: &str) -> NodeEvent {
+        NodeEvent {
             index,
             position: 0,
             kind: kind.into(),
@@ -141,55 +144,64 @@ mod tests {
     #[test]
     fn one_seat_too_many_at_one_index_is_found() {
         let mut events = vec![
-            told(1, "node_joined", "a"),
-            told(2, "node_joined", "b"),
-            told(3, "node_down", "a"),
-            told(4, "node_joined", "c"),
+            node_event(1, "node_joined", "a"),
+            node_event(2, "node_joined", "b"),
+            node_event(3, "node_down", "a"),
+            node_event(4, "node_joined", "c"),
         ];
-        assert!(seats(&events, &[], 2).ok);
-        events.push(told(5, "node_active", "a"));
-        events.push(told(6, "node_down", "b"));
-        let found = seats(&events, &[], 2);
+        assert!(check_seats(&events, &[], 2).ok);
+        events.push(node_event(5, "node_active", "a"));
+        events.push(node_event(6, "node_down", "b"));
+        let result = check_seats(&events, &[], 2);
         assert!(
-            !found.ok && found.detail.contains("index 5"),
+            !result.ok && result.detail.contains("index 5"),
             "{}",
-            found.detail
+            result.detail
         );
     }
 
     #[test]
     fn one_manager_that_shows_too_many_is_found() {
-        let look = |seats| Shown {
+        let sample = |seats| SeatCountSample {
             manager: 1,
             index: 9,
             seats,
         };
-        assert!(seats(&[], &[look(2)], 2).ok);
-        let found = seats(&[], &[look(3)], 2);
+        assert!(check_seats(&[], &[sample(2)], 2).ok);
+        let result = check_seats(&[], &[sample(3)], 2);
         assert!(
-            !found.ok && found.detail.contains("manager-2"),
+            !result.ok && result.detail.contains("manager-2"),
             "{}",
-            found.detail
+            result.detail
         );
     }
 
     #[test]
-    fn a_story_that_skips_or_repeats_is_found() {
+    fn a_lifecycle_that_skips_or_repeats_a_state_is_found() {
         let good = [
-            told(1, "node_joined", "a"),
-            told(2, "node_unreachable", "a"),
-            told(3, "node_down", "a"),
-            told(4, "node_active", "a"),
-            told(5, "node_removed", "a"),
+            node_event(1, "node_joined", "a"),
+            node_event(2, "node_unreachable", "a"),
+            node_event(3, "node_down", "a"),
+            node_event(4, "node_active", "a"),
+            node_event(5, "node_removed", "a"),
         ];
-        assert!(stories(&good).ok);
+        assert!(check_lifecycles(&good).ok);
         for bad in [
-            vec![told(1, "node_active", "a")],
-            vec![told(1, "node_joined", "a"), told(2, "node_down", "a")],
-            vec![told(1, "node_joined", "a"), told(2, "node_joined", "a")],
-            vec![told(2, "node_joined", "a"), told(1, "node_removed", "a")],
+            vec![node_event(1, "node_active", "a")],
+            vec![
+                node_event(1, "node_joined", "a"),
+                node_event(2, "node_down", "a"),
+            ],
+            vec![
+                node_event(1, "node_joined", "a"),
+                node_event(2, "node_joined", "a"),
+            ],
+            vec![
+                node_event(2, "node_joined", "a"),
+                node_event(1, "node_removed", "a"),
+            ],
         ] {
-            assert!(!stories(&bad).ok, "{bad:?}");
+            assert!(!check_lifecycles(&bad).ok, "{bad:?}");
         }
     }
 }

@@ -2,44 +2,44 @@
 
 use std::collections::BTreeMap;
 
-use super::{Finding, Told};
+use super::{CheckResult, NodeEvent};
 
-const BY_OPERATOR: &str = " removed: stopped by its operator";
+const STOPPED_BY_OPERATOR: &str = " removed: stopped by its operator";
 const LEASE_ENDED: &str = " unreachable: its lease has ended";
 
 /// `stopped`: how often each node was, by its name.
-pub fn stops(events: &[Told], stopped: &BTreeMap<String, usize>) -> Finding {
-    let mut told: BTreeMap<&str, usize> = BTreeMap::new();
+pub fn check_stops(events: &[NodeEvent], stopped: &BTreeMap<String, usize>) -> CheckResult {
+    let mut reported: BTreeMap<&str, usize> = BTreeMap::new();
     for event in events {
-        if let Some(node) = event.message.strip_suffix(BY_OPERATOR) {
-            *told.entry(node).or_default() += 1;
+        if let Some(node) = event.message.strip_suffix(STOPPED_BY_OPERATOR) {
+            *reported.entry(node).or_default() += 1;
         }
     }
-    let mut complaints = Vec::new();
-    for (node, told) in &told {
+    let mut violations = Vec::new();
+    for (node, reported) in &reported {
         let stopped = stopped.get(*node).copied().unwrap_or_default();
-        if *told > stopped {
+        if *reported > stopped {
             let text =
-                format!("{node} is told to have been stopped {told} times, and was {stopped}");
-            complaints.push((text, Vec::new()));
+                format!("{node} is told to have been stopped {reported} times, and was {stopped}");
+            violations.push((text, Vec::new()));
         }
     }
     let ended = events.iter().filter(|it| it.message.contains(LEASE_ENDED));
-    let looked_at = format!(
+    let summary = format!(
         "{} stops told of {}, {} withdrawals",
-        told.values().sum::<usize>(),
+        reported.values().sum::<usize>(),
         stopped.values().sum::<usize>(),
         ended.count()
     );
-    Finding::of("stops", looked_at, complaints)
+    CheckResult::from_violations("stops", summary, violations)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(index: u64, message: &str) -> Told {
-        Told {
+    fn node_event(index: u64, message: &str) -> NodeEvent {
+        NodeEvent {
             index,
             position: 0,
             kind: "node_removed".into(),
@@ -49,21 +49,21 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_that_is_told_and_was_none_is_found() {
+    fn a_reported_stop_that_never_happened_is_found() {
         let stopped = BTreeMap::from([("node-1".to_owned(), 1)]);
-        let first = told(1, "node-1 removed: stopped by its operator");
+        let first = node_event(1, "node-1 removed: stopped by its operator");
         let events = [
             first.clone(),
-            told(2, "node-1 unreachable: its lease has ended"),
+            node_event(2, "node-1 unreachable: its lease has ended"),
         ];
-        let found = stops(&events, &stopped);
-        assert!(found.ok, "{}", found.detail);
-        assert!(found.detail.contains("1 withdrawals"), "{}", found.detail);
-        for more in [
-            told(3, "node-1 removed: stopped by its operator"),
-            told(3, "node-2 removed: stopped by its operator"),
+        let result = check_stops(&events, &stopped);
+        assert!(result.ok, "{}", result.detail);
+        assert!(result.detail.contains("1 withdrawals"), "{}", result.detail);
+        for extra in [
+            node_event(3, "node-1 removed: stopped by its operator"),
+            node_event(3, "node-2 removed: stopped by its operator"),
         ] {
-            assert!(!stops(&[first.clone(), more], &stopped).ok);
+            assert!(!check_stops(&[first.clone(), extra], &stopped).ok);
         }
     }
 }

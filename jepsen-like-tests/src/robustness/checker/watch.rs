@@ -1,13 +1,15 @@
 use std::collections::{HashMap, HashSet};
 
-use super::Finding;
-use crate::robustness::history::{Action, Event, Operation, Outcome, Seen, fleet};
+use super::CheckResult;
+use crate::robustness::history::{
+    ClientAction, ClientOperation, OperationOutcome, OperationOutput, StreamEvent, fleet_name,
+};
 
 /// Everything that one reader got, over all its connections.
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Stream {
+pub struct ReceivedEvents {
     pub reader: usize,
-    pub events: Vec<Event>,
+    pub events: Vec<StreamEvent>,
     pub connections: usize,
     /// Why it could not go on, if so.
     pub broken: Option<String>,
@@ -15,33 +17,38 @@ pub struct Stream {
 
 /// Readers that began at the same index must have got the same events, each once and in order, up to `until`; and every
 /// acknowledged write after `from` must be among them.
-pub fn watch(streams: &[Stream], operations: &[Operation], from: u64, until: u64) -> Finding {
-    let mut complaints = Vec::new();
+pub fn check_event_streams(
+    streams: &[ReceivedEvents],
+    operations: &[ClientOperation],
+    from: u64,
+    until: u64,
+) -> CheckResult {
+    let mut violations = Vec::new();
     for stream in streams {
-        one_stream(stream, until, &mut complaints);
+        check_order(stream, until, &mut violations);
     }
     let Some(longest) = streams.iter().max_by_key(|stream| stream.events.len()) else {
-        return Finding::fail("watch", "there was no reader", Vec::new());
+        return CheckResult::fail("watch", "there was no reader", Vec::new());
     };
     for stream in streams {
-        differences(longest, stream, until, &mut complaints);
+        compare_streams(longest, stream, until, &mut violations);
     }
-    missing_writes(longest, operations, from, until, &mut complaints);
+    find_missing_writes(longest, operations, from, until, &mut violations);
     let connections: usize = streams.iter().map(|stream| stream.connections).sum();
-    let looked_at = format!(
+    let summary = format!(
         "{} events to each of {} readers over {connections} connections",
         longest.events.len(),
         streams.len()
     );
-    Finding::of("watch", looked_at, complaints)
+    CheckResult::from_violations("watch", summary, violations)
 }
 
-type Complaints = Vec<(String, Vec<usize>)>;
+type ViolationList = Vec<(String, Vec<usize>)>;
 
-fn one_stream(stream: &Stream, until: u64, complaints: &mut Complaints) {
+fn check_order(stream: &ReceivedEvents, until: u64, violations: &mut ViolationList) {
     let reader = stream.reader + 1;
     if let Some(reason) = &stream.broken {
-        complaints.push((format!("reader {reader}: {reason}"), Vec::new()));
+        violations.push((format!("reader {reader}: {reason}"), Vec::new()));
     }
     for pair in stream.events.windows(2) {
         let (before, after) = (
@@ -49,54 +56,59 @@ fn one_stream(stream: &Stream, until: u64, complaints: &mut Complaints) {
             (pair[1].index, pair[1].position),
         );
         if after <= before {
-            let what = if after == before {
+            let problem = if after == before {
                 "repeated"
             } else {
                 "out of order"
             };
-            let text = format!("reader {reader}: event {after:?} after {before:?} is {what}");
-            complaints.push((text, Vec::new()));
+            let text = format!("reader {reader}: event {after:?} after {before:?} is {problem}");
+            violations.push((text, Vec::new()));
         }
     }
     let last = stream.events.last().map_or(0, |event| event.index);
     if last < until {
         let text = format!("reader {reader} ends at index {last}, before {until}");
-        complaints.push((text, Vec::new()));
+        violations.push((text, Vec::new()));
     }
 }
 
-fn differences(longest: &Stream, other: &Stream, until: u64, complaints: &mut Complaints) {
-    let by_place = |stream: &Stream| -> HashMap<(u64, u32), Event> {
-        let shown = stream.events.iter().filter(|event| event.index <= until);
-        shown
+fn compare_streams(
+    longest: &ReceivedEvents,
+    other: &ReceivedEvents,
+    until: u64,
+    violations: &mut ViolationList,
+) {
+    let by_position = |stream: &ReceivedEvents| -> HashMap<(u64, u32), StreamEvent> {
+        let in_range = stream.events.iter().filter(|event| event.index <= until);
+        in_range
             .map(|event| ((event.index, event.position), event.clone()))
             .collect()
     };
-    let (one, two) = (by_place(longest), by_place(other));
-    let mut places: Vec<_> = one.keys().chain(two.keys()).collect();
-    places.sort_unstable();
-    places.dedup();
-    for place in places {
-        let text = match (one.get(place), two.get(place)) {
-            (Some(one), Some(two)) if one == two => continue,
+    let (left, right) = (by_position(longest), by_position(other));
+    let mut positions: Vec<_> = left.keys().chain(right.keys()).collect();
+    positions.sort_unstable();
+    positions.dedup();
+    for position in positions {
+        let text = match (left.get(position), right.get(position)) {
+            (Some(left), Some(right)) if left == right => continue,
             (Some(_), Some(_)) => "differs between",
             _ => "is missing at one of",
         };
         let text = format!(
-            "event {place:?} {text} readers {} and {}",
+            "event {position:?} {text} readers {} and {}",
             longest.reader + 1,
             other.reader + 1
         );
-        complaints.push((text, Vec::new()));
+        violations.push((text, Vec::new()));
     }
 }
 
-fn missing_writes(
-    stream: &Stream,
-    operations: &[Operation],
+fn find_missing_writes(
+    stream: &ReceivedEvents,
+    operations: &[ClientOperation],
     from: u64,
     until: u64,
-    complaints: &mut Complaints,
+    violations: &mut ViolationList,
 ) {
     let published: HashSet<(u64, &str, u64)> = stream
         .events
@@ -105,15 +117,17 @@ fn missing_writes(
         .filter_map(|event| Some((event.index, event.fleet.as_deref()?, event.version?)))
         .collect();
     for operation in operations {
-        let (Action::Publish { key, .. }, Outcome::Ok(Seen::Published { number, index })) =
-            (&operation.action, &operation.outcome)
+        let (
+            ClientAction::Publish { key, .. },
+            OperationOutcome::Ok(OperationOutput::Published { number, index }),
+        ) = (&operation.action, &operation.outcome)
         else {
             continue;
         };
         let expected = *index > from && *index <= until;
-        if expected && !published.contains(&(*index, fleet(*key).as_str(), *number)) {
+        if expected && !published.contains(&(*index, fleet_name(*key).as_str(), *number)) {
             let text = format!("no event tells of version {number} of key {key} at index {index}");
-            complaints.push((text, vec![operation.id]));
+            violations.push((text, vec![operation.id]));
         }
     }
 }

@@ -11,36 +11,36 @@ use fuser::{
     WriteFlags,
 };
 
-use super::image::{DiskError, Facts, Image};
+use super::image::{DiskError, DiskImage, InodeMetadata};
 
 const NO_CACHE: Duration = Duration::ZERO;
 /// As long as a common disk takes for an fsync. What is acknowledged before it ended is what a power loss takes.
-const SYNC_TAKES: Duration = Duration::from_millis(12);
+const FSYNC_LATENCY: Duration = Duration::from_millis(12);
 
 /// What waits for a disk without power is dead before it hears of it. The kernel wants an answer all the same.
-const ANSWER_THE_DEAD_AFTER: Duration = Duration::from_millis(500);
+const NO_POWER_REPLY_DELAY: Duration = Duration::from_millis(500);
 
 /// Answers the kernel from an image.
 #[derive(Debug)]
-pub struct Adapter {
-    image: Arc<Mutex<Image>>,
+pub struct FuseAdapter {
+    image: Arc<Mutex<DiskImage>>,
 }
 
-impl Adapter {
-    pub fn new(image: Arc<Mutex<Image>>) -> Self {
+impl FuseAdapter {
+    pub fn new(image: Arc<Mutex<DiskImage>>) -> Self {
         Self { image }
     }
 
-    fn image(&self) -> MutexGuard<'_, Image> {
+    fn image(&self) -> MutexGuard<'_, DiskImage> {
         lock(&self.image)
     }
 }
 
-fn lock(image: &Mutex<Image>) -> MutexGuard<'_, Image> {
+fn lock(image: &Mutex<DiskImage>) -> MutexGuard<'_, DiskImage> {
     image.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn number(error: DiskError) -> Errno {
+fn to_errno(error: DiskError) -> Errno {
     match error {
         DiskError::NoSuchEntry => Errno::ENOENT,
         DiskError::Exists => Errno::EEXIST,
@@ -52,17 +52,17 @@ fn number(error: DiskError) -> Errno {
     }
 }
 
-fn attributes(facts: Facts) -> FileAttr {
+fn attributes(metadata: InodeMetadata) -> FileAttr {
     FileAttr {
-        ino: INodeNo(facts.number),
-        size: facts.size,
-        blocks: facts.size.div_ceil(512),
+        ino: INodeNo(metadata.number),
+        size: metadata.size,
+        blocks: metadata.size.div_ceil(512),
         atime: UNIX_EPOCH,
         mtime: UNIX_EPOCH,
         ctime: UNIX_EPOCH,
         crtime: UNIX_EPOCH,
-        kind: kind(facts),
-        perm: u16::try_from(facts.mode & 0o7777).unwrap_or(0o600),
+        kind: file_type(metadata),
+        perm: u16::try_from(metadata.mode & 0o7777).unwrap_or(0o600),
         nlink: 1,
         uid: 0,
         gid: 0,
@@ -72,37 +72,37 @@ fn attributes(facts: Facts) -> FileAttr {
     }
 }
 
-fn kind(facts: Facts) -> FileType {
-    if facts.directory {
+fn file_type(metadata: InodeMetadata) -> FileType {
+    if metadata.is_directory {
         FileType::Directory
     } else {
         FileType::RegularFile
     }
 }
 
-fn entry(found: Result<Facts, DiskError>, reply: ReplyEntry) {
-    match found {
-        Ok(facts) => reply.entry(&NO_CACHE, &attributes(facts), Generation(0)),
-        Err(error) => reply.error(number(error)),
+fn reply_entry(result: Result<InodeMetadata, DiskError>, reply: ReplyEntry) {
+    match result {
+        Ok(metadata) => reply.entry(&NO_CACHE, &attributes(metadata), Generation(0)),
+        Err(error) => reply.error(to_errno(error)),
     }
 }
 
-fn empty(done: Result<(), DiskError>, reply: ReplyEmpty) {
-    match done {
+fn reply_empty(result: Result<(), DiskError>, reply: ReplyEmpty) {
+    match result {
         Ok(()) => reply.ok(),
-        Err(error) => reply.error(number(error)),
+        Err(error) => reply.error(to_errno(error)),
     }
 }
 
-impl Filesystem for Adapter {
+impl Filesystem for FuseAdapter {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        entry(self.image().lookup(parent.0, name), reply);
+        reply_entry(self.image().lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.image().facts(ino.0) {
-            Ok(facts) => reply.attr(&NO_CACHE, &attributes(facts)),
-            Err(error) => reply.error(number(error)),
+        match self.image().metadata(ino.0) {
+            Ok(metadata) => reply.attr(&NO_CACHE, &attributes(metadata)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -126,10 +126,10 @@ impl Filesystem for Adapter {
     ) {
         let mut image = self.image();
         let sized = size.map_or(Ok(()), |size| image.set_size(ino.0, size));
-        let done = sized.and_then(|()| mode.map_or(Ok(()), |mode| image.set_mode(ino.0, mode)));
-        match done.and_then(|()| image.facts(ino.0)) {
-            Ok(facts) => reply.attr(&NO_CACHE, &attributes(facts)),
-            Err(error) => reply.error(number(error)),
+        let result = sized.and_then(|()| mode.map_or(Ok(()), |mode| image.set_mode(ino.0, mode)));
+        match result.and_then(|()| image.metadata(ino.0)) {
+            Ok(metadata) => reply.attr(&NO_CACHE, &attributes(metadata)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -142,18 +142,18 @@ impl Filesystem for Adapter {
         umask: u32,
         reply: ReplyEntry,
     ) {
-        entry(
-            self.image().make(parent.0, name, mode & !umask, true),
+        reply_entry(
+            self.image().create(parent.0, name, mode & !umask, true),
             reply,
         );
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(self.image().remove(parent.0, name, false), reply);
+        reply_empty(self.image().remove(parent.0, name, false), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(self.image().remove(parent.0, name, true), reply);
+        reply_empty(self.image().remove(parent.0, name, true), reply);
     }
 
     fn rename(
@@ -170,16 +170,16 @@ impl Filesystem for Adapter {
             // Exchanging and the like: nobody here needs it.
             return reply.error(Errno::EINVAL);
         }
-        let done = self
+        let result = self
             .image()
             .rename((parent.0, name), (newparent.0, newname));
-        empty(done, reply);
+        reply_empty(result, reply);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        match self.image().facts(ino.0) {
+        match self.image().metadata(ino.0) {
             Ok(_) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -193,15 +193,15 @@ impl Filesystem for Adapter {
         _flags: i32,
         reply: ReplyCreate,
     ) {
-        match self.image().make(parent.0, name, mode & !umask, false) {
-            Ok(facts) => reply.created(
+        match self.image().create(parent.0, name, mode & !umask, false) {
+            Ok(metadata) => reply.created(
                 &NO_CACHE,
-                &attributes(facts),
+                &attributes(metadata),
                 Generation(0),
                 FileHandle(0),
                 FopenFlags::FOPEN_DIRECT_IO,
             ),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -218,7 +218,7 @@ impl Filesystem for Adapter {
     ) {
         match self.image().read(ino.0, offset, size) {
             Ok(data) => reply.data(data),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -237,7 +237,7 @@ impl Filesystem for Adapter {
         match self.image().write(ino.0, offset, data) {
             // The kernel never asks for more than a few megabytes.
             Ok(()) => reply.written(u32::try_from(data.len()).unwrap_or(0)),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -251,16 +251,16 @@ impl Filesystem for Adapter {
                 let image = self.image.clone();
                 // Beside the others: a slow fsync does not keep the disk from answering.
                 std::thread::spawn(move || {
-                    std::thread::sleep(SYNC_TAKES);
-                    let done = lock(&image).finish_sync(&sync);
-                    if done.is_err() {
-                        std::thread::sleep(ANSWER_THE_DEAD_AFTER);
+                    std::thread::sleep(FSYNC_LATENCY);
+                    let result = lock(&image).finish_sync(&sync);
+                    if result.is_err() {
+                        std::thread::sleep(NO_POWER_REPLY_DELAY);
                     }
-                    empty(done, reply);
+                    reply_empty(result, reply);
                 });
             }
             Ok(None) => reply.ok(),
-            Err(error) => reply.error(number(error)),
+            Err(error) => reply.error(to_errno(error)),
         }
     }
 
@@ -272,13 +272,13 @@ impl Filesystem for Adapter {
         _datasync: bool,
         reply: ReplyEmpty,
     ) {
-        let done = self.image().sync_directory(ino.0);
-        if done.is_ok() {
+        let result = self.image().sync_directory(ino.0);
+        if result.is_ok() {
             return reply.ok();
         }
         std::thread::spawn(move || {
-            std::thread::sleep(ANSWER_THE_DEAD_AFTER);
-            empty(done, reply);
+            std::thread::sleep(NO_POWER_REPLY_DELAY);
+            reply_empty(result, reply);
         });
     }
 
@@ -290,13 +290,18 @@ impl Filesystem for Adapter {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let listed = match self.image().list(ino.0) {
-            Ok(listed) => listed,
-            Err(error) => return reply.error(number(error)),
+        let entries = match self.image().list(ino.0) {
+            Ok(entries) => entries,
+            Err(error) => return reply.error(to_errno(error)),
         };
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (at, (name, facts)) in listed.into_iter().enumerate().skip(from) {
-            if reply.add(INodeNo(facts.number), at as u64 + 1, kind(facts), name) {
+        for (index, (name, metadata)) in entries.into_iter().enumerate().skip(from) {
+            if reply.add(
+                INodeNo(metadata.number),
+                index as u64 + 1,
+                file_type(metadata),
+                name,
+            ) {
                 break;
             }
         }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use rand::Rng;
 
 /// The root directory's number, as the kernel wants it.
-pub const ROOT: u64 = 1;
+pub const ROOT_INODE: u64 = 1;
 /// A disk is full after this.
 const MAX_BYTES: usize = 1 << 30;
 
@@ -21,45 +21,45 @@ pub enum DiskError {
     NoPower,
 }
 
-type Entries = BTreeMap<OsString, u64>;
+type DirectoryEntries = BTreeMap<OsString, u64>;
 
 #[derive(Clone, Debug)]
-enum Body {
+enum InodeContents {
     File {
-        now: Vec<u8>,
+        current: Vec<u8>,
         /// What a power loss leaves.
         durable: Vec<u8>,
         /// Bytes that differ, at most.
         dirty: Option<Range<usize>>,
     },
     Directory {
-        now: Entries,
-        durable: Entries,
+        current: DirectoryEntries,
+        durable: DirectoryEntries,
     },
 }
 
 #[derive(Clone, Debug)]
-struct Node {
-    body: Body,
+struct Inode {
+    contents: InodeContents,
     mode: u32,
     parent: u64,
     name: OsString,
     /// Whether a power loss leaves a name for it.
-    anchored: bool,
+    has_durable_name: bool,
 }
 
 /// What a file is, for `stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct InodeMetadata {
     pub number: u64,
-    pub directory: bool,
+    pub is_directory: bool,
     pub size: u64,
     pub mode: u32,
 }
 
 /// An fsync on its way to the platter.
 #[derive(Debug)]
-pub struct Sync {
+pub struct PendingFsync {
     number: u64,
     epoch: u64,
     length: usize,
@@ -72,122 +72,122 @@ pub struct Sync {
 /// Names follow the usual journaling file systems: an fsync of a file that was made since also makes its name last, and those of
 /// the directories above it; a rename or a removal lasts only after an fsync of the directory.
 #[derive(Debug)]
-pub struct Image {
-    nodes: HashMap<u64, Node>,
-    next: u64,
+pub struct DiskImage {
+    inodes: HashMap<u64, Inode>,
+    next_number: u64,
     epoch: u64,
     powered: bool,
-    bytes: usize,
+    used_bytes: usize,
 }
 
-impl Default for Image {
+impl Default for DiskImage {
     fn default() -> Self {
-        let root = Node {
-            body: Body::Directory {
-                now: Entries::new(),
-                durable: Entries::new(),
+        let root = Inode {
+            contents: InodeContents::Directory {
+                current: DirectoryEntries::new(),
+                durable: DirectoryEntries::new(),
             },
             mode: 0o755,
-            parent: ROOT,
+            parent: ROOT_INODE,
             name: OsString::new(),
-            anchored: true,
+            has_durable_name: true,
         };
         Self {
-            nodes: HashMap::from([(ROOT, root)]),
-            next: ROOT + 1,
+            inodes: HashMap::from([(ROOT_INODE, root)]),
+            next_number: ROOT_INODE + 1,
             epoch: 0,
             powered: true,
-            bytes: 0,
+            used_bytes: 0,
         }
     }
 }
 
-impl Image {
-    fn node(&self, number: u64) -> Result<&Node, DiskError> {
-        self.nodes.get(&number).ok_or(DiskError::NoSuchEntry)
+impl DiskImage {
+    fn inode(&self, number: u64) -> Result<&Inode, DiskError> {
+        self.inodes.get(&number).ok_or(DiskError::NoSuchEntry)
     }
 
-    fn entries(&self, directory: u64) -> Result<&Entries, DiskError> {
-        match &self.node(directory)?.body {
-            Body::Directory { now, .. } => Ok(now),
-            Body::File { .. } => Err(DiskError::NotADirectory),
+    fn entries(&self, directory: u64) -> Result<&DirectoryEntries, DiskError> {
+        match &self.inode(directory)?.contents {
+            InodeContents::Directory { current, .. } => Ok(current),
+            InodeContents::File { .. } => Err(DiskError::NotADirectory),
         }
     }
 
-    fn entries_mut(&mut self, directory: u64) -> Result<&mut Entries, DiskError> {
-        let node = self
-            .nodes
+    fn entries_mut(&mut self, directory: u64) -> Result<&mut DirectoryEntries, DiskError> {
+        let inode = self
+            .inodes
             .get_mut(&directory)
             .ok_or(DiskError::NoSuchEntry)?;
-        match &mut node.body {
-            Body::Directory { now, .. } => Ok(now),
-            Body::File { .. } => Err(DiskError::NotADirectory),
+        match &mut inode.contents {
+            InodeContents::Directory { current, .. } => Ok(current),
+            InodeContents::File { .. } => Err(DiskError::NotADirectory),
         }
     }
 
     /// What `stat` shows.
-    pub fn facts(&self, number: u64) -> Result<Facts, DiskError> {
-        let node = self.node(number)?;
-        let (directory, size) = match &node.body {
-            Body::File { now, .. } => (false, now.len() as u64),
-            Body::Directory { .. } => (true, 0),
+    pub fn metadata(&self, number: u64) -> Result<InodeMetadata, DiskError> {
+        let inode = self.inode(number)?;
+        let (is_directory, size) = match &inode.contents {
+            InodeContents::File { current, .. } => (false, current.len() as u64),
+            InodeContents::Directory { .. } => (true, 0),
         };
-        Ok(Facts {
+        Ok(InodeMetadata {
             number,
-            directory,
+            is_directory,
             size,
-            mode: node.mode,
+            mode: inode.mode,
         })
     }
 
-    pub fn lookup(&self, directory: u64, name: &OsStr) -> Result<Facts, DiskError> {
+    pub fn lookup(&self, directory: u64, name: &OsStr) -> Result<InodeMetadata, DiskError> {
         let number = self.entries(directory)?.get(name);
-        self.facts(*number.ok_or(DiskError::NoSuchEntry)?)
+        self.metadata(*number.ok_or(DiskError::NoSuchEntry)?)
     }
 
     /// Names and facts of everything in a directory.
-    pub fn list(&self, directory: u64) -> Result<Vec<(OsString, Facts)>, DiskError> {
+    pub fn list(&self, directory: u64) -> Result<Vec<(OsString, InodeMetadata)>, DiskError> {
         let entries = self.entries(directory)?.iter();
         entries
-            .map(|(name, number)| Ok((name.clone(), self.facts(*number)?)))
+            .map(|(name, number)| Ok((name.clone(), self.metadata(*number)?)))
             .collect()
     }
 
     /// Makes a file or a directory.
-    pub fn make(
+    pub fn create(
         &mut self,
         directory: u64,
         name: &OsStr,
         mode: u32,
         is_directory: bool,
-    ) -> Result<Facts, DiskError> {
+    ) -> Result<InodeMetadata, DiskError> {
         if self.entries(directory)?.contains_key(name) {
             return Err(DiskError::Exists);
         }
-        let number = self.next;
-        self.next += 1;
-        let body = if is_directory {
-            Body::Directory {
-                now: Entries::new(),
-                durable: Entries::new(),
+        let number = self.next_number;
+        self.next_number += 1;
+        let contents = if is_directory {
+            InodeContents::Directory {
+                current: DirectoryEntries::new(),
+                durable: DirectoryEntries::new(),
             }
         } else {
-            Body::File {
-                now: Vec::new(),
+            InodeContents::File {
+                current: Vec::new(),
                 durable: Vec::new(),
                 dirty: None,
             }
         };
-        let node = Node {
-            body,
+        let inode = Inode {
+            contents,
             mode: mode & 0o7777,
             parent: directory,
             name: name.to_owned(),
-            anchored: false,
+            has_durable_name: false,
         };
-        self.nodes.insert(number, node);
+        self.inodes.insert(number, inode);
         self.entries_mut(directory)?.insert(name.to_owned(), number);
-        self.facts(number)
+        self.metadata(number)
     }
 
     /// Removes a name. What it named stays until nothing names it after a power loss either.
@@ -197,11 +197,11 @@ impl Image {
         name: &OsStr,
         is_directory: bool,
     ) -> Result<(), DiskError> {
-        let facts = self.lookup(directory, name)?;
-        match (is_directory, facts.directory) {
+        let metadata = self.lookup(directory, name)?;
+        match (is_directory, metadata.is_directory) {
             (false, true) => return Err(DiskError::IsADirectory),
             (true, false) => return Err(DiskError::NotADirectory),
-            (true, true) if !self.entries(facts.number)?.is_empty() => {
+            (true, true) if !self.entries(metadata.number)?.is_empty() => {
                 return Err(DiskError::NotEmpty);
             }
             _ => {}
@@ -212,42 +212,44 @@ impl Image {
 
     /// Moves a name, over another if there is one.
     pub fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<(), DiskError> {
-        let facts = self.lookup(from.0, from.1)?;
+        let metadata = self.lookup(from.0, from.1)?;
         if let Ok(old) = self.lookup(to.0, to.1)
-            && old.directory
+            && old.is_directory
             && !self.entries(old.number)?.is_empty()
         {
             return Err(DiskError::NotEmpty);
         }
         self.entries_mut(from.0)?.remove(from.1);
         self.entries_mut(to.0)?
-            .insert(to.1.to_owned(), facts.number);
-        if let Some(node) = self.nodes.get_mut(&facts.number) {
-            node.parent = to.0;
-            node.name = to.1.to_owned();
+            .insert(to.1.to_owned(), metadata.number);
+        if let Some(inode) = self.inodes.get_mut(&metadata.number) {
+            inode.parent = to.0;
+            inode.name = to.1.to_owned();
         }
         Ok(())
     }
 
     pub fn read(&self, number: u64, offset: u64, size: u32) -> Result<&[u8], DiskError> {
-        let Body::File { now, .. } = &self.node(number)?.body else {
+        let InodeContents::File { current, .. } = &self.inode(number)?.contents else {
             return Err(DiskError::IsADirectory);
         };
-        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(now.len());
-        let to = from.saturating_add(size as usize).min(now.len());
-        Ok(&now[from..to])
+        let from = usize::try_from(offset)
+            .unwrap_or(usize::MAX)
+            .min(current.len());
+        let to = from.saturating_add(size as usize).min(current.len());
+        Ok(&current[from..to])
     }
 
     pub fn write(&mut self, number: u64, offset: u64, data: &[u8]) -> Result<(), DiskError> {
         let from = usize::try_from(offset).map_err(|_| DiskError::Full)?;
         let to = from.checked_add(data.len()).ok_or(DiskError::Full)?;
-        self.change(
+        self.modify_file(
             number,
-            |now| {
-                if now.len() < to {
-                    now.resize(to, 0);
+            |current| {
+                if current.len() < to {
+                    current.resize(to, 0);
                 }
-                now[from..to].copy_from_slice(data);
+                current[from..to].copy_from_slice(data);
                 from..to
             },
             to,
@@ -257,11 +259,11 @@ impl Image {
     /// Cuts or lengthens a file.
     pub fn set_size(&mut self, number: u64, size: u64) -> Result<(), DiskError> {
         let size = usize::try_from(size).map_err(|_| DiskError::Full)?;
-        self.change(
+        self.modify_file(
             number,
-            |now| {
-                let before = now.len();
-                now.resize(size, 0);
+            |current| {
+                let before = current.len();
+                current.resize(size, 0);
                 before.min(size)..before.max(size)
             },
             size,
@@ -269,83 +271,83 @@ impl Image {
     }
 
     pub fn set_mode(&mut self, number: u64, mode: u32) -> Result<(), DiskError> {
-        let node = self.nodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
-        node.mode = mode & 0o7777;
+        let inode = self.inodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
+        inode.mode = mode & 0o7777;
         Ok(())
     }
 
-    fn change(
+    fn modify_file(
         &mut self,
         number: u64,
         action: impl FnOnce(&mut Vec<u8>) -> Range<usize>,
         length: usize,
     ) -> Result<(), DiskError> {
-        let left = MAX_BYTES.saturating_sub(self.bytes);
-        let node = self.nodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
-        let Body::File { now, dirty, .. } = &mut node.body else {
+        let free_bytes = MAX_BYTES.saturating_sub(self.used_bytes);
+        let inode = self.inodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
+        let InodeContents::File { current, dirty, .. } = &mut inode.contents else {
             return Err(DiskError::IsADirectory);
         };
-        let before = now.len();
-        if length.saturating_sub(before) > left {
+        let before = current.len();
+        if length.saturating_sub(before) > free_bytes {
             return Err(DiskError::Full);
         }
-        let touched = action(now);
+        let touched = action(current);
         *dirty = Some(match dirty.take() {
             Some(range) => range.start.min(touched.start)..range.end.max(touched.end),
             None => touched,
         });
-        self.bytes = self.bytes + now.len() - before;
+        self.used_bytes = self.used_bytes + current.len() - before;
         Ok(())
     }
 
     /// Takes what an fsync has to write. It counts only after [`Image::finish_sync`].
-    pub fn begin_sync(&mut self, number: u64) -> Result<Option<Sync>, DiskError> {
-        let node = self.nodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
-        let Body::File { now, dirty, .. } = &mut node.body else {
+    pub fn begin_sync(&mut self, number: u64) -> Result<Option<PendingFsync>, DiskError> {
+        let inode = self.inodes.get_mut(&number).ok_or(DiskError::NoSuchEntry)?;
+        let InodeContents::File { current, dirty, .. } = &mut inode.contents else {
             return Ok(None);
         };
         let dirty = dirty.take().unwrap_or(0..0);
-        let (from, to) = (dirty.start.min(now.len()), dirty.end.min(now.len()));
-        Ok(Some(Sync {
+        let (from, to) = (dirty.start.min(current.len()), dirty.end.min(current.len()));
+        Ok(Some(PendingFsync {
             number,
             epoch: self.epoch,
-            length: now.len(),
+            length: current.len(),
             from,
-            bytes: now[from..to].to_vec(),
+            bytes: current[from..to].to_vec(),
         }))
     }
 
     /// The platter has it, unless the power went in between.
-    pub fn finish_sync(&mut self, sync: &Sync) -> Result<(), DiskError> {
+    pub fn finish_sync(&mut self, sync: &PendingFsync) -> Result<(), DiskError> {
         if sync.epoch != self.epoch || !self.powered {
             return Err(DiskError::NoPower);
         }
-        let Some(node) = self.nodes.get_mut(&sync.number) else {
+        let Some(inode) = self.inodes.get_mut(&sync.number) else {
             return Ok(());
         };
-        if let Body::File { durable, .. } = &mut node.body {
+        if let InodeContents::File { durable, .. } = &mut inode.contents {
             durable.resize(sync.length, 0);
             let to = sync.from + sync.bytes.len();
             durable[sync.from..to].copy_from_slice(&sync.bytes);
         }
-        self.anchor(sync.number);
+        self.persist_name(sync.number);
         Ok(())
     }
 
     /// Makes the name of something new last, and those above it.
-    fn anchor(&mut self, number: u64) {
+    fn persist_name(&mut self, number: u64) {
         let mut number = number;
-        while let Some(node) = self.nodes.get_mut(&number) {
-            if node.anchored {
+        while let Some(inode) = self.inodes.get_mut(&number) {
+            if inode.has_durable_name {
                 return;
             }
-            node.anchored = true;
-            let (parent, name) = (node.parent, node.name.clone());
-            let Some(above) = self.nodes.get_mut(&parent) else {
+            inode.has_durable_name = true;
+            let (parent, name) = (inode.parent, inode.name.clone());
+            let Some(parent_inode) = self.inodes.get_mut(&parent) else {
                 return;
             };
-            if let Body::Directory { now, durable } = &mut above.body
-                && now.get(&name) == Some(&number)
+            if let InodeContents::Directory { current, durable } = &mut parent_inode.contents
+                && current.get(&name) == Some(&number)
             {
                 durable.insert(name, number);
             }
@@ -358,18 +360,20 @@ impl Image {
         if !self.powered {
             return Err(DiskError::NoPower);
         }
-        let names: Vec<u64> = self.entries(directory)?.values().copied().collect();
-        if let Some(Body::Directory { now, durable }) =
-            self.nodes.get_mut(&directory).map(|node| &mut node.body)
+        let children: Vec<u64> = self.entries(directory)?.values().copied().collect();
+        if let Some(InodeContents::Directory { current, durable }) = self
+            .inodes
+            .get_mut(&directory)
+            .map(|inode| &mut inode.contents)
         {
-            durable.clone_from(now);
+            durable.clone_from(current);
         }
-        for number in names {
-            if let Some(node) = self.nodes.get_mut(&number) {
-                node.anchored = true;
+        for number in children {
+            if let Some(inode) = self.inodes.get_mut(&number) {
+                inode.has_durable_name = true;
             }
         }
-        self.anchor(directory);
+        self.persist_name(directory);
         Ok(())
     }
 
@@ -379,50 +383,52 @@ impl Image {
     }
 
     /// Everything that was not fsynced is gone, and the power is back. Of what was appended since, a beginning may have reached the platter by chance.
-    pub fn lose_power(&mut self, rng: &mut impl Rng) {
+    pub fn discard_unsynced(&mut self, rng: &mut impl Rng) {
         self.epoch += 1;
         self.powered = true;
         // In order, so that the same chance meets the same file.
-        let mut numbers: Vec<u64> = self.nodes.keys().copied().collect();
+        let mut numbers: Vec<u64> = self.inodes.keys().copied().collect();
         numbers.sort_unstable();
         for number in numbers {
-            let Some(node) = self.nodes.get_mut(&number) else {
+            let Some(inode) = self.inodes.get_mut(&number) else {
                 continue;
             };
-            match &mut node.body {
-                Body::File {
-                    now,
+            match &mut inode.contents {
+                InodeContents::File {
+                    current,
                     durable,
                     dirty,
                 } => {
-                    let appended = now.len() > durable.len() && now.starts_with(durable);
+                    let appended = current.len() > durable.len() && current.starts_with(durable);
                     if appended && rng.random_bool(0.3) {
-                        now.truncate(rng.random_range(durable.len()..=now.len()));
-                        durable.clone_from(now);
+                        current.truncate(rng.random_range(durable.len()..=current.len()));
+                        durable.clone_from(current);
                     } else {
-                        now.clone_from(durable);
+                        current.clone_from(durable);
                     }
                     *dirty = None;
                 }
-                Body::Directory { now, durable } => now.clone_from(durable),
+                InodeContents::Directory { current, durable } => current.clone_from(durable),
             }
         }
-        self.forget_unnamed();
+        self.remove_unreachable();
     }
 
-    fn forget_unnamed(&mut self) {
-        let mut named = HashSet::from([ROOT]);
-        let mut left = vec![ROOT];
-        while let Some(number) = left.pop() {
-            if let Some(Body::Directory { now, .. }) = self.nodes.get(&number).map(|it| &it.body) {
-                left.extend(now.values().filter(|child| named.insert(**child)));
+    fn remove_unreachable(&mut self) {
+        let mut reachable = HashSet::from([ROOT_INODE]);
+        let mut pending = vec![ROOT_INODE];
+        while let Some(number) = pending.pop() {
+            if let Some(InodeContents::Directory { current, .. }) =
+                self.inodes.get(&number).map(|it| &it.contents)
+            {
+                pending.extend(current.values().filter(|child| reachable.insert(**child)));
             }
         }
-        self.nodes.retain(|number, _| named.contains(number));
-        let size = |node: &Node| match &node.body {
-            Body::File { now, .. } => now.len(),
-            Body::Directory { .. } => 0,
+        self.inodes.retain(|number, _| reachable.contains(number));
+        let size = |inode: &Inode| match &inode.contents {
+            InodeContents::File { current, .. } => current.len(),
+            InodeContents::Directory { .. } => 0,
         };
-        self.bytes = self.nodes.values().map(size).sum();
+        self.used_bytes = self.inodes.values().map(size).sum();
     }
 }

@@ -13,31 +13,32 @@ use anyhow::{Context, Result};
 use fuser::{BackgroundSession, Config, MountOption};
 use rand::Rng;
 
-use fuse::Adapter;
-use image::Image;
+use fuse::FuseAdapter;
+use image::DiskImage;
 
 /// A mounted disk; unmounted when dropped.
 #[derive(Debug)]
-pub struct Disk {
-    image: Arc<Mutex<Image>>,
+pub struct SimulatedDisk {
+    image: Arc<Mutex<DiskImage>>,
     _session: BackgroundSession,
 }
 
-impl Disk {
+impl SimulatedDisk {
     /// Mounts an empty disk. `mark` is shown in the list of mounts.
     ///
     /// # Errors
     /// This machine does not allow it.
-    pub fn mount(at: &Path, mark: &str) -> Result<Self> {
-        std::fs::create_dir_all(at).with_context(|| format!("make {}", at.display()))?;
-        let image = Arc::new(Mutex::new(Image::default()));
+    pub fn mount(mount_point: &Path, owner_tag: &str) -> Result<Self> {
+        std::fs::create_dir_all(mount_point)
+            .with_context(|| format!("make {}", mount_point.display()))?;
+        let image = Arc::new(Mutex::new(DiskImage::default()));
         let mut config = Config::default();
         config.mount_options = vec![
-            MountOption::FSName(mark.to_owned()),
+            MountOption::FSName(owner_tag.to_owned()),
             MountOption::Subtype("krakend-jepsen".into()),
         ];
-        let session = fuser::spawn_mount(Adapter::new(image.clone()), at, &config)
-            .with_context(|| format!("mount a disk at {}", at.display()))?;
+        let session = fuser::spawn_mount(FuseAdapter::new(image.clone()), mount_point, &config)
+            .with_context(|| format!("mount a disk at {}", mount_point.display()))?;
         Ok(Self {
             image,
             _session: session,
@@ -51,8 +52,8 @@ impl Disk {
     }
 
     /// What was not fsynced is gone, and the power is back. No program may have files open.
-    pub fn lose_power(&self, rng: &mut impl Rng) {
+    pub fn discard_unsynced(&self, rng: &mut impl Rng) {
         let mut image = self.image.lock().unwrap_or_else(PoisonError::into_inner);
-        image.lose_power(rng);
+        image.discard_unsynced(rng);
     }
 }

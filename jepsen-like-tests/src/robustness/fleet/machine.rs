@@ -8,25 +8,25 @@ use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::process::Process;
-use crate::robustness::host::{Lab, WallClock, ip_program};
+use crate::process::ChildProcess;
+use crate::robustness::host::{FakeWallClock, NetworkLab, ip_program};
 
-const ENDS_WITHIN: Duration = Duration::from_secs(45);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 const API_PORT: u16 = 7080;
 
 /// What all nodes of a run have in common.
 #[derive(Clone, Copy, Debug)]
-pub struct Common<'a> {
+pub struct NodeMachineOptions<'a> {
     pub dir: &'a Path,
     pub program: &'a Path,
     pub seeds: &'a [Ipv4Addr],
     pub token: &'a Path,
     /// The bug to switch on in a program that was built with `planted-bugs`.
-    pub planted: Option<&'a str>,
+    pub planted_bug: Option<&'a str>,
     /// Whether their clocks are to be moved.
-    pub clocks: bool,
+    pub fake_clocks: bool,
     /// Whether many share a host: each has ports of its own.
-    pub crowded: bool,
+    pub shared_host: bool,
 }
 
 /// One node on a host of its own.
@@ -42,52 +42,59 @@ pub struct NodeMachine {
     dir: PathBuf,
     namespace: String,
     program: PathBuf,
-    planted: Option<String>,
-    clock: Option<WallClock>,
-    process: Option<Process>,
+    planted_bug: Option<String>,
+    clock: Option<FakeWallClock>,
+    process: Option<ChildProcess>,
     paused: bool,
 }
 
 impl NodeMachine {
     /// Lays out node `number` on host `host` of the lab.
-    pub fn new(lab: &Lab, (host, number): (usize, usize), common: Common<'_>) -> Result<Self> {
+    pub fn new(
+        lab: &NetworkLab,
+        (host, number): (usize, usize),
+        options: NodeMachineOptions<'_>,
+    ) -> Result<Self> {
         let name = format!("node-{}", number + 1);
-        let dir = common.dir.join(&name);
+        let dir = options.dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
-        let seeds = common.seeds.iter();
+        let seeds = options.seeds.iter();
         let seeds: String = seeds.map(|it| format!("  - {it}:7000\n")).collect();
-        let (api, ports) = match common.crowded {
+        let (api, ports) = match options.shared_host {
             false => (API_PORT, String::new()),
             true => {
-                let own = |base: usize| base + number;
+                let port = |base: usize| base + number;
                 let ports = format!(
                     "listen: 0.0.0.0:{}\ngossip_listen: 0.0.0.0:{}\n",
-                    own(20_000),
-                    own(21_000)
+                    port(20_000),
+                    port(21_000)
                 );
-                (u16::try_from(own(22_000))?, ports)
+                (u16::try_from(port(22_000))?, ports)
             }
         };
         let text = format!(
             "seed:\n{seeds}name: {name}\ndata_dir: {}\njoin_token_file: {}\napi_listen: 0.0.0.0:{api}\n{ports}gateway: embedded\nretry_max_s: 3\nshutdown_grace_s: 5\n",
             dir.join("data").display(),
-            common.token.display(),
+            options.token.display(),
         );
-        let clock = common.clocks.then(|| WallClock::new(&dir)).transpose()?;
+        let clock = options
+            .fake_clocks
+            .then(|| FakeWallClock::new(&dir))
+            .transpose()?;
         let node = Self {
             name,
             api: SocketAddr::from((lab.address(host), api)),
             starts: Arc::default(),
             dir,
             namespace: lab.namespace(host),
-            program: common.program.to_owned(),
-            planted: common.planted.map(str::to_owned),
+            program: options.program.to_owned(),
+            planted_bug: options.planted_bug.map(str::to_owned),
             clock,
             stops: 0,
             process: None,
             paused: false,
         };
-        let file = node.settings();
+        let file = node.settings_path();
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))?;
         Ok(node)
     }
@@ -95,12 +102,12 @@ impl NodeMachine {
     /// Moves its wall clock, if it has one of its own, so many seconds ahead of the right one.
     pub fn set_clock(&self, ahead_s: i64) -> Result<()> {
         match &self.clock {
-            Some(clock) => clock.set(ahead_s),
+            Some(clock) => clock.set_offset(ahead_s),
             None => Ok(()),
         }
     }
 
-    fn settings(&self) -> PathBuf {
+    fn settings_path(&self) -> PathBuf {
         self.dir.join("service.yml")
     }
 
@@ -110,7 +117,7 @@ impl NodeMachine {
             return Ok(());
         }
         let ip = ip_program().context("there is no `ip` program")?;
-        let (program, settings) = (self.program.display().to_string(), self.settings());
+        let (program, settings) = (self.program.display().to_string(), self.settings_path());
         let settings = settings.display().to_string();
         let arguments = [
             "netns",
@@ -121,14 +128,15 @@ impl NodeMachine {
             &settings,
         ];
         let log = self.dir.join("log");
-        let clock = self.clock.as_ref().map(WallClock::environment);
+        let clock = self.clock.as_ref().map(FakeWallClock::environment);
         let clock = clock.unwrap_or_default();
         let clock = clock.iter().map(|(name, value)| (*name, value.as_str()));
-        let bug = self.planted.as_deref();
+        let bug = self.planted_bug.as_deref();
         let bug = bug.map(|bug| ("KRAKEND_PLANTED_BUG", bug));
         let environment: Vec<_> = bug.into_iter().chain(clock).collect();
         self.starts.fetch_add(1, Ordering::SeqCst);
-        let process = Process::start_with(&self.name, &ip, &arguments, &environment, &log)?;
+        let process =
+            ChildProcess::start_with_env(&self.name, &ip, &arguments, &environment, &log)?;
         self.process = Some(process);
         self.paused = false;
         Ok(())
@@ -137,14 +145,14 @@ impl NodeMachine {
     /// Whether the process is there, paused or not.
     pub fn is_running(&mut self) -> bool {
         let process = self.process.as_mut();
-        process.is_some_and(|process| process.ended().is_none())
+        process.is_some_and(|process| process.exit_status().is_none())
     }
 
     /// `kill -9`. Nothing happens when it does not run.
     pub async fn kill(&mut self) -> Result<()> {
         self.paused = false;
         match self.process.take() {
-            Some(mut process) => match process.ended() {
+            Some(mut process) => match process.exit_status() {
                 None => process.kill().await,
                 Some(_) => Ok(()),
             },
@@ -157,7 +165,7 @@ impl NodeMachine {
         if !self.is_running() {
             return Ok(());
         }
-        self.pause(false)?;
+        self.set_paused(false)?;
         match self.process.as_mut() {
             Some(process) => {
                 self.stops += 1;
@@ -168,29 +176,29 @@ impl NodeMachine {
     }
 
     /// Waits for its end.
-    pub async fn ended(&mut self) -> Result<()> {
+    pub async fn wait_for_exit(&mut self) -> Result<()> {
         match self.process.take() {
-            Some(mut process) => process.wait(ENDS_WITHIN).await.map(drop),
+            Some(mut process) => process.wait(EXIT_TIMEOUT).await.map(drop),
             None => Ok(()),
         }
     }
 
     /// SIGSTOP or SIGCONT.
-    pub fn pause(&mut self, stop: bool) -> Result<()> {
-        if !self.is_running() || self.paused == stop {
+    pub fn set_paused(&mut self, paused: bool) -> Result<()> {
+        if !self.is_running() || self.paused == paused {
             return Ok(());
         }
         let Some(process) = &self.process else {
             return Ok(());
         };
-        let signal = if stop {
+        let signal = if paused {
             Signal::SIGSTOP
         } else {
             Signal::SIGCONT
         };
         kill(Pid::from_raw(process.pid()), signal)
             .with_context(|| format!("{signal} to {}", self.name))?;
-        self.paused = stop;
+        self.paused = paused;
         Ok(())
     }
 }

@@ -16,112 +16,116 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::RunOptions;
-use super::checker::{Leases, Shown};
-use super::history::Clock;
-use super::host::{Cut, Lab, Network};
-use super::workload::{Client, Clients, Reply, Workload, rng};
-use crate::http::Ask;
+use super::FaultRunOptions;
+use super::checker::{LeaseObservations, SeatCountSample};
+use super::history::RunClock;
+use super::host::{LabNetwork, LinkCut, NetworkLab};
+use super::workload::{ClientContext, SendOutcome, WorkloadClient, WorkloadKind, seeded_rng};
+use crate::http::HttpRequest;
 use crate::managers::write_private;
 use crate::wait;
-use plan::{NodeFault, NodeStep, Scope, losses, plan};
+use plan::{NodeFault, NodePlanScope, ScheduledNodeFault, plan, plan_packet_loss};
 
-pub use machine::{Common, NodeMachine};
-pub use plan::moves_clocks;
-pub use rollouts::Rollouts;
+pub use machine::{NodeMachine, NodeMachineOptions};
+pub use plan::has_early_clock_jump;
+pub use rollouts::RolloutWorkload;
 
 /// Nodes of a run.
-const NODES: usize = 10;
+const NODE_COUNT: usize = 10;
 /// Seats in `seats`: fewer than nodes, so that they are fought over.
-const SEATS: u64 = 5;
+const SCARCE_SEATS: u64 = 5;
 /// From unreachable to down in these runs.
 pub const GRACE_S: u64 = 6;
 /// How long a lease is given in `lease`: short enough to run out again and again. Nothing else is scaled.
 pub const LEASE_MS: u64 = 10_000;
-const WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const LOOK: Duration = Duration::from_secs(2);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const DAY_S: i64 = 86_400;
 
 /// All nodes of a run. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Fleet {
+pub struct TestFleet {
     nodes: Arc<tokio::sync::Mutex<Vec<NodeMachine>>>,
-    network: Network,
+    network: LabNetwork,
     /// Hosts of managers come first.
     managers: usize,
-    clients: Clients,
+    clients: ClientContext,
     /// Seats of the licence.
-    pub limit: u64,
+    pub seat_limit: u64,
     /// Whether some are stopped cleanly at the end: their seats are held, so only where there are enough.
     may_stop: bool,
     /// Whether leases run out in this run.
     short_leases: bool,
     seed: u64,
-    shown: Arc<Mutex<Vec<Shown>>>,
-    leases: Arc<Mutex<Leases>>,
-    done: Arc<Mutex<Vec<Done>>>,
+    seat_samples: Arc<Mutex<Vec<SeatCountSample>>>,
+    leases: Arc<Mutex<LeaseObservations>>,
+    executed_faults: Arc<Mutex<Vec<ExecutedNodeFault>>>,
 }
 
 /// A fault that was carried out.
 #[derive(Clone, Debug, serde::Serialize)]
-struct Done {
+struct ExecutedNodeFault {
     at_ns: u64,
     fault: NodeFault,
 }
 
 /// How many hosts the workloads need for nodes.
-pub fn hosts(workloads: &[Workload]) -> usize {
-    let wanted = [
-        Workload::Seats,
-        Workload::Lifecycle,
-        Workload::Lease,
-        Workload::Rollout,
+pub fn host_count(workloads: &[WorkloadKind]) -> usize {
+    let node_workloads = [
+        WorkloadKind::Seats,
+        WorkloadKind::Lifecycle,
+        WorkloadKind::Lease,
+        WorkloadKind::Rollout,
     ];
-    match workloads.iter().any(|it| wanted.contains(it)) {
-        true => NODES,
+    match workloads.iter().any(|it| node_workloads.contains(it)) {
+        true => NODE_COUNT,
         false => 0,
     }
 }
 
-impl Fleet {
+impl TestFleet {
     /// Lays out the nodes, installs the licence and starts them all at once.
     ///
     /// # Errors
     /// The group does not take the licence, or a program cannot be started.
     pub async fn start(
-        (lab, network): (&Lab, Network),
-        options: &RunOptions,
-        (clients, secret): (&Clients, &Path),
+        (lab, network): (&NetworkLab, LabNetwork),
+        options: &FaultRunOptions,
+        (clients, secret): (&ClientContext, &Path),
         managers: usize,
     ) -> Result<Self> {
-        let scarce = options.workloads.contains(&Workload::Seats);
-        let limit = if scarce { SEATS } else { NODES as u64 };
-        install(options, clients, secret, limit).await?;
+        let scarce = options.workloads.contains(&WorkloadKind::Seats);
+        let seat_limit = if scarce {
+            SCARCE_SEATS
+        } else {
+            NODE_COUNT as u64
+        };
+        install_license(options, clients, secret, seat_limit).await?;
         let dir = std::fs::canonicalize(&options.dir)?;
-        let fleet = match options.workloads.contains(&Workload::Rollout) {
-            true => rollouts::own_fleet(clients).await?,
+        let fleet = match options.workloads.contains(&WorkloadKind::Rollout) {
+            true => rollouts::create_rollout_fleet(clients).await?,
             false => "default",
         };
-        let token = join_token(clients, fleet).await?;
+        let token = create_join_token(clients, fleet).await?;
         let file = dir.join("node-join-token");
         write_private(&file, &token)?;
         let seeds: Vec<_> = (0..options.managers)
             .map(|host| lab.address(host))
             .collect();
         let program = options.program.with_file_name("krakend-node");
-        let short_leases = options.workloads.contains(&Workload::Lease);
-        let common = Common {
+        let short_leases = options.workloads.contains(&WorkloadKind::Lease);
+        let node_options = NodeMachineOptions {
             dir: &dir,
             program: &program,
             seeds: &seeds,
             token: &file,
-            planted: options.planted.as_deref(),
-            clocks: true,
-            crowded: false,
+            planted_bug: options.planted_bug.as_deref(),
+            fake_clocks: true,
+            shared_host: false,
         };
-        let nodes =
-            (0..NODES).map(|number| NodeMachine::new(lab, (managers + number, number), common));
+        let nodes = (0..NODE_COUNT)
+            .map(|number| NodeMachine::new(lab, (managers + number, number), node_options));
         let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
         for node in &mut nodes {
             node.start()?;
@@ -131,84 +135,84 @@ impl Fleet {
             network,
             managers,
             clients: clients.clone(),
-            limit,
+            seat_limit,
             may_stop: !scarce,
             short_leases,
             seed: options.seed,
-            shown: Arc::default(),
+            seat_samples: Arc::default(),
             leases: Arc::default(),
-            done: Arc::default(),
+            executed_faults: Arc::default(),
         })
     }
 
     /// Faults of nodes for `time`, and a look at every manager again and again. `loses`: packets get lost, too.
-    pub fn trouble(
+    pub fn spawn_faults_and_pollers(
         &self,
-        (time, loses): (Duration, bool),
-        clock: Clock,
+        (time, with_packet_loss): (Duration, bool),
+        clock: RunClock,
         stop: CancellationToken,
     ) -> tokio::task::JoinSet<()> {
         let mut tasks = tokio::task::JoinSet::new();
-        let scope = Scope {
-            nodes: NODES,
+        let scope = NodePlanScope {
+            nodes: NODE_COUNT,
             time_ms: time.as_millis() as u64,
         };
-        let losses = loses.then(|| losses(self.seed, scope));
+        let losses = with_packet_loss.then(|| plan_packet_loss(self.seed, scope));
         for steps in [Some(plan(self.seed, scope)), losses].into_iter().flatten() {
-            let (faults, ended) = (self.clone(), stop.clone());
+            let (faults, cancel) = (self.clone(), stop.clone());
             tasks.spawn(async move {
-                if let Err(error) = faults.run(steps, scope.time_ms, clock, &ended).await {
+                if let Err(error) = faults.run_plan(steps, scope.time_ms, clock, &cancel).await {
                     eprintln!("the faults of nodes ended: {error:#}");
                 }
             });
         }
         for manager in self.clients.members() {
-            tasks.spawn(self.clone().look(manager, stop.clone()));
+            tasks.spawn(self.clone().poll_seats(manager, stop.clone()));
         }
         if self.short_leases {
-            for node in 0..NODES {
-                tasks.spawn(self.clone().ask_node(node, stop.clone()));
+            for node in 0..NODE_COUNT {
+                tasks.spawn(self.clone().poll_node_lease(node, stop.clone()));
             }
         }
         tasks
     }
 
-    async fn run(
+    async fn run_plan(
         &self,
-        steps: Vec<NodeStep>,
+        steps: Vec<ScheduledNodeFault>,
         time_ms: u64,
-        clock: Clock,
+        clock: RunClock,
         stop: &CancellationToken,
     ) -> Result<()> {
-        let began = clock.now_ns();
-        for NodeStep { at_ms, fault } in steps {
-            let passed_ms = (clock.now_ns() - began) / 1_000_000;
-            if passed_ms >= time_ms {
+        let started = clock.now_ns();
+        for ScheduledNodeFault { at_ms, fault } in steps {
+            let elapsed_ms = (clock.now_ns() - started) / 1_000_000;
+            if elapsed_ms >= time_ms {
                 break;
             }
-            let wait = Duration::from_millis(at_ms.saturating_sub(passed_ms));
+            let wait = Duration::from_millis(at_ms.saturating_sub(elapsed_ms));
             if tokio::time::timeout(wait, stop.cancelled()).await.is_ok() {
                 break;
             }
-            let done = Done {
+            let executed = ExecutedNodeFault {
                 at_ns: clock.now_ns(),
                 fault: fault.clone(),
             };
-            self.done
+            self.executed_faults
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .push(done);
+                .push(executed);
             self.execute(&fault).await?;
         }
         Ok(())
     }
 
     async fn execute(&self, fault: &NodeFault) -> Result<()> {
-        let pause = |ms: &u64| tokio::time::sleep(Duration::from_millis(*ms));
+        let sleep = |ms: &u64| tokio::time::sleep(Duration::from_millis(*ms));
         match fault {
             NodeFault::Kill { nodes, ms } => {
                 self.kill(nodes).await?;
-                pause(ms).await;
+                sleep(ms).await;
                 self.start_all().await
             }
             NodeFault::Stop { nodes, ms } => {
@@ -217,40 +221,40 @@ impl Fleet {
                     machines[*number].terminate()?;
                 }
                 for number in nodes {
-                    machines[*number].ended().await?;
+                    machines[*number].wait_for_exit().await?;
                 }
                 drop(machines);
-                pause(ms).await;
+                sleep(ms).await;
                 self.start_all().await
             }
             NodeFault::Pause { nodes, ms } => {
-                self.pause(nodes, true).await?;
-                pause(ms).await;
-                self.pause(nodes, false).await
+                self.set_paused(nodes, true).await?;
+                sleep(ms).await;
+                self.set_paused(nodes, false).await
             }
             NodeFault::Cut { nodes, ms } => {
                 self.cut(nodes).await?;
-                pause(ms).await;
+                sleep(ms).await;
                 self.cut(&[]).await
             }
             NodeFault::Flap { nodes, times, ms } => {
                 for _ in 0..*times {
                     self.cut(nodes).await?;
-                    pause(ms).await;
+                    sleep(ms).await;
                     self.cut(&[]).await?;
-                    pause(ms).await;
+                    sleep(ms).await;
                 }
                 Ok(())
             }
             NodeFault::CutManagers { nodes, deaf, ms } => {
                 self.cut_managers(nodes, *deaf).await?;
-                pause(ms).await;
+                sleep(ms).await;
                 self.cut(&[]).await
             }
             NodeFault::Loss { nodes, percent, ms } => {
-                self.lose(nodes, *percent).await?;
-                pause(ms).await;
-                self.lose(nodes, 0).await
+                self.set_packet_loss(nodes, *percent).await?;
+                sleep(ms).await;
+                self.set_packet_loss(nodes, 0).await
             }
             NodeFault::Clock {
                 nodes,
@@ -266,7 +270,7 @@ impl Fleet {
                     self.kill(nodes).await?;
                     self.start_all().await?;
                 }
-                pause(ms).await;
+                sleep(ms).await;
                 self.set_clocks(nodes, 0).await?;
                 self.cut(&[]).await
             }
@@ -288,10 +292,10 @@ impl Fleet {
         Ok(())
     }
 
-    async fn pause(&self, nodes: &[usize], stop: bool) -> Result<()> {
+    async fn set_paused(&self, nodes: &[usize], paused: bool) -> Result<()> {
         let mut machines = self.nodes.lock().await;
         for number in nodes {
-            machines[*number].pause(stop)?;
+            machines[*number].set_paused(paused)?;
         }
         Ok(())
     }
@@ -303,33 +307,34 @@ impl Fleet {
 
     /// These reach no manager and no other node, and nobody reaches them.
     async fn cut(&self, nodes: &[usize]) -> Result<()> {
-        self.cut_from(nodes, self.managers + NODES, false).await
+        self.cut_from(nodes, self.managers + NODE_COUNT, false)
+            .await
     }
 
     /// These reach no manager, and no manager reaches them; `deaf`: only the latter.
-    async fn cut_managers(&self, nodes: &[usize], deaf: bool) -> Result<()> {
-        self.cut_from(nodes, self.managers, deaf).await
+    async fn cut_managers(&self, nodes: &[usize], inbound_only: bool) -> Result<()> {
+        self.cut_from(nodes, self.managers, inbound_only).await
     }
 
     /// Cut off from so many hosts, of which those of managers come first.
-    async fn cut_from(&self, nodes: &[usize], hosts: usize, deaf: bool) -> Result<()> {
-        let away: BTreeSet<usize> = nodes.iter().map(|node| self.managers + node).collect();
-        let pairs = away
+    async fn cut_from(&self, nodes: &[usize], hosts: usize, inbound_only: bool) -> Result<()> {
+        let isolated: BTreeSet<usize> = nodes.iter().map(|node| self.managers + node).collect();
+        let pairs = isolated
             .iter()
             .flat_map(|from| (0..hosts).map(move |to| (*from, to)));
-        let cuts: BTreeSet<Cut> = pairs
+        let cuts: BTreeSet<LinkCut> = pairs
             .filter(|(from, to)| from != to)
-            .flat_map(|(from, to)| [Some((to, from)), (!deaf).then_some((from, to))])
+            .flat_map(|(from, to)| [Some((to, from)), (!inbound_only).then_some((from, to))])
             .flatten()
             .collect();
         let network = self.network.clone();
-        tokio::task::spawn_blocking(move || network.set_nodes(&cuts)).await?
+        tokio::task::spawn_blocking(move || network.set_node_cuts(&cuts)).await?
     }
 
-    async fn lose(&self, nodes: &[usize], percent: u8) -> Result<()> {
+    async fn set_packet_loss(&self, nodes: &[usize], percent: u8) -> Result<()> {
         let hosts: Vec<_> = nodes.iter().map(|node| self.managers + node).collect();
         let network = self.network.clone();
-        tokio::task::spawn_blocking(move || network.lose(&hosts, percent)).await?
+        tokio::task::spawn_blocking(move || network.set_packet_loss(&hosts, percent)).await?
     }
 
     /// Everything connected, everybody running.
@@ -338,10 +343,10 @@ impl Fleet {
     /// The system refuses.
     pub async fn heal(&self) -> Result<()> {
         self.cut(&[]).await?;
-        let all: Vec<_> = (0..NODES).collect();
-        self.lose(&all, 0).await?;
+        let all: Vec<_> = (0..NODE_COUNT).collect();
+        self.set_packet_loss(&all, 0).await?;
         self.set_clocks(&all, 0).await?;
-        self.pause(&all, false).await?;
+        self.set_paused(&all, false).await?;
         self.start_all().await
     }
 
@@ -350,51 +355,54 @@ impl Fleet {
     /// # Errors
     /// No manager answers.
     pub async fn members(&self) -> Result<Vec<(String, std::net::SocketAddr)>> {
-        let active = self.active().await?;
+        let active = self.active_nodes().await?;
         let nodes = self.nodes.lock().await;
         let members = nodes.iter().filter(|node| active.contains(&node.name));
         Ok(members.map(|node| (node.name.clone(), node.api)).collect())
     }
 
-    async fn look(self, manager: usize, stop: CancellationToken) {
+    async fn poll_seats(self, manager: usize, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            let ask = Ask::get("/v1/nodes?consistency=stale");
-            let reply = self.clients.send(manager, ask, LOOK).await;
+            let request = HttpRequest::get("/v1/nodes?consistency=stale");
+            let reply = self.clients.send(manager, request, REQUEST_TIMEOUT).await;
             if let Some(list) = reply.json().filter(|_| self.short_leases) {
-                self.leases().committed(&list, leases::now_ms());
+                self.leases().record_committed(&list, leases::now_ms());
             }
-            if let Some(look) = shown(manager, &reply) {
-                let mut all = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(sample) = parse_seat_sample(manager, &reply) {
+                let mut all = self
+                    .seat_samples
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
                 // The same as before at another index says nothing new.
-                if all.last().is_none_or(|last| *last != look) {
-                    all.push(look);
+                if all.last().is_none_or(|last| *last != sample) {
+                    all.push(sample);
                 }
             }
-            let _ = tokio::time::timeout(LOOK_EVERY, stop.cancelled()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await;
         }
     }
 
     /// What the managers showed.
-    pub fn shown(&self) -> Vec<Shown> {
-        self.shown
+    pub fn seat_samples(&self) -> Vec<SeatCountSample> {
+        self.seat_samples
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
     /// How often each node was stopped as by an operator, by its name.
-    pub async fn stops(&self) -> BTreeMap<String, usize> {
+    pub async fn stop_counts(&self) -> BTreeMap<String, usize> {
         let nodes = self.nodes.lock().await;
-        let stops = nodes.iter().map(|node| (node.name.clone(), node.stops));
-        stops.collect()
+        let stop_counts = nodes.iter().map(|node| (node.name.clone(), node.stops));
+        stop_counts.collect()
     }
 
     /// What was seen of leases; none where they do not run out.
-    pub fn seen_leases(&self) -> Option<Leases> {
+    pub fn lease_observations(&self) -> Option<LeaseObservations> {
         self.short_leases.then(|| self.leases().clone())
     }
 
-    fn leases(&self) -> std::sync::MutexGuard<'_, Leases> {
+    fn leases(&self) -> std::sync::MutexGuard<'_, LeaseObservations> {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -403,22 +411,25 @@ impl Fleet {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<()> {
-        let done = self.done.lock().unwrap_or_else(PoisonError::into_inner);
-        super::history::write_lines(&dir.join("node-faults.jsonl"), &done)?;
-        let Some(leases) = self.seen_leases() else {
+        let executed_faults = self
+            .executed_faults
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        super::history::write_json_lines(&dir.join("node-faults.jsonl"), &executed_faults)?;
+        let Some(leases) = self.lease_observations() else {
             return Ok(());
         };
-        super::history::write_lines(&dir.join("lease-ends.jsonl"), &leases.ends)?;
-        super::history::write_lines(&dir.join("lease-looks.jsonl"), &leases.looks)
+        super::history::write_json_lines(&dir.join("lease-ends.jsonl"), &leases.expiries)?;
+        super::history::write_json_lines(&dir.join("lease-looks.jsonl"), &leases.samples)
     }
 }
 
-fn shown(manager: usize, reply: &Reply) -> Option<Shown> {
+fn parse_seat_sample(manager: usize, reply: &SendOutcome) -> Option<SeatCountSample> {
     let index = reply.header("x-cluster-index")?.parse().ok()?;
     let list = reply.json()?;
     let nodes = list["nodes"].as_array()?;
     let seats = nodes.iter().filter(|node| node["holds_seat"] == true);
-    Some(Shown {
+    Some(SeatCountSample {
         manager,
         index,
         seats: seats.count() as u64,
@@ -429,9 +440,9 @@ fn shown(manager: usize, reply: &Reply) -> Option<Shown> {
 ///
 /// # Errors
 /// It is not taken.
-pub async fn install(
-    options: &RunOptions,
-    clients: &Clients,
+pub async fn install_license(
+    options: &FaultRunOptions,
+    clients: &ClientContext,
     secret: &Path,
     seats: u64,
 ) -> Result<()> {
@@ -449,8 +460,8 @@ pub async fn install(
         .await
         .context("run `license issue`")?;
     let token = String::from_utf8_lossy(&issued.stdout).trim().to_owned();
-    let ask = Ask::json("PUT", "/v1/license", &json!({ "token": token }));
-    taken(clients, ask, "the licence is installed")
+    let request = HttpRequest::json("PUT", "/v1/license", &json!({ "token": token }));
+    send_until_accepted(clients, request, "the licence is installed")
         .await
         .map(drop)
 }
@@ -459,29 +470,38 @@ pub async fn install(
 ///
 /// # Errors
 /// No manager makes one.
-pub async fn join_token(clients: &Clients, fleet: &str) -> Result<String> {
+pub async fn create_join_token(clients: &ClientContext, fleet: &str) -> Result<String> {
     let body = json!({"fleet": fleet, "ttl_s": 86_400, "max_uses": 1_000});
-    let ask = Ask::json("POST", "/v1/join-tokens", &body);
-    let made = taken(clients, ask, "a join token is made").await?;
-    let token = made["token"].as_str().context("no token in the answer")?;
+    let request = HttpRequest::json("POST", "/v1/join-tokens", &body);
+    let response = send_until_accepted(clients, request, "a join token is made").await?;
+    let token = response["token"]
+        .as_str()
+        .context("no token in the answer")?;
     Ok(token.to_owned())
 }
 
-async fn taken(clients: &Clients, ask: Ask, what: &str) -> Result<serde_json::Value> {
-    let client: Client = clients.next();
-    wait::until(what, WITHIN, async || {
-        let reply = client.shared.send(0, ask.clone(), LOOK).await;
+async fn send_until_accepted(
+    clients: &ClientContext,
+    request: HttpRequest,
+    description: &str,
+) -> Result<serde_json::Value> {
+    let client: WorkloadClient = clients.new_client();
+    wait::until(description, SETUP_TIMEOUT, async || {
+        let reply = client
+            .context
+            .send(0, request.clone(), REQUEST_TIMEOUT)
+            .await;
         Ok(match reply.json() {
-            Some(json) => wait::Seen::Yes(json),
-            None => wait::Seen::No(format!("{:?}", reply.outcome())),
+            Some(json) => wait::PollResult::Ready(json),
+            None => wait::PollResult::Pending(format!("{:?}", reply.outcome())),
         })
     })
     .await
 }
 
 /// What is random about nodes.
-const LANE: usize = 30_001;
+const RNG_STREAM: usize = 30_001;
 
-fn lane(seed: u64) -> rand::rngs::StdRng {
-    rng(seed, LANE)
+fn node_rng(seed: u64) -> rand::rngs::StdRng {
+    seeded_rng(seed, RNG_STREAM)
 }

@@ -4,7 +4,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use super::{LEASE_MS, NODES, lane};
+use super::{LEASE_MS, NODE_COUNT, node_rng};
 
 /// What is done to nodes. All of it is undone at its end.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -48,38 +48,38 @@ pub enum NodeFault {
 
 /// What a plan is for.
 #[derive(Clone, Copy, Debug)]
-pub struct Scope {
+pub struct NodePlanScope {
     pub nodes: usize,
     pub time_ms: u64,
 }
 
 /// A fault and its time from the beginning.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeStep {
+pub struct ScheduledNodeFault {
     pub at_ms: u64,
     pub fault: NodeFault,
 }
 
 /// All faults of nodes in a run. The same arguments give the same plan.
-pub fn plan(seed: u64, scope: Scope) -> Vec<NodeStep> {
-    let mut rng = lane(seed);
+pub fn plan(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFault> {
+    let mut rng = node_rng(seed);
     let mut steps = Vec::new();
     // The joins have begun.
     let mut at_ms = rng.random_range(2_000..6_000);
     loop {
-        let fault = fault(&mut rng, scope);
-        let lasts_ms = lasts_ms(&fault);
-        if at_ms + lasts_ms > scope.time_ms {
+        let fault = random_fault(&mut rng, scope);
+        let duration_ms = duration_ms(&fault);
+        if at_ms + duration_ms > scope.time_ms {
             return steps;
         }
-        steps.push(NodeStep { at_ms, fault });
-        at_ms += lasts_ms + rng.random_range(500..6_000);
+        steps.push(ScheduledNodeFault { at_ms, fault });
+        at_ms += duration_ms + rng.random_range(500..6_000);
     }
 }
 
 /// Packets that get lost, beside all that [`plan`] does: by itself, so that a seed goes on to mean what it meant without it.
-pub fn losses(seed: u64, scope: Scope) -> Vec<NodeStep> {
-    let mut rng = lane(seed ^ 0x1055);
+pub fn plan_packet_loss(seed: u64, scope: NodePlanScope) -> Vec<ScheduledNodeFault> {
+    let mut rng = node_rng(seed ^ 0x1055);
     let mut steps = Vec::new();
     let mut at_ms = rng.random_range(4_000..12_000);
     loop {
@@ -88,28 +88,28 @@ pub fn losses(seed: u64, scope: Scope) -> Vec<NodeStep> {
             return steps;
         }
         let fault = NodeFault::Loss {
-            nodes: some(&mut rng, scope.nodes),
+            nodes: random_victims(&mut rng, scope.nodes),
             percent: rng.random_range(5..=30),
             ms,
         };
-        steps.push(NodeStep { at_ms, fault });
+        steps.push(ScheduledNodeFault { at_ms, fault });
         at_ms += ms + rng.random_range(5_000..15_000);
     }
 }
 
 /// Whether the clock of a node jumps in the first half of a run. Few seeds do without.
-pub fn moves_clocks(seed: u64, time: Duration) -> bool {
+pub fn has_early_clock_jump(seed: u64, time: Duration) -> bool {
     let time_ms = time.as_millis() as u64;
-    let scope = Scope {
-        nodes: NODES,
+    let scope = NodePlanScope {
+        nodes: NODE_COUNT,
         time_ms,
     };
-    let jumps = |step: &NodeStep| matches!(step.fault, NodeFault::Clock { .. });
+    let jumps = |step: &ScheduledNodeFault| matches!(step.fault, NodeFault::Clock { .. });
     let steps = plan(seed, scope);
     steps.iter().any(|it| jumps(it) && it.at_ms < time_ms / 2)
 }
 
-fn lasts_ms(fault: &NodeFault) -> u64 {
+fn duration_ms(fault: &NodeFault) -> u64 {
     match fault {
         NodeFault::Kill { ms, .. }
         | NodeFault::Stop { ms, .. }
@@ -123,17 +123,17 @@ fn lasts_ms(fault: &NodeFault) -> u64 {
 }
 
 /// One, two, half, or all of them.
-fn some(rng: &mut StdRng, nodes: usize) -> Vec<usize> {
+fn random_victims(rng: &mut StdRng, nodes: usize) -> Vec<usize> {
     let count = [1, 1, 2, nodes / 2, nodes][rng.random_range(0..5)];
-    let mut some: Vec<_> = (0..nodes).collect();
-    some.shuffle(rng);
-    some.truncate(count);
-    some.sort_unstable();
-    some
+    let mut victims: Vec<_> = (0..nodes).collect();
+    victims.shuffle(rng);
+    victims.truncate(count);
+    victims.sort_unstable();
+    victims
 }
 
-fn fault(rng: &mut StdRng, scope: Scope) -> NodeFault {
-    let some = some(rng, scope.nodes);
+fn random_fault(rng: &mut StdRng, scope: NodePlanScope) -> NodeFault {
+    let victims = random_victims(rng, scope.nodes);
     // Shorter than silence is noticed, longer than that, and longer than grace.
     let ms = [
         rng.random_range(0..2_000),
@@ -141,22 +141,22 @@ fn fault(rng: &mut StdRng, scope: Scope) -> NodeFault {
         rng.random_range(9_000..25_000),
     ][rng.random_range(0..3)];
     match rng.random_range(0..9) {
-        0 | 1 => NodeFault::Kill { nodes: some, ms },
-        2 => NodeFault::Stop { nodes: some, ms },
-        3 => NodeFault::Pause { nodes: some, ms },
-        4 => NodeFault::Cut { nodes: some, ms },
+        0 | 1 => NodeFault::Kill { nodes: victims, ms },
+        2 => NodeFault::Stop { nodes: victims, ms },
+        3 => NodeFault::Pause { nodes: victims, ms },
+        4 => NodeFault::Cut { nodes: victims, ms },
         5 => NodeFault::Flap {
-            nodes: some,
+            nodes: victims,
             times: rng.random_range(2..6),
             ms: rng.random_range(300..5_000),
         },
         6 => NodeFault::CutManagers {
-            nodes: some,
+            nodes: victims,
             deaf: rng.random_bool(0.3),
             ms: rng.random_range(LEASE_MS / 2..LEASE_MS * 2),
         },
         _ => NodeFault::Clock {
-            nodes: some,
+            nodes: victims,
             days: [-30, -1, 1, 365][rng.random_range(0..4)],
             crash: rng.random_bool(0.5),
             ms: rng.random_range(LEASE_MS / 2..LEASE_MS * 2),
@@ -172,14 +172,17 @@ mod tests {
     fn a_plan_follows_from_its_seed_and_ends_in_time() {
         let mut kinds = std::collections::BTreeSet::new();
         for seed in 0..200 {
-            let scope = Scope {
+            let scope = NodePlanScope {
                 nodes: 9,
                 time_ms: 60_000,
             };
             let steps = plan(seed, scope);
             assert_eq!(steps, plan(seed, scope));
-            for step in steps.iter().chain(&losses(seed, scope)) {
-                assert!(step.at_ms + lasts_ms(&step.fault) <= 60_000, "seed {seed}");
+            for step in steps.iter().chain(&plan_packet_loss(seed, scope)) {
+                assert!(
+                    step.at_ms + duration_ms(&step.fault) <= 60_000,
+                    "seed {seed}"
+                );
                 kinds.insert(
                     format!("{:?}", step.fault)
                         .split(" ")

@@ -9,73 +9,76 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{Clients, Fleet, LOOK, LOOK_EVERY, NODES, lane, taken};
-use crate::http::Ask;
-use crate::robustness::checker::{Finding, Obeyed};
-use crate::robustness::workload::make_fleet;
+use super::{
+    ClientContext, NODE_COUNT, POLL_INTERVAL, REQUEST_TIMEOUT, TestFleet, node_rng,
+    send_until_accepted,
+};
+use crate::http::HttpRequest;
+use crate::robustness::checker::{AppliedOrder, CheckResult};
+use crate::robustness::workload::create_fleet;
 use crate::wait;
 
 /// Every deadline of a rollout may run out in turn.
-const ENDS_WITHIN: Duration = Duration::from_secs(120);
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Not `default`, whose versions are a register of the other workloads.
 const FLEET: &str = "gateways";
 
 /// Makes the fleet that the nodes join.
-pub async fn own_fleet(clients: &Clients) -> Result<&'static str> {
-    make_fleet(&clients.next(), FLEET, super::WITHIN).await?;
+pub async fn create_rollout_fleet(clients: &ClientContext) -> Result<&'static str> {
+    create_fleet(&clients.new_client(), FLEET, super::SETUP_TIMEOUT).await?;
     Ok(FLEET)
 }
 
 /// See the module.
 #[derive(Clone, Debug)]
-pub struct Rollouts {
-    fleet: Fleet,
-    looks: Arc<Mutex<Vec<Obeyed>>>,
+pub struct RolloutWorkload {
+    fleet: TestFleet,
+    samples: Arc<Mutex<Vec<AppliedOrder>>>,
 }
 
-fn publication(number: u64, parent: Option<&str>) -> Ask {
+fn publish_request(number: u64, parent: Option<&str>) -> HttpRequest {
     let document = json!({"version": 3, "name": format!("number {number}"), "endpoints": []});
-    let ask = Ask::json("POST", format!("/v1/fleets/{FLEET}/versions"), &document);
+    let request = HttpRequest::json("POST", format!("/v1/fleets/{FLEET}/versions"), &document);
     match parent {
-        Some(digest) => ask.header("if-match", format!("\"{digest}\"")),
-        None => ask.header("if-none-match", "*"),
+        Some(digest) => request.header("if-match", format!("\"{digest}\"")),
+        None => request.header("if-none-match", "*"),
     }
 }
 
-fn steering(rollout: &Value, action: &str) -> Ask {
+fn control_request(rollout: &Value, action: &str) -> HttpRequest {
     let path = format!("/v1/fleets/{FLEET}/rollouts/{}/{action}", rollout["id"]);
-    Ask {
+    HttpRequest {
         method: "POST",
-        ..Ask::get(path)
+        ..HttpRequest::get(path)
     }
 }
 
-fn is_over(rollout: &Value) -> bool {
+fn is_finished(rollout: &Value) -> bool {
     matches!(
         rollout["phase"].as_str(),
         None | Some("complete" | "rolled_back")
     )
 }
 
-impl Rollouts {
+impl RolloutWorkload {
     /// Publishes the first version and sets a policy. Without traffic there is nothing to verify.
     ///
     /// # Errors
     /// The group takes neither.
-    pub async fn prepare(fleet: &Fleet) -> Result<Self> {
+    pub async fn prepare(fleet: &TestFleet) -> Result<Self> {
         let policy = json!({"canary": "1", "batches": "each:3", "max_unavailable": "2", "verify_s": 0, "node_deadline_s": 5});
-        let ask = Ask::json("PUT", format!("/v1/fleets/{FLEET}/policy"), &policy);
-        taken(&fleet.clients, ask, "the policy is set").await?;
-        taken(
+        let request = HttpRequest::json("PUT", format!("/v1/fleets/{FLEET}/policy"), &policy);
+        send_until_accepted(&fleet.clients, request, "the policy is set").await?;
+        send_until_accepted(
             &fleet.clients,
-            publication(0, None).header("idempotency-key", "the first version"),
+            publish_request(0, None).header("idempotency-key", "the first version"),
             "a version is published",
         )
         .await?;
         Ok(Self {
             fleet: fleet.clone(),
-            looks: Arc::default(),
+            samples: Arc::default(),
         })
     }
 
@@ -83,17 +86,17 @@ impl Rollouts {
     pub fn start(&self, stop: &CancellationToken, all_stop: &CancellationToken) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().publish(stop.clone()));
-        for node in 0..NODES {
-            tasks.spawn(self.clone().look(node, all_stop.clone()));
+        for node in 0..NODE_COUNT {
+            tasks.spawn(self.clone().poll_node(node, all_stop.clone()));
         }
         tasks
     }
 
-    async fn summary(&self, manager: usize) -> Option<Value> {
+    async fn fleet_summary(&self, manager: usize) -> Option<Value> {
         let reply = self
             .fleet
             .clients
-            .send(manager, Ask::get("/v1/fleets"), LOOK)
+            .send(manager, HttpRequest::get("/v1/fleets"), REQUEST_TIMEOUT)
             .await;
         let list = reply.json()?;
         let mut fleets = list["fleets"].as_array()?.iter();
@@ -101,9 +104,9 @@ impl Rollouts {
     }
 
     async fn publish(self, stop: CancellationToken) {
-        let mut rng = lane(self.fleet.seed ^ 0x7011);
+        let mut rng = node_rng(self.fleet.seed ^ 0x7011);
         for number in 1.. {
-            if tokio::time::timeout(LOOK_EVERY, stop.cancelled())
+            if tokio::time::timeout(POLL_INTERVAL, stop.cancelled())
                 .await
                 .is_ok()
             {
@@ -111,92 +114,97 @@ impl Rollouts {
             }
             let members = self.fleet.clients.members();
             let manager = members[rng.random_range(0..members.len())];
-            let Some(fleet) = self.summary(manager).await else {
+            let Some(fleet) = self.fleet_summary(manager).await else {
                 continue;
             };
             let rollout = &fleet["rollout"];
-            let ask = match rng.random_range(0..40) {
-                roll if roll == 0 || is_over(rollout) => {
-                    publication(number, fleet["digest"].as_str())
+            let request = match rng.random_range(0..40) {
+                roll if roll == 0 || is_finished(rollout) => {
+                    publish_request(number, fleet["digest"].as_str())
                 }
-                1 => steering(rollout, "abort"),
-                2 => steering(rollout, "pause"),
-                _ if rollout["phase"] == "paused" => steering(rollout, "resume"),
+                1 => control_request(rollout, "abort"),
+                2 => control_request(rollout, "pause"),
+                _ if rollout["phase"] == "paused" => control_request(rollout, "resume"),
                 _ => continue,
             };
             // Whatever comes of it shows in the events.
-            self.fleet.clients.send(manager, ask, LOOK).await;
+            self.fleet
+                .clients
+                .send(manager, request, REQUEST_TIMEOUT)
+                .await;
         }
     }
 
-    async fn applied(&self, node: usize) -> Option<Obeyed> {
+    async fn applied_order(&self, node: usize) -> Option<AppliedOrder> {
         let api = self.fleet.nodes.lock().await[node].api;
-        let status = Ask::get("/v1/status")
-            .send(api, LOOK)
+        let status = HttpRequest::get("/v1/status")
+            .send(api, REQUEST_TIMEOUT)
             .await
             .ok()?
             .json()
             .ok()?;
-        Some(Obeyed {
+        Some(AppliedOrder {
             node,
             generation: status["applied"]["generation"].as_u64()?,
             version: status["applied"]["number"].as_u64()?,
         })
     }
 
-    async fn look(self, node: usize, stop: CancellationToken) {
+    async fn poll_node(self, node: usize, stop: CancellationToken) {
         let mut last = None;
-        while tokio::time::timeout(LOOK_EVERY, stop.cancelled())
+        while tokio::time::timeout(POLL_INTERVAL, stop.cancelled())
             .await
             .is_err()
         {
-            if let Some(look) = self
-                .applied(node)
+            if let Some(sample) = self
+                .applied_order(node)
                 .await
                 .filter(|it| last.as_ref() != Some(it))
             {
-                last = Some(look.clone());
-                self.looks
+                last = Some(sample.clone());
+                self.samples
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .push(look);
+                    .push(sample);
             }
         }
     }
 
-    pub fn looks(&self) -> Vec<Obeyed> {
-        self.looks
+    pub fn samples(&self) -> Vec<AppliedOrder> {
+        self.samples
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
     }
 
     /// After the last fault the rollout ends, and every node serves the last completed version.
-    pub async fn end(&self) -> Finding {
-        let ended = wait::until("the rollout ends", ENDS_WITHIN, async || {
+    pub async fn check_completion(&self) -> CheckResult {
+        let ended = wait::until("the rollout ends", COMPLETION_TIMEOUT, async || {
             let manager = self.fleet.clients.members()[0];
-            let Some(fleet) = self.summary(manager).await else {
-                return Ok(wait::Seen::No("the manager is silent".into()));
+            let Some(fleet) = self.fleet_summary(manager).await else {
+                return Ok(wait::PollResult::Pending("the manager is silent".into()));
             };
             let rollout = &fleet["rollout"];
             if rollout["phase"] == "paused" {
                 self.fleet
                     .clients
-                    .send(manager, steering(rollout, "resume"), LOOK)
+                    .send(manager, control_request(rollout, "resume"), REQUEST_TIMEOUT)
                     .await;
             }
-            for node in 0..NODES {
-                let version = self.applied(node).await.map(|it| it.version);
-                if !is_over(rollout) || version != fleet["completed_version"].as_u64() {
+            for node in 0..NODE_COUNT {
+                let version = self.applied_order(node).await.map(|it| it.version);
+                if !is_finished(rollout) || version != fleet["completed_version"].as_u64() {
                     let text = format!("node-{} serves {version:?}: {fleet}", node + 1);
-                    return Ok(wait::Seen::No(text));
+                    return Ok(wait::PollResult::Pending(text));
                 }
             }
-            Ok(wait::Seen::Yes(fleet["completed_version"].to_string()))
+            Ok(wait::PollResult::Ready(
+                fleet["completed_version"].to_string(),
+            ))
         });
         match ended.await {
-            Ok(version) => Finding::pass("rollouts-end", format!("all serve v{version}")),
-            Err(error) => Finding::fail("rollouts-end", format!("{error:#}"), Vec::new()),
+            Ok(version) => CheckResult::pass("rollouts-end", format!("all serve v{version}")),
+            Err(error) => CheckResult::fail("rollouts-end", format!("{error:#}"), Vec::new()),
         }
     }
 }

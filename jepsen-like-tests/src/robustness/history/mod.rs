@@ -3,5 +3,8 @@
 mod operation;
 mod recorder;
 
-pub use operation::{Action, Event, Operation, Outcome, Seen, Version, fleet};
-pub use recorder::{Clock, Recorder, write_lines};
+pub use operation::{
+    ClientAction, ClientOperation, ObservedVersion, OperationOutcome, OperationOutput, StreamEvent,
+    fleet_name,
+};
+pub use recorder::{HistoryRecorder, RunClock, write_json_lines};

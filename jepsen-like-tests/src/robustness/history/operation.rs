@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 /// What a client asked of a manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub enum ClientAction {
     /// A linearizable read of the newest version of the fleet that is this key.
     Read { key: usize },
     /// The same with `?consistency=stale`.
@@ -27,7 +27,7 @@ pub enum Action {
     CreateToken { name: String },
 }
 
-impl Action {
+impl ClientAction {
     /// The register that it is about, if any.
     pub fn key(&self) -> Option<usize> {
         match self {
@@ -41,7 +41,7 @@ impl Action {
 }
 
 /// The fleet that is this key. The first is the one that every group has.
-pub fn fleet(key: usize) -> String {
+pub fn fleet_name(key: usize) -> String {
     match key {
         0 => "default".into(),
         key => format!("key-{key}"),
@@ -50,7 +50,7 @@ pub fn fleet(key: usize) -> String {
 
 /// A version as an answer showed it. The value is the harness's own number for the document, unique in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Version {
+pub struct ObservedVersion {
     pub number: u64,
     pub value: u64,
     pub digest: String,
@@ -59,11 +59,11 @@ pub struct Version {
 /// What an answer showed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Seen {
+pub enum OperationOutput {
     /// The newest version; the log index that the manager had applied; the manager's run (0, 1, ... counting its starts)
     /// when it was the same before and after.
     Newest {
-        version: Option<Version>,
+        version: Option<ObservedVersion>,
         index: u64,
         run: Option<u32>,
     },
@@ -81,8 +81,8 @@ pub enum Seen {
 /// How an operation ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
-    Ok(Seen),
+pub enum OperationOutcome {
+    Ok(OperationOutput),
     /// Refused because the parent was not the newest version: nothing was written.
     Conflict,
     /// Nothing was written: not sent, or the manager said so.
@@ -95,23 +95,23 @@ pub enum Outcome {
 
 /// One operation, from invocation to completion, in nanoseconds of the run's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Operation {
+pub struct ClientOperation {
     pub id: usize,
     pub client: usize,
     /// Number of the manager that was asked (last), from 0.
     pub manager: usize,
-    pub action: Action,
+    pub action: ClientAction,
     pub invoked_ns: u64,
     pub completed_ns: u64,
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
 }
 
-impl Operation {
+impl ClientOperation {
     /// Whether it may take effect at any time after its invocation.
-    pub fn is_open(&self) -> bool {
+    pub fn is_indeterminate(&self) -> bool {
         matches!(
             self.outcome,
-            Outcome::Indeterminate(_) | Outcome::Unexpected(_)
+            OperationOutcome::Indeterminate(_) | OperationOutcome::Unexpected(_)
         )
     }
 
@@ -119,14 +119,14 @@ impl Operation {
     pub fn is_write(&self) -> bool {
         matches!(
             self.action,
-            Action::Publish { .. } | Action::CreateToken { .. }
+            ClientAction::Publish { .. } | ClientAction::CreateToken { .. }
         )
     }
 }
 
 /// An event as a reader of the event stream got it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub struct StreamEvent {
     pub index: u64,
     pub position: u32,
     pub kind: String,

@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 
-use super::{Action, Operation, Outcome};
+use super::{ClientAction, ClientOperation, OperationOutcome};
 
 /// The run's monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock(Instant);
+pub struct RunClock(Instant);
 
-impl Clock {
+impl RunClock {
     /// Starts at 0.
     pub fn start() -> Self {
         Self(Instant::now())
@@ -25,14 +25,14 @@ impl Clock {
 
 /// Collects operations. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Recorder {
-    pub clock: Clock,
-    operations: Arc<Mutex<Vec<Operation>>>,
+pub struct HistoryRecorder {
+    pub clock: RunClock,
+    operations: Arc<Mutex<Vec<ClientOperation>>>,
 }
 
-impl Recorder {
+impl HistoryRecorder {
     /// Empty.
-    pub fn new(clock: Clock) -> Self {
+    pub fn new(clock: RunClock) -> Self {
         Self {
             clock,
             operations: Arc::default(),
@@ -40,10 +40,10 @@ impl Recorder {
     }
 
     /// Notes that a client asks now. As long as nothing completes it, it counts as indeterminate.
-    pub fn invoke(&self, client: usize, manager: usize, action: Action) -> usize {
+    pub fn invoke(&self, client: usize, manager: usize, action: ClientAction) -> usize {
         let mut operations = self.lock();
         let id = operations.len();
-        operations.push(Operation {
+        operations.push(ClientOperation {
             id,
             client,
             manager,
@@ -51,13 +51,13 @@ impl Recorder {
             // Read under the lock, so that ids follow the order of invocation.
             invoked_ns: self.clock.now_ns(),
             completed_ns: u64::MAX,
-            outcome: Outcome::Indeterminate("never answered".into()),
+            outcome: OperationOutcome::Indeterminate("never answered".into()),
         });
         id
     }
 
     /// Notes how it ended, now.
-    pub fn complete(&self, id: usize, manager: usize, outcome: Outcome) {
+    pub fn complete(&self, id: usize, manager: usize, outcome: OperationOutcome) {
         let now = self.clock.now_ns();
         if let Some(operation) = self.lock().get_mut(id) {
             operation.manager = manager;
@@ -67,7 +67,7 @@ impl Recorder {
     }
 
     /// Everything so far.
-    pub fn operations(&self) -> Vec<Operation> {
+    pub fn operations(&self) -> Vec<ClientOperation> {
         self.lock().clone()
     }
 
@@ -75,17 +75,17 @@ impl Recorder {
     pub fn counts(&self) -> [usize; 3] {
         let mut counts = [0; 3];
         for operation in self.lock().iter() {
-            let at = match operation.outcome {
-                Outcome::Ok(_) => 0,
-                Outcome::Conflict | Outcome::Failed(_) => 1,
-                Outcome::Indeterminate(_) | Outcome::Unexpected(_) => 2,
+            let index = match operation.outcome {
+                OperationOutcome::Ok(_) => 0,
+                OperationOutcome::Conflict | OperationOutcome::Failed(_) => 1,
+                OperationOutcome::Indeterminate(_) | OperationOutcome::Unexpected(_) => 2,
             };
-            counts[at] += 1;
+            counts[index] += 1;
         }
         counts
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Operation>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<ClientOperation>> {
         self.operations
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -96,9 +96,10 @@ impl Recorder {
 ///
 /// # Errors
 /// The file cannot be written.
-pub fn write_lines<T: serde::Serialize>(file: &Path, items: &[T]) -> Result<()> {
-    let made = std::fs::File::create(file).with_context(|| format!("make {}", file.display()))?;
-    let mut out = std::io::BufWriter::new(made);
+pub fn write_json_lines<T: serde::Serialize>(file: &Path, items: &[T]) -> Result<()> {
+    let created =
+        std::fs::File::create(file).with_context(|| format!("make {}", file.display()))?;
+    let mut out = std::io::BufWriter::new(created);
     for item in items {
         serde_json::to_writer(&mut out, item)?;
         out.write_all(b"\n")?;

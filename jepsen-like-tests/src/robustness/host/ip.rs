@@ -7,11 +7,11 @@ use anyhow::{Context, Result, bail};
 
 /// Where it is.
 pub fn program() -> Option<PathBuf> {
-    find("ip")
+    find_system_binary("ip")
 }
 
 /// Where a program of the system is; a user's `PATH` often lacks its directories.
-pub fn find(name: &str) -> Option<PathBuf> {
+pub fn find_system_binary(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/sbin", "/usr/bin", "/bin"].map(PathBuf::from))
@@ -23,15 +23,15 @@ pub fn find(name: &str) -> Option<PathBuf> {
 ///
 /// # Errors
 /// It cannot be started or refuses; with its words.
-pub fn ip(words: &str) -> Result<String> {
+pub fn ip(arguments: &str) -> Result<String> {
     let program = program().context("there is no `ip` program: install iproute2")?;
     let output = Command::new(program)
-        .args(words.split_whitespace())
+        .args(arguments.split_whitespace())
         .output()
-        .with_context(|| format!("start `ip {words}`"))?;
+        .with_context(|| format!("start `ip {arguments}`"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`ip {words}`: {}", said.trim());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("`ip {arguments}`: {}", stderr.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -3,52 +3,52 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result, anyhow};
 
+use super::cleanup::{self, NAME_PREFIX};
 use super::ip::{ip, program};
-use super::network::Network;
-use super::stale::{self, PREFIX};
+use super::network::LabNetwork;
 use super::wall_clock;
 
 /// Why there is no lab.
 #[derive(Debug)]
-pub enum LabError {
+pub enum LabSetupError {
     /// This machine does not allow it: the run is skipped, and says so.
     NotPermitted(String),
     /// Something broke.
-    Broken(anyhow::Error),
+    Failed(anyhow::Error),
 }
 
 /// Namespaces and a bridge; removed when dropped, with every process in them.
 #[derive(Debug)]
-pub struct Lab {
+pub struct NetworkLab {
     slot: u8,
     hosts: usize,
 }
 
-impl Lab {
+impl NetworkLab {
     /// Makes `hosts` hosts. First removes what dead owners left.
     ///
     /// # Errors
     /// No root, no `ip`, no namespaces: [`LabError::NotPermitted`].
-    pub fn new(hosts: usize) -> Result<Self, LabError> {
+    pub fn new(hosts: usize) -> Result<Self, LabSetupError> {
         if program().is_none() {
             let reason = "there is no `ip` program (package iproute2)";
-            return Err(LabError::NotPermitted(reason.into()));
+            return Err(LabSetupError::NotPermitted(reason.into()));
         }
         // One at a time: another start must not take a half-made lab for a dead one.
         let lock = std::env::temp_dir().join("krakend-jepsen.lock");
         let lock = File::create(&lock)
             .with_context(|| format!("open {}", lock.display()))
             .and_then(|file| file.lock().map(|()| file).map_err(Into::into))
-            .map_err(LabError::Broken)?;
-        stale::unmount_dead();
-        for slot in stale::remove_dead() {
-            eprintln!("removed the hosts {PREFIX}{slot}* of an earlier run that died");
+            .map_err(LabSetupError::Failed)?;
+        cleanup::unmount_abandoned_disks();
+        for slot in cleanup::remove_abandoned_labs() {
+            eprintln!("removed the hosts {NAME_PREFIX}{slot}* of an earlier run that died");
         }
         let lab = Self {
-            slot: claim()?,
+            slot: claim_slot()?,
             hosts,
         };
-        lab.build().map_err(LabError::Broken)?;
+        lab.build().map_err(LabSetupError::Failed)?;
         drop(lock);
         Ok(lab)
     }
@@ -57,16 +57,19 @@ impl Lab {
         let bridge = self.bridge();
         ip(&format!(
             "link set dev {bridge} alias {}",
-            stale::owner_mark()
+            cleanup::owner_tag()
         ))?;
-        ip(&format!("addr add {}/24 dev {bridge}", self.outside()))?;
+        ip(&format!(
+            "addr add {}/24 dev {bridge}",
+            self.bridge_address()
+        ))?;
         ip(&format!("link set {bridge} up"))?;
         for host in 0..self.hosts {
             self.add_host(host)?;
         }
         let network = self.network();
         network.heal()?;
-        let outside = std::fs::read_to_string(format!("/sys/class/net/{bridge}/address"))?;
+        let bridge_mac = std::fs::read_to_string(format!("/sys/class/net/{bridge}/address"))?;
         for host in 0..self.hosts {
             // No address resolution: on a busy machine it is a fault of its own.
             let (name, mac) = (self.namespace(host), network.mac(host));
@@ -76,24 +79,24 @@ impl Lab {
             ))?;
             ip(&format!(
                 "-n {name} neigh replace {} lladdr {} dev eth0 nud permanent",
-                self.outside(),
-                outside.trim()
+                self.bridge_address(),
+                bridge_mac.trim()
             ))?;
         }
         Ok(())
     }
 
     fn add_host(&self, host: usize) -> Result<()> {
-        let (name, cable) = (
+        let (name, veth) = (
             self.namespace(host),
-            format!("{PREFIX}{}v{host}", self.slot),
+            format!("{NAME_PREFIX}{}v{host}", self.slot),
         );
         ip(&format!("netns add {name}"))?;
         ip(&format!(
-            "link add {cable} type veth peer name eth0 address {} netns {name}",
+            "link add {veth} type veth peer name eth0 address {} netns {name}",
             self.network().mac(host)
         ))?;
-        ip(&format!("link set {cable} master {} up", self.bridge()))?;
+        ip(&format!("link set {veth} master {} up", self.bridge()))?;
         ip(&format!(
             "-n {name} addr add {}/24 dev eth0",
             self.address(host)
@@ -103,12 +106,12 @@ impl Lab {
     }
 
     fn bridge(&self) -> String {
-        format!("{PREFIX}{}b", self.slot)
+        format!("{NAME_PREFIX}{}b", self.slot)
     }
 
     /// The namespace of a host.
     pub fn namespace(&self, host: usize) -> String {
-        format!("{PREFIX}{}h{host}", self.slot)
+        format!("{NAME_PREFIX}{}h{host}", self.slot)
     }
 
     /// A host's address, in the block that is set aside for tests of network devices (RFC 2544).
@@ -117,50 +120,50 @@ impl Lab {
     }
 
     /// Where clients are: on the bridge itself, so that no partition cuts them off.
-    pub fn outside(&self) -> Ipv4Addr {
+    pub fn bridge_address(&self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.slot, 254)
     }
 
     /// The cables between the hosts.
-    pub fn network(&self) -> Network {
+    pub fn network(&self) -> LabNetwork {
         let names = (0..self.hosts).map(|host| self.namespace(host)).collect();
         let addresses = (0..self.hosts).map(|host| self.address(host)).collect();
-        Network::new(self.slot, names, addresses, self.outside())
+        LabNetwork::new(self.slot, names, addresses, self.bridge_address())
     }
 }
 
-impl Drop for Lab {
+impl Drop for NetworkLab {
     fn drop(&mut self) {
-        stale::remove(self.slot);
-        wall_clock::remove_shared_of_dead();
+        cleanup::remove_lab(self.slot);
+        wall_clock::remove_stale_shm();
     }
 }
 
 /// The first free slot: making the bridge is what takes it.
-fn claim() -> Result<u8, LabError> {
-    let mut last = anyhow!("no slot was tried");
+fn claim_slot() -> Result<u8, LabSetupError> {
+    let mut last_error = anyhow!("no slot was tried");
     for slot in 0..=u8::MAX {
-        match ip(&format!("link add {PREFIX}{slot}b type bridge")) {
-            Ok(_) => match ip(&format!("netns add {PREFIX}{slot}hx")) {
+        match ip(&format!("link add {NAME_PREFIX}{slot}b type bridge")) {
+            Ok(_) => match ip(&format!("netns add {NAME_PREFIX}{slot}hx")) {
                 Ok(_) => {
-                    let _ = ip(&format!("netns del {PREFIX}{slot}hx"));
+                    let _ = ip(&format!("netns del {NAME_PREFIX}{slot}hx"));
                     return Ok(slot);
                 }
                 Err(error) => {
-                    stale::remove(slot);
-                    return Err(LabError::NotPermitted(format!("{error:#}")));
+                    cleanup::remove_lab(slot);
+                    return Err(LabSetupError::NotPermitted(format!("{error:#}")));
                 }
             },
             Err(error) => {
                 let text = format!("{error:#}");
                 if text.contains("not permitted") || text.contains("not supported") {
-                    return Err(LabError::NotPermitted(text));
+                    return Err(LabSetupError::NotPermitted(text));
                 }
-                last = error;
+                last_error = error;
             }
         }
     }
-    Err(LabError::Broken(
-        last.context("every slot for hosts is taken"),
+    Err(LabSetupError::Failed(
+        last_error.context("every slot for hosts is taken"),
     ))
 }

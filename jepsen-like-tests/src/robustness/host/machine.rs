@@ -9,13 +9,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::rngs::StdRng;
 
+use super::cleanup::owner_tag;
 use super::ip::program as ip_program;
-use super::lab::Lab;
-use super::stale::owner_mark;
-use super::wall_clock::WallClock;
+use super::lab::NetworkLab;
+use super::wall_clock::FakeWallClock;
 use crate::managers::write_private;
-use crate::process::Process;
-use crate::robustness::disk::Disk;
+use crate::process::ChildProcess;
+use crate::robustness::disk::SimulatedDisk;
 
 /// Web interface and API.
 pub const HTTP_PORT: u16 = 9897;
@@ -24,14 +24,14 @@ const MANAGER_PORT: u16 = 7001;
 /// Soon, so that a run sees many managers come and go.
 const PROMOTE_AFTER_S: u64 = 2;
 /// A second without its entries is enough to need a snapshot.
-const SNAPSHOTS_OFTEN: &str =
+const FREQUENT_SNAPSHOT_SETTINGS: &str =
     "raft_snapshot_threshold_bytes: 4096\nraft_snapshot_interval: 2s\nraft_trailing_logs: 8\n";
 /// A process that waits for a disk dies only when that has answered.
-const KILLED_WITHIN: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One manager on a host of its own.
 #[derive(Debug)]
-pub struct Machine {
+pub struct ManagerMachine {
     pub name: String,
     pub dir: PathBuf,
     pub http: SocketAddr,
@@ -39,36 +39,36 @@ pub struct Machine {
     address: Ipv4Addr,
     program: PathBuf,
     /// The bug to switch on in a program that was built with `planted-bugs`.
-    planted: Option<String>,
+    planted_bug: Option<String>,
     /// Before the disk: it must be gone when that is unmounted.
-    process: Option<Process>,
+    process: Option<ChildProcess>,
     paused: bool,
     /// Whether it has got a SIGKILL already.
     killed: bool,
     /// A clock of its own, where those of managers are moved.
-    pub clock: Option<WallClock>,
+    pub clock: Option<FakeWallClock>,
     /// How long it gives leases, where that is not as usual.
     pub lease_ms: Option<u64>,
     /// Whether it writes snapshots all the time, and keeps hardly any log.
-    pub snapshots_often: bool,
+    pub frequent_snapshots: bool,
     /// Whether it is to run: a host that waits for its manager has none.
     pub deployed: bool,
     /// Whether it is coming or going: that it ends by itself is for whoever sees to that.
-    pub unsettled: bool,
+    pub is_changing_membership: bool,
     /// Whether a file of it was damaged and has not been made good: it may refuse to run.
-    pub damaged: bool,
+    pub is_corrupted: bool,
     /// Whether it was started again since.
-    pub restarted: bool,
-    log_from: u64,
+    pub restarted_after_corruption: bool,
+    log_offset: u64,
     /// A disk that can lose power; otherwise the directory is an ordinary one.
-    disk: Option<Disk>,
+    disk: Option<SimulatedDisk>,
     /// Starts so far: shared with clients, which must not compare answers of different runs.
     starts: Arc<AtomicU32>,
 }
 
 /// How a manager comes to its group.
 #[derive(Clone, Debug)]
-pub enum Way {
+pub enum BootstrapMode {
     /// Together with these.
     Form { peers: Vec<String>, secret: PathBuf },
     /// Empty, through those that are there.
@@ -82,23 +82,23 @@ pub enum Way {
 
 /// How a process ended that nobody had told to.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct EndedByItself {
+pub struct UnexpectedExit {
     pub machine: String,
     pub how: String,
     pub at_ns: u64,
 }
 
-impl Machine {
+impl ManagerMachine {
     /// Lays out host number `host` of the lab below `dir`.
     ///
     /// # Errors
     /// The directory cannot be made.
     pub fn new(
-        lab: &Lab,
+        lab: &NetworkLab,
         host: usize,
         dir: &Path,
         program: &Path,
-        planted: Option<&str>,
+        planted_bug: Option<&str>,
     ) -> Result<Self> {
         let name = format!("manager-{}", host + 1);
         let dir = dir.join(&name);
@@ -111,18 +111,18 @@ impl Machine {
             namespace: lab.namespace(host),
             address,
             program: program.to_owned(),
-            planted: planted.map(str::to_owned),
+            planted_bug: planted_bug.map(str::to_owned),
             process: None,
             paused: false,
             killed: false,
             clock: None,
             lease_ms: None,
-            snapshots_often: false,
+            frequent_snapshots: false,
             deployed: true,
-            unsettled: false,
-            damaged: false,
-            restarted: false,
-            log_from: 0,
+            is_changing_membership: false,
+            is_corrupted: false,
+            restarted_after_corruption: false,
+            log_offset: 0,
             disk: None,
             starts: Arc::default(),
         })
@@ -137,26 +137,26 @@ impl Machine {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn configure(&self, way: &Way) -> Result<()> {
+    pub fn configure(&self, mode: &BootstrapMode) -> Result<()> {
         let list = |key: &str, items: &[String]| {
             let items: String = items.iter().map(|item| format!("  - {item}\n")).collect();
             format!("{key}:\n{items}")
         };
-        let way = match way {
-            Way::Form { peers, secret } => format!(
+        let mode = match mode {
+            BootstrapMode::Form { peers, secret } => format!(
                 "{}bootstrap_expect: {}\nsecret_file: {}\n",
                 list("peers", peers),
                 peers.len(),
                 secret.display()
             ),
-            Way::Rejoin { peers, secret } => {
+            BootstrapMode::Rejoin { peers, secret } => {
                 format!(
                     "{}secret_file: {}\n",
                     list("peers", peers),
                     secret.display()
                 )
             }
-            Way::Join { managers, token } => {
+            BootstrapMode::Join { managers, token } => {
                 let file = self.dir.join("join-token");
                 let _ = std::fs::remove_file(&file);
                 write_private(&file, token)?;
@@ -169,18 +169,18 @@ impl Machine {
         };
         let lease = self.lease_ms.map(|ms| format!("lease_s: {}\n", ms / 1000));
         let lease = lease.unwrap_or_default();
-        let snapshots = match self.snapshots_often {
-            true => SNAPSHOTS_OFTEN,
+        let snapshots = match self.frequent_snapshots {
+            true => FREQUENT_SNAPSHOT_SETTINGS,
             false => "",
         };
         let text = format!(
-            "name: {}\ndata_dir: {}\nlisten_http: 0.0.0.0:{HTTP_PORT}\nlisten_nodes: 0.0.0.0:{NODE_PORT}\nlisten_managers: 0.0.0.0:{MANAGER_PORT}\nadvertise: {}\npromote_after_s: {PROMOTE_AFTER_S}\ngrace_s: {}\n{lease}{snapshots}{way}",
+            "name: {}\ndata_dir: {}\nlisten_http: 0.0.0.0:{HTTP_PORT}\nlisten_nodes: 0.0.0.0:{NODE_PORT}\nlisten_managers: 0.0.0.0:{MANAGER_PORT}\nadvertise: {}\npromote_after_s: {PROMOTE_AFTER_S}\ngrace_s: {}\n{lease}{snapshots}{mode}",
             self.name,
             self.data_dir().display(),
             self.address,
             crate::robustness::fleet::GRACE_S,
         );
-        let file = self.settings();
+        let file = self.settings_path();
         std::fs::write(&file, text).with_context(|| format!("write {}", file.display()))
     }
 
@@ -189,7 +189,7 @@ impl Machine {
     /// # Errors
     /// This machine does not allow it.
     pub fn mount_disk(&mut self) -> Result<()> {
-        self.disk = Some(Disk::mount(&self.data_dir(), &owner_mark())?);
+        self.disk = Some(SimulatedDisk::mount(&self.data_dir(), &owner_tag())?);
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Machine {
     pub async fn lose_power(&mut self, rng: &mut StdRng) -> Result<()> {
         self.kill().await?;
         if let Some(disk) = &self.disk {
-            disk.lose_power(rng);
+            disk.discard_unsynced(rng);
         }
         Ok(())
     }
@@ -263,7 +263,7 @@ impl Machine {
             return Ok(());
         }
         let ip = ip_program().context("there is no `ip` program")?;
-        let (program, settings) = (self.program.display().to_string(), self.settings());
+        let (program, settings) = (self.program.display().to_string(), self.settings_path());
         let settings = settings.display().to_string();
         // `ip netns exec` becomes the program: the process id is the manager's.
         let arguments = [
@@ -274,14 +274,20 @@ impl Machine {
             "--settings",
             &settings,
         ];
-        let clock = self.clock.as_ref().map(WallClock::environment);
+        let clock = self.clock.as_ref().map(FakeWallClock::environment);
         let clock = clock.unwrap_or_default();
         let clock = clock.iter().map(|(name, value)| (*name, value.as_str()));
-        let bug = self.planted.as_deref();
+        let bug = self.planted_bug.as_deref();
         let bug = bug.map(|bug| ("KRAKEND_PLANTED_BUG", bug));
         let environment: Vec<_> = bug.into_iter().chain(clock).collect();
         self.starts.fetch_add(1, Ordering::SeqCst);
-        let process = Process::start_with(&self.name, &ip, &arguments, &environment, &self.log())?;
+        let process = ChildProcess::start_with_env(
+            &self.name,
+            &ip,
+            &arguments,
+            &environment,
+            &self.log_path(),
+        )?;
         self.process = Some(process);
         self.paused = false;
         Ok(())
@@ -297,9 +303,9 @@ impl Machine {
             return Ok(());
         };
         if std::mem::take(&mut self.killed) {
-            return process.wait(KILLED_WITHIN).await.map(drop);
+            return process.wait(KILL_TIMEOUT).await.map(drop);
         }
-        if process.ended().is_some() {
+        if process.exit_status().is_some() {
             // It ended by itself: whoever looks for that must find it.
             self.process = Some(process);
             return Ok(());
@@ -311,21 +317,21 @@ impl Machine {
     ///
     /// # Errors
     /// The system refuses.
-    pub fn pause(&mut self, stop: bool) -> Result<()> {
-        if !self.is_running() || self.paused == stop {
+    pub fn set_paused(&mut self, paused: bool) -> Result<()> {
+        if !self.is_running() || self.paused == paused {
             return Ok(());
         }
         let Some(process) = &self.process else {
             return Ok(());
         };
-        let signal = if stop {
+        let signal = if paused {
             Signal::SIGSTOP
         } else {
             Signal::SIGCONT
         };
         kill(Pid::from_raw(process.pid()), signal)
             .with_context(|| format!("{signal} to {}", self.name))?;
-        self.paused = stop;
+        self.paused = paused;
         Ok(())
     }
 
@@ -333,7 +339,7 @@ impl Machine {
     pub fn is_running(&mut self) -> bool {
         self.process
             .as_mut()
-            .is_some_and(|process| process.ended().is_none())
+            .is_some_and(|process| process.exit_status().is_none())
     }
 
     /// Whether it is stopped by a signal.
@@ -342,28 +348,28 @@ impl Machine {
     }
 
     /// How it ended, when nobody had killed it. Says so once.
-    pub fn take_end(&mut self) -> Option<String> {
-        let status = self.process.as_mut()?.ended()?;
+    pub fn take_exit_status(&mut self) -> Option<String> {
+        let status = self.process.as_mut()?.exit_status()?;
         self.process = None;
         Some(status.to_string())
     }
 
     /// From here on the log is looked at.
-    pub fn log_mark(&mut self) {
-        self.log_from = std::fs::metadata(self.log()).map_or(0, |facts| facts.len());
+    pub fn mark_log(&mut self) {
+        self.log_offset = std::fs::metadata(self.log_path()).map_or(0, |metadata| metadata.len());
     }
 
     /// What it has said since the mark.
     pub fn log_since_mark(&self) -> String {
-        let log = std::fs::read(self.log()).unwrap_or_default();
-        let from = usize::try_from(self.log_from).unwrap_or(usize::MAX);
+        let log = std::fs::read(self.log_path()).unwrap_or_default();
+        let from = usize::try_from(self.log_offset).unwrap_or(usize::MAX);
         String::from_utf8_lossy(log.get(from..).unwrap_or_default()).into_owned()
     }
 
     /// Whether it has ended for the first time since it was damaged.
-    pub fn may_restart_damaged(&mut self) -> bool {
-        let ended = self.process.is_some() && !self.is_running();
-        ended && !std::mem::replace(&mut self.restarted, true)
+    pub fn claim_restart_after_corruption(&mut self) -> bool {
+        let has_exited = self.process.is_some() && !self.is_running();
+        has_exited && !std::mem::replace(&mut self.restarted_after_corruption, true)
     }
 
     /// Counts its starts.
@@ -377,16 +383,16 @@ impl Machine {
     }
 
     /// Its log.
-    pub fn log(&self) -> PathBuf {
+    pub fn log_path(&self) -> PathBuf {
         self.dir.join("log")
     }
 
     /// Where it puts the admin's token.
-    pub fn admin_token(&self) -> PathBuf {
+    pub fn admin_token_path(&self) -> PathBuf {
         self.data_dir().join("admin-token")
     }
 
-    fn settings(&self) -> PathBuf {
+    fn settings_path(&self) -> PathBuf {
         self.dir.join("cluster-manager.yml")
     }
 }

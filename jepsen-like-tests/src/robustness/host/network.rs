@@ -5,48 +5,48 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Result;
 
 use super::ip::ip;
-use super::loss;
+use super::packet_loss;
 
 /// A cut from one host to another; what flows back is another cut.
-pub type Cut = (usize, usize);
+pub type LinkCut = (usize, usize);
 
 /// The cables between hosts. A cut is a neighbour entry that points to a hardware address which nobody has: packets leave
 /// and vanish without a word, in one direction, and the kernel needs no packet filter for it.
 #[derive(Clone, Debug)]
-pub struct Network {
+pub struct LabNetwork {
     slot: u8,
-    names: Vec<String>,
+    namespaces: Vec<String>,
     addresses: Vec<Ipv4Addr>,
     /// Where clients are.
-    outside: Ipv4Addr,
-    cuts: Arc<Mutex<Cuts>>,
+    bridge_address: Ipv4Addr,
+    cuts: Arc<Mutex<PartitionState>>,
     /// Hosts to which packets get lost.
-    lossy: Arc<Mutex<BTreeSet<usize>>>,
+    lossy_hosts: Arc<Mutex<BTreeSet<usize>>>,
 }
 
 /// Who wants what cut. What one heals stays cut for the other.
 #[derive(Debug, Default)]
-struct Cuts {
-    managers: BTreeSet<Cut>,
-    nodes: BTreeSet<Cut>,
+struct PartitionState {
+    managers: BTreeSet<LinkCut>,
+    nodes: BTreeSet<LinkCut>,
     /// What the kernel was told; `None` before the first time.
-    told: Option<BTreeSet<Cut>>,
+    applied: Option<BTreeSet<LinkCut>>,
 }
 
-impl Network {
+impl LabNetwork {
     pub(super) fn new(
         slot: u8,
-        names: Vec<String>,
+        namespaces: Vec<String>,
         addresses: Vec<Ipv4Addr>,
-        outside: Ipv4Addr,
+        bridge_address: Ipv4Addr,
     ) -> Self {
         Self {
             slot,
-            names,
+            namespaces,
             addresses,
-            outside,
+            bridge_address,
             cuts: Arc::default(),
-            lossy: Arc::default(),
+            lossy_hosts: Arc::default(),
         }
     }
 
@@ -56,7 +56,7 @@ impl Network {
     }
 
     /// The hardware address that nobody has.
-    fn nowhere(&self) -> String {
+    fn blackhole_mac(&self) -> String {
         format!("02:6b:6a:{:02x}:ff:ff", self.slot)
     }
 
@@ -64,44 +64,49 @@ impl Network {
     ///
     /// # Errors
     /// The kernel refuses; which part holds then is unknown.
-    pub fn set(&self, cuts: &BTreeSet<Cut>) -> Result<()> {
-        self.change(|all| all.managers.clone_from(cuts))
+    pub fn set_manager_cuts(&self, cuts: &BTreeSet<LinkCut>) -> Result<()> {
+        self.update(|state| state.managers.clone_from(cuts))
     }
 
     /// Lets through everything but `cuts` and those of [`Self::set`].
     ///
     /// # Errors
     /// The kernel refuses; which part holds then is unknown.
-    pub fn set_nodes(&self, cuts: &BTreeSet<Cut>) -> Result<()> {
-        self.change(|all| all.nodes.clone_from(cuts))
+    pub fn set_node_cuts(&self, cuts: &BTreeSet<LinkCut>) -> Result<()> {
+        self.update(|state| state.nodes.clone_from(cuts))
     }
 
-    fn change(&self, change: impl FnOnce(&mut Cuts)) -> Result<()> {
-        let mut all = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut all);
-        let cuts = &all.managers | &all.nodes;
+    fn update(&self, update: impl FnOnce(&mut PartitionState)) -> Result<()> {
+        let mut state = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        update(&mut state);
+        let cuts = &state.managers | &state.nodes;
         // Unknown while it is being told, so that a failure is told anew.
-        let told = all.told.take();
-        self.tell(&cuts, told.as_ref())?;
-        all.told = Some(cuts);
+        let applied = state.applied.take();
+        self.apply_cuts(&cuts, applied.as_ref())?;
+        state.applied = Some(cuts);
         Ok(())
     }
 
-    fn tell(&self, cuts: &BTreeSet<Cut>, told: Option<&BTreeSet<Cut>>) -> Result<()> {
-        for (from, name) in self.names.iter().enumerate() {
+    fn apply_cuts(
+        &self,
+        cuts: &BTreeSet<LinkCut>,
+        applied: Option<&BTreeSet<LinkCut>>,
+    ) -> Result<()> {
+        for (from, namespace) in self.namespaces.iter().enumerate() {
             for (to, address) in self.addresses.iter().enumerate() {
                 let cut = (from, to);
-                let known = told.is_some_and(|told| told.contains(&cut) == cuts.contains(&cut));
-                if from == to || known {
+                let is_unchanged =
+                    applied.is_some_and(|applied| applied.contains(&cut) == cuts.contains(&cut));
+                if from == to || is_unchanged {
                     continue;
                 }
                 let mac = if cuts.contains(&cut) {
-                    self.nowhere()
+                    self.blackhole_mac()
                 } else {
                     self.mac(to)
                 };
                 ip(&format!(
-                    "-n {name} neigh replace {address} lladdr {mac} dev eth0 nud permanent"
+                    "-n {namespace} neigh replace {address} lladdr {mac} dev eth0 nud permanent"
                 ))?;
             }
         }
@@ -113,23 +118,26 @@ impl Network {
     /// # Errors
     /// The kernel refuses.
     pub fn heal(&self) -> Result<()> {
-        self.set(&BTreeSet::new())
+        self.set_manager_cuts(&BTreeSet::new())
     }
 
     /// Of 100 packets from other hosts to each of these, so many get lost; 0 ends it. What clients send always arrives.
     ///
     /// # Errors
     /// There is no `iptables`, or the kernel refuses.
-    pub fn lose(&self, hosts: &[usize], percent: u8) -> Result<()> {
-        let mut lossy = self.lossy.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn set_packet_loss(&self, hosts: &[usize], percent: u8) -> Result<()> {
+        let mut lossy_hosts = self
+            .lossy_hosts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         for host in hosts {
             // Where nothing gets lost there is nothing to end, and perhaps no program that could.
-            if percent == 0 && !lossy.remove(host) {
+            if percent == 0 && !lossy_hosts.remove(host) {
                 continue;
             }
-            loss::lose(&self.names[*host], self.outside, percent)?;
+            packet_loss::set_packet_loss(&self.namespaces[*host], self.bridge_address, percent)?;
             if percent > 0 {
-                lossy.insert(*host);
+                lossy_hosts.insert(*host);
             }
         }
         Ok(())
@@ -139,8 +147,10 @@ impl Network {
     ///
     /// # Errors
     /// What is missing.
-    pub fn can_lose(&self) -> Result<()> {
-        let set = |percent| loss::lose(&self.names[0], self.outside, percent);
+    pub fn probe_packet_loss(&self) -> Result<()> {
+        let set = |percent| {
+            packet_loss::set_packet_loss(&self.namespaces[0], self.bridge_address, percent)
+        };
         set(1)?;
         set(0)
     }

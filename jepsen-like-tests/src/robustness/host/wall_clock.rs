@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::stale::start_time;
+use super::cleanup::start_time;
 
 const LIBRARIES: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
@@ -12,16 +12,16 @@ const LIBRARIES: [&str; 3] = [
     "/usr/lib/faketime/libfaketime.so.1",
 ];
 /// Where the library keeps something for each process, by its id.
-const SHARED: &str = "/dev/shm";
-const SHARED_NAMES: [&str; 2] = ["faketime_shm_", "sem.faketime_sem_"];
+const SHM_DIR: &str = "/dev/shm";
+const SHM_PREFIXES: [&str; 2] = ["faketime_shm_", "sem.faketime_sem_"];
 
 /// A wall clock that a file moves, within a second.
 #[derive(Clone, Debug)]
-pub struct WallClock {
+pub struct FakeWallClock {
     file: PathBuf,
 }
 
-impl WallClock {
+impl FakeWallClock {
     /// The library that moves clocks, where there is one.
     pub fn library() -> Option<&'static str> {
         LIBRARIES.into_iter().find(|it| Path::new(it).exists())
@@ -34,7 +34,7 @@ impl WallClock {
     pub fn new(dir: &Path) -> Result<Self> {
         let file = dir.join("clock");
         let clock = Self { file };
-        clock.set(0)?;
+        clock.set_offset(0)?;
         Ok(clock)
     }
 
@@ -42,12 +42,12 @@ impl WallClock {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn set(&self, ahead_s: i64) -> Result<()> {
+    pub fn set_offset(&self, ahead_s: i64) -> Result<()> {
         // A rename, so that nobody reads half of it.
-        let part = self.file.with_extension("new");
-        let written = std::fs::write(&part, format!("{ahead_s:+}\n"));
+        let temporary = self.file.with_extension("new");
+        let written = std::fs::write(&temporary, format!("{ahead_s:+}\n"));
         written
-            .and_then(|()| std::fs::rename(&part, &self.file))
+            .and_then(|()| std::fs::rename(&temporary, &self.file))
             .with_context(|| format!("set the clock {}", self.file.display()))
     }
 
@@ -56,7 +56,7 @@ impl WallClock {
         let Some(library) = Self::library() else {
             return Vec::new();
         };
-        remove_shared_of_dead();
+        remove_stale_shm();
         vec![
             ("LD_PRELOAD", library.to_owned()),
             ("FAKETIME_TIMESTAMP_FILE", self.file.display().to_string()),
@@ -68,21 +68,21 @@ impl WallClock {
 }
 
 /// Who is killed leaves them behind, and no later program with that process id would start.
-pub fn remove_shared_of_dead() {
-    let Ok(entries) = std::fs::read_dir(SHARED) else {
+pub fn remove_stale_shm() {
+    let Ok(entries) = std::fs::read_dir(SHM_DIR) else {
         return;
     };
     for entry in entries.flatten() {
         let name = entry.file_name();
-        let pid = name.to_str().and_then(pid_in);
+        let pid = name.to_str().and_then(parse_pid);
         if pid.is_some_and(|pid| start_time(pid).is_none()) {
             let _ = std::fs::remove_file(entry.path());
         }
     }
 }
 
-fn pid_in(name: &str) -> Option<u32> {
-    let mut pids = SHARED_NAMES.iter().map(|it| name.strip_prefix(it));
+fn parse_pid(name: &str) -> Option<u32> {
+    let mut pids = SHM_PREFIXES.iter().map(|it| name.strip_prefix(it));
     pids.find_map(|pid| pid)?.parse().ok()
 }
 
@@ -91,21 +91,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_the_library_left_is_taken_for_its_own() {
-        assert_eq!(pid_in("faketime_shm_4711"), Some(4711));
-        assert_eq!(pid_in("sem.faketime_sem_4711"), Some(4711));
+    fn only_file_names_of_libfaketime_yield_a_pid() {
+        assert_eq!(parse_pid("faketime_shm_4711"), Some(4711));
+        assert_eq!(parse_pid("sem.faketime_sem_4711"), Some(4711));
         for other in ["faketime_shm_", "faketime_shm_x", "sem.other_4711", "4711"] {
-            assert_eq!(pid_in(other), None, "{other}");
+            assert_eq!(parse_pid(other), None, "{other}");
         }
     }
 
     #[test]
-    fn its_file_says_how_far_it_is_off() {
+    fn the_clock_file_contains_the_offset() {
         let dir = tempfile::tempdir().expect("a directory");
-        let clock = WallClock::new(dir.path()).expect("a clock");
-        let said = || std::fs::read_to_string(dir.path().join("clock")).expect("its file");
-        assert_eq!(said(), "+0\n");
-        clock.set(-86_400).expect("set");
-        assert_eq!(said(), "-86400\n");
+        let clock = FakeWallClock::new(dir.path()).expect("a clock");
+        let contents = || std::fs::read_to_string(dir.path().join("clock")).expect("its file");
+        assert_eq!(contents(), "+0\n");
+        clock.set_offset(-86_400).expect("set");
+        assert_eq!(contents(), "-86400\n");
     }
 }

@@ -1,27 +1,27 @@
 //! What is done to the managers: a plan that follows from the seed alone, and the hand that carries it out.
 
 mod clocks;
-mod execute;
-mod hands;
-mod members;
+mod corruption;
+mod executor;
+mod fault_injector;
+mod membership;
+mod partition_shape;
 mod plan;
-mod repair;
-mod shape;
 
 use clap::ValueEnum;
 
-use super::workload::Workload;
+use super::workload::WorkloadKind;
 
-pub use execute::{Band, Nemesis};
-pub use hands::Hands;
-pub use plan::{Fault, Lane, Pick, Step, hosts, plan};
-pub use repair::Damaged;
-pub use shape::Shape;
+pub use corruption::CorruptionOutcome;
+pub use executor::{FaultInterval, FaultPlanExecutor};
+pub use fault_injector::FaultInjector;
+pub use partition_shape::PartitionShape;
+pub use plan::{FaultLane, FaultTarget, ManagerFault, ScheduledFault, manager_host_count, plan};
 
 /// Kinds of faults that can be asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum FaultKind {
     /// Cuts between managers: halves, one alone, a bridge, one way.
     Partition,
     /// Some of the packets between managers get lost, and of those between nodes and everybody. Needs `iptables`.
@@ -54,14 +54,14 @@ pub enum Kind {
     Clock,
 }
 
-impl Kind {
+impl FaultKind {
     /// What is done when nothing is named.
-    pub fn usual(workloads: &[Workload]) -> Vec<Self> {
+    pub fn defaults(workloads: &[WorkloadKind]) -> Vec<Self> {
         let mut kinds = Self::value_variants().to_vec();
         kinds.retain(|kind| match kind {
-            Self::Blackout => workloads.contains(&Workload::Lease),
+            Self::Blackout => workloads.contains(&WorkloadKind::Lease),
             Self::Isolate => false,
-            Self::Clock => !workloads.contains(&Workload::Lease),
+            Self::Clock => !workloads.contains(&WorkloadKind::Lease),
             _ => true,
         });
         kinds

@@ -2,12 +2,12 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use super::{Kind, Shape};
-use crate::robustness::workload::rng;
+use super::{FaultKind, PartitionShape};
+use crate::robustness::workload::seeded_rng;
 
 /// Who is meant. The leader is looked up when the time has come; when nobody leads, the number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Pick {
+pub struct FaultTarget {
     pub leader: bool,
     pub number: usize,
 }
@@ -15,32 +15,32 @@ pub struct Pick {
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+pub enum ManagerFault {
     Partition {
-        shape: Shape,
-        victim: Pick,
+        shape: PartitionShape,
+        victim: FaultTarget,
     },
     /// Of 100 packets from other hosts to each victim, so many get lost.
     Loss {
-        victims: Vec<Pick>,
+        victims: Vec<FaultTarget>,
         percent: u8,
     },
     /// kill -9, started again at the end of the step.
     Kill {
-        victims: Vec<Pick>,
+        victims: Vec<FaultTarget>,
     },
     Pause {
-        victims: Vec<Pick>,
+        victims: Vec<FaultTarget>,
     },
     /// kill -9 with loss of what was not fsynced; started again at the end of the step. `paused` misses the last writes before
     /// it, and wakes when the others are back: what they had acknowledged without a disk is nowhere then.
     Power {
-        victims: Vec<Pick>,
-        paused: Option<Pick>,
+        victims: Vec<FaultTarget>,
+        paused: Option<FaultTarget>,
     },
     /// The data directory is emptied after a kill -9; started again at the end of the step, and waited for until it has a vote.
     Wipe {
-        victim: Pick,
+        victim: FaultTarget,
     },
     /// One more manager, by a join token. `by_hand`: promoted by the operator, else by itself.
     Join {
@@ -48,19 +48,19 @@ pub enum Fault {
     },
     /// A manager is removed, and its directory emptied.
     Leave {
-        victim: Pick,
+        victim: FaultTarget,
     },
     /// The lead is handed over.
     Lead {
-        to: Pick,
+        to: FaultTarget,
     },
     /// One file of a stopped manager is damaged; made good again at the end of the step if the manager refused it.
     Corrupt {
-        victim: Pick,
+        victim: FaultTarget,
     },
     /// The clocks of these are so many seconds ahead; below zero: behind. Right again at the end of the step.
     Clock {
-        victims: Vec<Pick>,
+        victims: Vec<FaultTarget>,
         ahead_s: i64,
     },
 }
@@ -68,7 +68,7 @@ pub enum Fault {
 /// Faults of one lane follow each other; those of different lanes overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Lane {
+pub enum FaultLane {
     Network,
     Process,
     /// Who belongs to the group, and with which disk. Its steps wait for the group, so they begin late when it is busy.
@@ -79,7 +79,7 @@ pub enum Lane {
     Clock,
 }
 
-impl Lane {
+impl FaultLane {
     pub const ALL: [Self; 5] = [
         Self::Network,
         Self::Process,
@@ -91,53 +91,56 @@ impl Lane {
 
 /// A fault and its time, in milliseconds from the start of the faults.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct Step {
-    pub lane: Lane,
+pub struct ScheduledFault {
+    pub lane: FaultLane,
     pub at_ms: u64,
     pub lasts_ms: u64,
-    pub fault: Fault,
+    pub fault: ManagerFault,
 }
 
-const CALM_MS: std::ops::Range<u64> = 1_500..7_000;
+const BETWEEN_FAULTS_MS: std::ops::Range<u64> = 1_500..7_000;
 /// Only until somebody leads again.
 const BETWEEN_ISOLATIONS_MS: std::ops::Range<u64> = 1_000..2_500;
 /// Most of the time nothing gets lost: other faults wait for a group that is whole.
 const BETWEEN_LOSSES_MS: std::ops::Range<u64> = 8_000..20_000;
 /// How far clocks are off, in seconds: from ten minutes, which are believed where nobody can tell, to a year.
-const AHEAD_S: [i64; 6] = [-2_592_000, -86_400, -600, 600, 86_400, 31_536_000];
+const CLOCK_OFFSETS_S: [i64; 6] = [-2_592_000, -86_400, -600, 600, 86_400, 31_536_000];
 /// Hosts that wait for a manager when managers come and go.
 const SPARE_HOSTS: usize = 2;
 
 /// How many hosts a group of `managers` needs under these kinds of faults.
-pub fn hosts(kinds: &[Kind], managers: usize) -> usize {
-    match kinds.contains(&Kind::Membership) {
+pub fn manager_host_count(kinds: &[FaultKind], managers: usize) -> usize {
+    match kinds.contains(&FaultKind::Membership) {
         true => managers + SPARE_HOSTS,
         false => managers,
     }
 }
 
 /// All faults of a run of `time_ms`, in order of time. The same arguments give the same plan.
-pub fn plan(seed: u64, kinds: &[Kind], managers: usize, time_ms: u64) -> Vec<Step> {
-    let network: Vec<Kind> = of(kinds, &[Kind::Partition, Kind::Leader, Kind::Isolate]);
-    let process: Vec<Kind> = of(
+pub fn plan(seed: u64, kinds: &[FaultKind], managers: usize, time_ms: u64) -> Vec<ScheduledFault> {
+    let network: Vec<FaultKind> = kinds_for_lane(
+        kinds,
+        &[FaultKind::Partition, FaultKind::Leader, FaultKind::Isolate],
+    );
+    let process: Vec<FaultKind> = kinds_for_lane(
         kinds,
         &[
-            Kind::Kill,
-            Kind::Pause,
-            Kind::Leader,
-            Kind::RestartAll,
-            Kind::Corrupt,
-            Kind::Power,
-            Kind::Blackout,
+            FaultKind::Kill,
+            FaultKind::Pause,
+            FaultKind::Leader,
+            FaultKind::RestartAll,
+            FaultKind::Corrupt,
+            FaultKind::Power,
+            FaultKind::Blackout,
         ],
     );
-    let members: Vec<Kind> = of(kinds, &[Kind::Wipe, Kind::Membership]);
-    let loss: Vec<Kind> = of(kinds, &[Kind::Loss]);
-    let clock: Vec<Kind> = of(kinds, &[Kind::Clock]);
-    let group = Group {
-        least: managers,
-        now: managers,
-        hosts: hosts(kinds, managers),
+    let members: Vec<FaultKind> = kinds_for_lane(kinds, &[FaultKind::Wipe, FaultKind::Membership]);
+    let loss: Vec<FaultKind> = kinds_for_lane(kinds, &[FaultKind::Loss]);
+    let clock: Vec<FaultKind> = kinds_for_lane(kinds, &[FaultKind::Clock]);
+    let group = PlannedGroupSize {
+        min: managers,
+        current: managers,
+        hosts: manager_host_count(kinds, managers),
     };
     let lanes = [
         (&network, 10_001),
@@ -147,14 +150,20 @@ pub fn plan(seed: u64, kinds: &[Kind], managers: usize, time_ms: u64) -> Vec<Ste
         (&clock, 10_005),
     ];
     let mut steps = Vec::new();
-    for (which, (kinds, random)) in Lane::ALL.into_iter().zip(lanes) {
-        steps.extend(lane(which, kinds, rng(seed, random), group, time_ms));
+    for (fault_lane, (kinds, rng_stream)) in FaultLane::ALL.into_iter().zip(lanes) {
+        steps.extend(lane(
+            fault_lane,
+            kinds,
+            seeded_rng(seed, rng_stream),
+            group,
+            time_ms,
+        ));
     }
     steps.sort_by_key(|step| step.at_ms);
     steps
 }
 
-fn of(kinds: &[Kind], lane: &[Kind]) -> Vec<Kind> {
+fn kinds_for_lane(kinds: &[FaultKind], lane: &[FaultKind]) -> Vec<FaultKind> {
     let mut kinds: Vec<_> = kinds
         .iter()
         .copied()
@@ -168,22 +177,28 @@ fn of(kinds: &[Kind], lane: &[Kind]) -> Vec<Kind> {
 
 /// How many managers there are, as far as the plan knows.
 #[derive(Clone, Copy)]
-struct Group {
-    least: usize,
-    now: usize,
+struct PlannedGroupSize {
+    min: usize,
+    current: usize,
     hosts: usize,
 }
 
-fn lane(lane: Lane, kinds: &[Kind], mut rng: StdRng, mut group: Group, time_ms: u64) -> Vec<Step> {
+fn lane(
+    lane: FaultLane,
+    kinds: &[FaultKind],
+    mut rng: StdRng,
+    mut group: PlannedGroupSize,
+    time_ms: u64,
+) -> Vec<ScheduledFault> {
     let mut steps = Vec::new();
-    let mut at_ms = rng.random_range(CALM_MS);
+    let mut at_ms = rng.random_range(BETWEEN_FAULTS_MS);
     while let Some(kind) = kinds.choose(&mut rng) {
-        let fault = fault(lane, *kind, &mut group, &mut rng);
-        let lasts_ms = lasts(&fault, *kind, &mut rng).min(time_ms / 3);
+        let fault = random_fault(lane, *kind, &mut group, &mut rng);
+        let lasts_ms = random_duration_ms(&fault, *kind, &mut rng).min(time_ms / 3);
         if at_ms + lasts_ms > time_ms {
             break;
         }
-        steps.push(Step {
+        steps.push(ScheduledFault {
             lane,
             at_ms,
             lasts_ms,
@@ -191,101 +206,112 @@ fn lane(lane: Lane, kinds: &[Kind], mut rng: StdRng, mut group: Group, time_ms: 
         });
         at_ms += lasts_ms
             + match kind {
-                Kind::Isolate => rng.random_range(BETWEEN_ISOLATIONS_MS),
-                Kind::Loss | Kind::Clock => rng.random_range(BETWEEN_LOSSES_MS),
-                _ => rng.random_range(CALM_MS),
+                FaultKind::Isolate => rng.random_range(BETWEEN_ISOLATIONS_MS),
+                FaultKind::Loss | FaultKind::Clock => rng.random_range(BETWEEN_LOSSES_MS),
+                _ => rng.random_range(BETWEEN_FAULTS_MS),
             };
     }
     steps
 }
 
-fn fault(lane: Lane, kind: Kind, group: &mut Group, rng: &mut StdRng) -> Fault {
+fn random_fault(
+    lane: FaultLane,
+    kind: FaultKind,
+    group: &mut PlannedGroupSize,
+    rng: &mut StdRng,
+) -> ManagerFault {
     let managers = group.hosts;
-    let mut pick = |leader| Pick {
+    let mut target = |leader| FaultTarget {
         leader,
         number: rng.random_range(0..managers),
     };
     match (lane, kind) {
-        (Lane::Network, Kind::Isolate) => Fault::Partition {
-            shape: Shape::Alone,
-            victim: pick(true),
+        (FaultLane::Network, FaultKind::Isolate) => ManagerFault::Partition {
+            shape: PartitionShape::Alone,
+            victim: target(true),
         },
-        (Lane::Network, kind) => {
-            let victim = pick(kind == Kind::Leader);
-            let shape = Shape::ALL.choose(rng).copied().unwrap_or(Shape::Alone);
-            Fault::Partition { shape, victim }
+        (FaultLane::Network, kind) => {
+            let victim = target(kind == FaultKind::Leader);
+            let shape = PartitionShape::ALL
+                .choose(rng)
+                .copied()
+                .unwrap_or(PartitionShape::Alone);
+            ManagerFault::Partition { shape, victim }
         }
-        (Lane::Members, Kind::Wipe) => {
+        (FaultLane::Members, FaultKind::Wipe) => {
             let leader = rng.random_bool(0.3);
             let number = rng.random_range(0..managers);
-            Fault::Wipe {
-                victim: Pick { leader, number },
+            ManagerFault::Wipe {
+                victim: FaultTarget { leader, number },
             }
         }
-        (Lane::Members, _) => change(group, rng),
-        (Lane::Loss, _) => Fault::Loss {
-            victims: some(managers, rng),
+        (FaultLane::Members, _) => membership_change(group, rng),
+        (FaultLane::Loss, _) => ManagerFault::Loss {
+            victims: random_targets(managers, rng),
             percent: rng.random_range(5..=30),
         },
-        (Lane::Clock, _) => Fault::Clock {
-            victims: minority(*group, rng),
-            ahead_s: AHEAD_S.choose(rng).copied().unwrap_or(AHEAD_S[0]),
+        (FaultLane::Clock, _) => ManagerFault::Clock {
+            victims: minority_targets(*group, rng),
+            ahead_s: CLOCK_OFFSETS_S
+                .choose(rng)
+                .copied()
+                .unwrap_or(CLOCK_OFFSETS_S[0]),
         },
-        (Lane::Process, Kind::Leader) => Fault::Kill {
-            victims: vec![pick(true)],
+        (FaultLane::Process, FaultKind::Leader) => ManagerFault::Kill {
+            victims: vec![target(true)],
         },
-        (Lane::Process, Kind::RestartAll | Kind::Blackout) => Fault::Kill {
-            victims: everybody(managers),
+        (FaultLane::Process, FaultKind::RestartAll | FaultKind::Blackout) => ManagerFault::Kill {
+            victims: all_targets(managers),
         },
-        (Lane::Process, Kind::Corrupt) => Fault::Corrupt {
-            victim: pick(false),
+        (FaultLane::Process, FaultKind::Corrupt) => ManagerFault::Corrupt {
+            victim: target(false),
         },
-        (Lane::Process, Kind::Power) if rng.random_bool(0.7) => {
-            let mut victims = everybody(managers);
+        (FaultLane::Process, FaultKind::Power) if rng.random_bool(0.7) => {
+            let mut victims = all_targets(managers);
             let paused = rng
                 .random_bool(0.5)
                 .then(|| victims.remove(rng.random_range(0..managers)));
-            Fault::Power { victims, paused }
+            ManagerFault::Power { victims, paused }
         }
-        (Lane::Process, kind) => {
-            let victims = some(managers, rng);
+        (FaultLane::Process, kind) => {
+            let victims = random_targets(managers, rng);
             match kind {
-                Kind::Pause => Fault::Pause { victims },
-                Kind::Power => Fault::Power {
+                FaultKind::Pause => ManagerFault::Pause { victims },
+                FaultKind::Power => ManagerFault::Power {
                     victims,
                     paused: None,
                 },
-                _ => Fault::Kill { victims },
+                _ => ManagerFault::Kill { victims },
             }
         }
     }
 }
 
 /// The group never becomes smaller than it was formed.
-fn change(group: &mut Group, rng: &mut StdRng) -> Fault {
-    let pick = Pick {
+fn membership_change(group: &mut PlannedGroupSize, rng: &mut StdRng) -> ManagerFault {
+    let target = FaultTarget {
         leader: rng.random_bool(0.3),
         number: rng.random_range(0..group.hosts),
     };
     if rng.random_bool(0.3) {
         let leader = false;
-        return Fault::Lead {
-            to: Pick { leader, ..pick },
+        return ManagerFault::Lead {
+            to: FaultTarget { leader, ..target },
         };
     }
-    let grows = group.now == group.least || (group.now < group.hosts && rng.random_bool(0.5));
+    let grows = group.current == group.min || (group.current < group.hosts && rng.random_bool(0.5));
     if grows {
-        group.now += 1;
+        group.current += 1;
         let by_hand = rng.random_bool(0.3);
-        return Fault::Join { by_hand };
+        return ManagerFault::Join { by_hand };
     }
-    group.now -= 1;
-    Fault::Leave { victim: pick }
+    group.current -= 1;
+    ManagerFault::Leave { victim: target }
 }
 
 /// Mostly one.
-fn some(managers: usize, rng: &mut StdRng) -> Vec<Pick> {
-    let mut victims = everybody(managers);
+fn random_targets(managers: usize, rng: &mut StdRng) -> Vec<FaultTarget> {
+    let mut victims = all_targets(managers);
     let count = if rng.random_bool(0.8) {
         1
     } else {
@@ -298,19 +324,19 @@ fn some(managers: usize, rng: &mut StdRng) -> Vec<Pick> {
 }
 
 /// Of the smallest group that there is. Mostly with whoever leads.
-fn minority(group: Group, rng: &mut StdRng) -> Vec<Pick> {
-    let most = group.least.saturating_sub(1) / 2;
-    let count = rng.random_range(1..=most.max(1));
-    let pick = |at| Pick {
-        leader: at == 0 && rng.random_bool(0.7),
+fn minority_targets(group: PlannedGroupSize, rng: &mut StdRng) -> Vec<FaultTarget> {
+    let max = group.min.saturating_sub(1) / 2;
+    let count = rng.random_range(1..=max.max(1));
+    let target = |index| FaultTarget {
+        leader: index == 0 && rng.random_bool(0.7),
         number: rng.random_range(0..group.hosts),
     };
-    (0..count).map(pick).collect()
+    (0..count).map(target).collect()
 }
 
-fn everybody(managers: usize) -> Vec<Pick> {
+fn all_targets(managers: usize) -> Vec<FaultTarget> {
     (0..managers)
-        .map(|number| Pick {
+        .map(|number| FaultTarget {
             leader: false,
             number,
         })
@@ -318,22 +344,26 @@ fn everybody(managers: usize) -> Vec<Pick> {
 }
 
 /// Started at once in half of the cases: a leader that comes back before anybody noticed is a fault of its own.
-fn lasts(fault: &Fault, kind: Kind, rng: &mut StdRng) -> u64 {
+fn random_duration_ms(fault: &ManagerFault, kind: FaultKind, rng: &mut StdRng) -> u64 {
     match fault {
         // Connections outlive it, so what waits in them arrives when it ends.
-        Fault::Partition { .. } if kind == Kind::Isolate => rng.random_range(1_500..3_800),
-        Fault::Partition { .. } => rng.random_range(2_000..15_000),
-        Fault::Loss { .. } => rng.random_range(3_000..12_000),
-        Fault::Clock { .. } => rng.random_range(4_000..15_000),
-        Fault::Power { .. } => rng.random_range(0..3_000),
-        Fault::Corrupt { .. } => rng.random_range(3_000..8_000),
-        Fault::Wipe { .. } => rng.random_range(0..6_000),
-        Fault::Join { .. } | Fault::Leave { .. } | Fault::Lead { .. } => 0,
-        Fault::Kill { .. } if kind == Kind::Blackout => rng.random_range(12_000..22_000),
-        Fault::Kill { .. } if kind == Kind::RestartAll || rng.random_bool(0.5) => 0,
-        Fault::Kill { .. } => rng.random_range(500..10_000),
-        Fault::Pause { .. } if rng.random_bool(0.1) => rng.random_range(20_000..60_000),
-        Fault::Pause { .. } => rng.random_range(500..12_000),
+        ManagerFault::Partition { .. } if kind == FaultKind::Isolate => {
+            rng.random_range(1_500..3_800)
+        }
+        ManagerFault::Partition { .. } => rng.random_range(2_000..15_000),
+        ManagerFault::Loss { .. } => rng.random_range(3_000..12_000),
+        ManagerFault::Clock { .. } => rng.random_range(4_000..15_000),
+        ManagerFault::Power { .. } => rng.random_range(0..3_000),
+        ManagerFault::Corrupt { .. } => rng.random_range(3_000..8_000),
+        ManagerFault::Wipe { .. } => rng.random_range(0..6_000),
+        ManagerFault::Join { .. } | ManagerFault::Leave { .. } | ManagerFault::Lead { .. } => 0,
+        ManagerFault::Kill { .. } if kind == FaultKind::Blackout => {
+            rng.random_range(12_000..22_000)
+        }
+        ManagerFault::Kill { .. } if kind == FaultKind::RestartAll || rng.random_bool(0.5) => 0,
+        ManagerFault::Kill { .. } => rng.random_range(500..10_000),
+        ManagerFault::Pause { .. } if rng.random_bool(0.1) => rng.random_range(20_000..60_000),
+        ManagerFault::Pause { .. } => rng.random_range(500..12_000),
     }
 }
 
@@ -341,19 +371,19 @@ fn lasts(fault: &Fault, kind: Kind, rng: &mut StdRng) -> u64 {
 mod tests {
     use super::*;
 
-    const ALL: [Kind; 12] = [
-        Kind::Partition,
-        Kind::Loss,
-        Kind::Kill,
-        Kind::Pause,
-        Kind::Leader,
-        Kind::RestartAll,
-        Kind::Power,
-        Kind::Corrupt,
-        Kind::Wipe,
-        Kind::Membership,
-        Kind::Blackout,
-        Kind::Clock,
+    const ALL: [FaultKind; 12] = [
+        FaultKind::Partition,
+        FaultKind::Loss,
+        FaultKind::Kill,
+        FaultKind::Pause,
+        FaultKind::Leader,
+        FaultKind::RestartAll,
+        FaultKind::Power,
+        FaultKind::Corrupt,
+        FaultKind::Wipe,
+        FaultKind::Membership,
+        FaultKind::Blackout,
+        FaultKind::Clock,
     ];
 
     #[test]
@@ -368,7 +398,7 @@ mod tests {
     fn faults_of_a_lane_follow_each_other_and_end_in_time() {
         for seed in 0..200 {
             let steps = plan(seed, &ALL, 5, 120_000);
-            for lane in Lane::ALL {
+            for lane in FaultLane::ALL {
                 let mut free_from = 0;
                 for step in steps.iter().filter(|step| step.lane == lane) {
                     assert!(step.at_ms >= free_from, "seed {seed}: {step:?}");
@@ -380,12 +410,15 @@ mod tests {
     }
 
     #[test]
-    fn lost_packets_come_on_top_of_what_a_seed_does_without_them() {
-        let others: Vec<Kind> = ALL.into_iter().filter(|kind| *kind != Kind::Loss).collect();
+    fn packet_loss_does_not_change_the_other_faults_of_a_seed() {
+        let others: Vec<FaultKind> = ALL
+            .into_iter()
+            .filter(|kind| *kind != FaultKind::Loss)
+            .collect();
         for seed in 0..20 {
             let (lost, rest): (Vec<_>, Vec<_>) = plan(seed, &ALL, 3, 120_000)
                 .into_iter()
-                .partition(|step| step.lane == Lane::Loss);
+                .partition(|step| step.lane == FaultLane::Loss);
             assert!(!lost.is_empty(), "seed {seed}");
             assert_eq!(rest, plan(seed, &others, 3, 120_000), "seed {seed}");
         }
@@ -406,56 +439,56 @@ mod tests {
     fn a_group_grows_to_its_hosts_and_never_below_what_it_was() {
         let mut largest = 0;
         for seed in 0..200 {
-            let mut now = 3;
+            let mut current = 3;
             for step in plan(seed, &ALL, 3, 600_000) {
                 match step.fault {
-                    Fault::Join { .. } => now += 1,
-                    Fault::Leave { .. } => now -= 1,
+                    ManagerFault::Join { .. } => current += 1,
+                    ManagerFault::Leave { .. } => current -= 1,
                     _ => {}
                 }
-                assert!((3..=5).contains(&now), "seed {seed}: {step:?}");
-                largest = largest.max(now);
+                assert!((3..=5).contains(&current), "seed {seed}: {step:?}");
+                largest = largest.max(current);
             }
         }
-        assert_eq!((largest, hosts(&ALL, 3)), (5, 5));
+        assert_eq!((largest, manager_host_count(&ALL, 3)), (5, 5));
     }
 
     #[test]
     fn only_a_membership_that_changes_needs_more_hosts() {
-        let others: Vec<Kind> = ALL
+        let others: Vec<FaultKind> = ALL
             .into_iter()
-            .filter(|kind| *kind != Kind::Membership)
+            .filter(|kind| *kind != FaultKind::Membership)
             .collect();
-        assert_eq!(hosts(&others, 3), 3);
-        let all_there = |pick: &Pick| pick.number < 3;
+        assert_eq!(manager_host_count(&others, 3), 3);
+        let is_deployed = |target: &FaultTarget| target.number < 3;
         for step in plan(9, &others, 3, 600_000) {
-            if let Fault::Kill { victims } = &step.fault {
-                assert!(victims.iter().all(all_there), "{step:?}");
+            if let ManagerFault::Kill { victims } = &step.fault {
+                assert!(victims.iter().all(is_deployed), "{step:?}");
             }
         }
     }
 
     #[test]
     fn power_is_lost_by_all_and_by_all_but_one_that_sleeps() {
-        let of_all = |sleeps: bool| {
-            let mut steps = (0..20).flat_map(|seed| plan(seed, &[Kind::Power], 3, 120_000));
+        let occurs = |has_paused: bool| {
+            let mut steps = (0..20).flat_map(|seed| plan(seed, &[FaultKind::Power], 3, 120_000));
             steps.any(|step| match step.fault {
-                Fault::Power { victims, paused } => {
-                    paused.is_some() == sleeps && victims.len() == 3 - usize::from(sleeps)
+                ManagerFault::Power { victims, paused } => {
+                    paused.is_some() == has_paused && victims.len() == 3 - usize::from(has_paused)
                 }
                 _ => false,
             })
         };
-        assert!(of_all(true) && of_all(false));
+        assert!(occurs(true) && occurs(false));
     }
 
     #[test]
     fn an_isolated_leader_is_back_before_connections_are_given_up() {
-        for step in plan(3, &[Kind::Isolate], 3, 600_000) {
+        for step in plan(3, &[FaultKind::Isolate], 3, 600_000) {
             assert!(step.lasts_ms < 4_000, "{step:?}");
-            let leader = |victim: Pick| victim.leader;
+            let leader = |victim: FaultTarget| victim.leader;
             assert!(
-                matches!(step.fault, Fault::Partition { shape: Shape::Alone, victim } if leader(victim)),
+                matches!(step.fault, ManagerFault::Partition { shape: PartitionShape::Alone, victim } if leader(victim)),
                 "{step:?}"
             );
         }
@@ -463,16 +496,16 @@ mod tests {
 
     #[test]
     fn clocks_are_wrong_both_ways_at_a_minority_that_may_lead() {
-        for (managers, most) in [(3, 1), (5, 2)] {
+        for (managers, max) in [(3, 1), (5, 2)] {
             let mut seen = std::collections::BTreeSet::new();
             let steps = (0..20).flat_map(|seed| plan(seed, &ALL, managers, 120_000));
             for step in steps {
-                if let Fault::Clock { victims, ahead_s } = step.fault {
-                    assert!((1..=most).contains(&victims.len()), "{victims:?}");
+                if let ManagerFault::Clock { victims, ahead_s } = step.fault {
+                    assert!((1..=max).contains(&victims.len()), "{victims:?}");
                     seen.insert((ahead_s > 0, victims[0].leader, victims.len()));
                 }
             }
-            assert_eq!(seen.len(), 4 * most, "{seen:?}");
+            assert_eq!(seen.len(), 4 * max, "{seen:?}");
         }
     }
 

@@ -14,28 +14,28 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio_util::sync::CancellationToken;
 
-use super::checker::Finding;
-use super::workload::{Clients, rng};
-use crate::http::Ask;
+use super::checker::CheckResult;
+use super::workload::{ClientContext, seeded_rng};
+use crate::http::HttpRequest;
 use crate::wait;
-use capture::{Capture, Seen};
+use capture::{CapturedPacket, PacketCapture};
 
 const CHECK: &str = "packets";
 const GOSSIP_PORT: u16 = 7000;
-const PAUSE: Duration = Duration::from_millis(15);
+const SEND_INTERVAL: Duration = Duration::from_millis(15);
 /// What is random about packets.
-const LANE: usize = 40_001;
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-const COUNTED_WITHIN: Duration = Duration::from_secs(30);
+const RNG_STREAM: usize = 40_001;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Of each kind at the end, to each member.
-const VOLLEY: u64 = 10;
+const BURST_SIZE: u64 = 10;
 /// Of so many, some may be lost on the way: this is UDP.
-const AT_LEAST: u64 = 24;
-const LONGER_THAN_ANY: usize = 1_401;
+const MIN_DROPPED: u64 = 24;
+const MIN_OVERSIZE_BYTES: usize = 1_401;
 
 /// What is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Attack {
+enum PacketAttack {
     /// A new packet once more to whom it was sent.
     Duplicate,
     /// An old or new packet to anybody.
@@ -48,7 +48,7 @@ enum Attack {
     Oversize,
 }
 
-impl Attack {
+impl PacketAttack {
     const ALL: [Self; 6] = [
         Self::Duplicate,
         Self::Replay,
@@ -59,7 +59,7 @@ impl Attack {
     ];
 
     /// The bytes to send in place of a real packet's.
-    fn spoil(self, payload: &[u8], rng: &mut StdRng) -> Vec<u8> {
+    fn mutate(self, payload: &[u8], rng: &mut StdRng) -> Vec<u8> {
         let mut bytes = payload.to_vec();
         match self {
             Self::Duplicate | Self::Replay => {}
@@ -69,12 +69,12 @@ impl Attack {
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
             Self::Invent => {
-                let kept = rng.random_range(0..bytes.len().min(24) + 1);
-                rng.fill(&mut bytes[kept..]);
+                let prefix_length = rng.random_range(0..bytes.len().min(24) + 1);
+                rng.fill(&mut bytes[prefix_length..]);
                 // Otherwise it might be the packet itself.
                 bytes[payload.len() - 1] = !payload[payload.len() - 1];
             }
-            Self::Oversize => bytes.resize(rng.random_range(LONGER_THAN_ANY..8_000), 0),
+            Self::Oversize => bytes.resize(rng.random_range(MIN_OVERSIZE_BYTES..8_000), 0),
         }
         bytes
     }
@@ -82,14 +82,14 @@ impl Attack {
 
 /// Somebody whose counters are looked at.
 #[derive(Clone, Debug)]
-pub struct Member {
+pub struct GossipMember {
     name: String,
     gossip: Ipv4Addr,
     /// Where its `/metrics` are.
     http: SocketAddr,
 }
 
-impl Member {
+impl GossipMember {
     /// One with its `/metrics` there.
     pub fn new(name: &str, http: SocketAddr) -> Self {
         let gossip = match http.ip() {
@@ -106,23 +106,23 @@ impl Member {
 
 /// The attacker. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Packets {
-    capture: Arc<Capture>,
+pub struct PacketInjector {
+    capture: Arc<PacketCapture>,
     socket: Arc<UdpSocket>,
     hosts: Arc<Vec<Ipv4Addr>>,
-    sent: Arc<Mutex<BTreeMap<Attack, u64>>>,
+    sent: Arc<Mutex<BTreeMap<PacketAttack, u64>>>,
 }
 
-impl Packets {
+impl PacketInjector {
     /// One on the bridge at `outside`, who sends to `hosts`.
     ///
     /// # Errors
     /// This machine does not allow it.
-    pub fn new(outside: Ipv4Addr, hosts: Vec<Ipv4Addr>) -> Result<Self> {
-        let [a, b, c, _] = outside.octets();
+    pub fn new(bridge_address: Ipv4Addr, hosts: Vec<Ipv4Addr>) -> Result<Self> {
+        let [a, b, c, _] = bridge_address.octets();
         Ok(Self {
-            capture: Arc::new(Capture::start([a, b, c])?),
-            socket: Arc::new(UdpSocket::bind((outside, 0)).context("open a UDP socket")?),
+            capture: Arc::new(PacketCapture::start([a, b, c])?),
+            socket: Arc::new(UdpSocket::bind((bridge_address, 0)).context("open a UDP socket")?),
             hosts: Arc::new(hosts),
             sent: Arc::default(),
         })
@@ -130,35 +130,38 @@ impl Packets {
 
     /// Sends until it is told to stop.
     pub async fn run(self, seed: u64, stop: CancellationToken) {
-        let mut rng = rng(seed, LANE);
-        while tokio::time::timeout(PAUSE, stop.cancelled()).await.is_err() {
-            let attack = Attack::ALL.choose(&mut rng).copied();
-            let attack = attack.unwrap_or(Attack::Duplicate);
-            let Some(seen) = self.pick(attack, &mut rng) else {
+        let mut rng = seeded_rng(seed, RNG_STREAM);
+        while tokio::time::timeout(SEND_INTERVAL, stop.cancelled())
+            .await
+            .is_err()
+        {
+            let attack = PacketAttack::ALL.choose(&mut rng).copied();
+            let attack = attack.unwrap_or(PacketAttack::Duplicate);
+            let Some(packet) = self.pick(attack, &mut rng) else {
                 continue;
             };
-            let anybody = self.hosts.choose(&mut rng).copied();
+            let random_host = self.hosts.choose(&mut rng).copied();
             let to = match attack {
-                Attack::Duplicate => *seen.to.ip(),
-                _ => anybody.unwrap_or(*seen.to.ip()),
+                PacketAttack::Duplicate => *packet.to.ip(),
+                _ => random_host.unwrap_or(*packet.to.ip()),
             };
-            let bytes = attack.spoil(&seen.payload, &mut rng);
+            let bytes = attack.mutate(&packet.payload, &mut rng);
             self.send(attack, to, &bytes);
         }
     }
 
-    fn pick(&self, attack: Attack, rng: &mut StdRng) -> Option<Seen> {
-        self.capture.with(|store| match attack {
-            Attack::Duplicate => store.fresh.back().cloned(),
+    fn pick(&self, attack: PacketAttack, rng: &mut StdRng) -> Option<CapturedPacket> {
+        self.capture.with_store(|store| match attack {
+            PacketAttack::Duplicate => store.recent.back().cloned(),
             _ if store.old.is_empty() || rng.random_bool(0.3) => {
-                let at = rng.random_range(0..store.fresh.len().max(1));
-                store.fresh.get(at).cloned()
+                let at = rng.random_range(0..store.recent.len().max(1));
+                store.recent.get(at).cloned()
             }
             _ => store.old.choose(rng).cloned(),
         })
     }
 
-    fn send(&self, attack: Attack, to: Ipv4Addr, bytes: &[u8]) {
+    fn send(&self, attack: PacketAttack, to: Ipv4Addr, bytes: &[u8]) {
         // Who is cut off or dead hears nothing, as of anybody.
         if self
             .socket
@@ -171,60 +174,65 @@ impl Packets {
     }
 
     /// Sends a known number to every member, each of which must count what it drops.
-    pub async fn verify(&self, members: &[Member], clients: &Clients) -> Finding {
-        let mut complaints = Vec::new();
+    pub async fn verify(&self, members: &[GossipMember], clients: &ClientContext) -> CheckResult {
+        let mut violations = Vec::new();
         let mut dropped = 0;
         for member in members {
-            match self.volley(member, clients).await {
+            match self.send_burst(member, clients).await {
                 Ok(count) => dropped += count,
-                Err(error) => complaints.push((format!("{}: {error:#}", member.name), Vec::new())),
+                Err(error) => violations.push((format!("{}: {error:#}", member.name), Vec::new())),
             }
         }
         let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
         let total: u64 = sent.values().sum();
         if total == 0 {
-            complaints.push(("nothing was sent".into(), Vec::new()));
+            violations.push(("nothing was sent".into(), Vec::new()));
         }
-        let recorded = self.capture.with(|store| store.count);
-        let looked_at = format!(
+        let recorded = self.capture.with_store(|store| store.count);
+        let summary = format!(
             "{recorded} recorded, {total} sent {sent:?}; {} members have dropped {dropped} since their starts",
             members.len()
         );
-        Finding::of(CHECK, looked_at, complaints)
+        CheckResult::from_violations(CHECK, summary, violations)
     }
 
-    async fn volley(&self, member: &Member, clients: &Clients) -> Result<u64> {
-        let before = dropped(member, clients).await?;
-        let mut rng = rng(0, LANE);
-        let of_others: Vec<Seen> = self.capture.with(|store| {
+    async fn send_burst(&self, member: &GossipMember, clients: &ClientContext) -> Result<u64> {
+        let before = dropped_packets(member, clients).await?;
+        let mut rng = seeded_rng(0, RNG_STREAM);
+        let from_others: Vec<CapturedPacket> = self.capture.with_store(|store| {
             let others = store
-                .fresh
+                .recent
                 .iter()
                 .filter(|it| *it.from.ip() != member.gossip);
             others.cloned().collect()
         });
-        for _ in 0..VOLLEY {
-            let seen = of_others.choose(&mut rng).context("nothing was recorded")?;
-            for attack in [Attack::Truncate, Attack::Forge] {
+        for _ in 0..BURST_SIZE {
+            let packet = from_others
+                .choose(&mut rng)
+                .context("nothing was recorded")?;
+            for attack in [PacketAttack::Truncate, PacketAttack::Forge] {
                 self.send(
                     attack,
                     member.gossip,
-                    &attack.spoil(&seen.payload, &mut rng),
+                    &attack.mutate(&packet.payload, &mut rng),
                 );
             }
             // Whatever the member makes of the first: the second is one too many.
             for _ in 0..2 {
-                self.send(Attack::Duplicate, member.gossip, &seen.payload);
+                self.send(PacketAttack::Duplicate, member.gossip, &packet.payload);
             }
         }
         wait::until(
             "what was sent is counted as dropped",
-            COUNTED_WITHIN,
+            COUNTER_TIMEOUT,
             async || {
-                let now = dropped(member, clients).await?;
-                Ok(match now >= before + AT_LEAST {
-                    true => wait::Seen::Yes(now),
-                    false => wait::Seen::No(format!("{} of at least {AT_LEAST}", now - before)),
+                let now = dropped_packets(member, clients).await?;
+                Ok(match now >= before + MIN_DROPPED {
+                    true => wait::PollResult::Ready(now),
+                    false => wait::PollResult::Pending(format!(
+                        "{} of at least {MIN_DROPPED}",
+                        now - before
+                    )),
                 })
             },
         )
@@ -233,19 +241,19 @@ impl Packets {
 }
 
 /// Packets that a member has refused since its start, by its own counters.
-async fn dropped(member: &Member, clients: &Clients) -> Result<u64> {
-    const NAMES: [&str; 4] = [
+async fn dropped_packets(member: &GossipMember, clients: &ClientContext) -> Result<u64> {
+    const METRIC_NAMES: [&str; 4] = [
         "krakend_cluster_gossip_packets_refused_total",
         "krakend_cluster_gossip_packets_replayed_total",
         "krakend_cluster_gossip_packets_malformed_total",
         "krakend_node_gossip_packets_dropped_total",
     ];
-    let ask = clients.authorised(Ask::get("/metrics"));
-    let answer = ask.send(member.http, ANSWER_WITHIN).await?.ok()?;
-    let text = String::from_utf8_lossy(&answer.body).into_owned();
+    let request = clients.with_auth(HttpRequest::get("/metrics"));
+    let response = request.send(member.http, REQUEST_TIMEOUT).await?.ok()?;
+    let text = String::from_utf8_lossy(&response.body).into_owned();
     let lines = text
         .lines()
-        .filter(|line| NAMES.iter().any(|name| line.starts_with(name)));
+        .filter(|line| METRIC_NAMES.iter().any(|name| line.starts_with(name)));
     let values: Vec<u64> = lines
         .filter_map(|line| line.rsplit(' ').next()?.parse().ok())
         .collect();
@@ -262,20 +270,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_spoiled_is_not_what_it_was() {
+    fn a_mutated_packet_differs_from_the_original() {
         let payload: Vec<u8> = (0..60).collect();
         for seed in 0..500 {
-            let mut rng = rng(seed, LANE);
+            let mut rng = seeded_rng(seed, RNG_STREAM);
             for attack in [
-                Attack::Truncate,
-                Attack::Forge,
-                Attack::Invent,
-                Attack::Oversize,
+                PacketAttack::Truncate,
+                PacketAttack::Forge,
+                PacketAttack::Invent,
+                PacketAttack::Oversize,
             ] {
-                let spoiled = attack.spoil(&payload, &mut rng);
-                assert_ne!(spoiled, payload, "seed {seed} {attack:?}");
+                let mutated = attack.mutate(&payload, &mut rng);
+                assert_ne!(mutated, payload, "seed {seed} {attack:?}");
             }
-            assert_eq!(Attack::Replay.spoil(&payload, &mut rng), payload);
+            assert_eq!(PacketAttack::Replay.mutate(&payload, &mut rng), payload);
         }
     }
 }

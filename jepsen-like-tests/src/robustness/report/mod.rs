@@ -1,8 +1,8 @@
 //! How a run went: for programs, for people, and for whoever wants to see it again.
 
-mod outcome;
 mod page;
 mod progress;
+mod run_report;
 
-pub use outcome::Outcome;
-pub use progress::progress;
+pub use progress::print_progress;
+pub use run_report::FaultRunReport;

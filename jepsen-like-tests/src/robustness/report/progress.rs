@@ -1,24 +1,28 @@
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use crate::robustness::history::Recorder;
-use crate::robustness::nemesis::Nemesis;
+use crate::robustness::history::HistoryRecorder;
+use crate::robustness::nemesis::FaultPlanExecutor;
 
 /// Says how far the run is: on a terminal one line that is written over, elsewhere a line each half minute.
-pub async fn progress(time: Duration, recorder: Recorder, nemesis: Nemesis) {
+pub async fn print_progress(
+    time: Duration,
+    recorder: HistoryRecorder,
+    executor: FaultPlanExecutor,
+) {
     let start = Instant::now();
     let terminal = std::io::stderr().is_terminal();
-    let every = Duration::from_secs(if terminal { 1 } else { 30 });
+    let interval = Duration::from_secs(if terminal { 1 } else { 30 });
     loop {
-        tokio::time::sleep(every).await;
-        let [ok, failed, open] = recorder.counts();
-        let bands = nemesis.bands();
-        let last = bands.last().map_or("none yet", |band| &band.what);
+        tokio::time::sleep(interval).await;
+        let [ok, failed, indeterminate] = recorder.counts();
+        let faults = executor.intervals();
+        let last = faults.last().map_or("none yet", |fault| &fault.what);
         let line = format!(
-            "{:>4}/{} s  {ok} ok, {failed} failed, {open} indeterminate; {} faults, last: {last}",
+            "{:>4}/{} s  {ok} ok, {failed} failed, {indeterminate} indeterminate; {} faults, last: {last}",
             start.elapsed().as_secs(),
             time.as_secs(),
-            bands.len(),
+            faults.len(),
         );
         let mut out = std::io::stderr().lock();
         let _ = if terminal {

@@ -1,8 +1,8 @@
 //! One run from the first start to the report.
 
-mod ending;
-pub(super) mod forming;
-mod processes;
+pub(super) mod bootstrap;
+mod final_state;
+mod process_checks;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -11,101 +11,116 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio_util::sync::CancellationToken;
 
-use super::checker::{self, Finding};
-use super::fleet::{self, Fleet, Rollouts};
-use super::history::{Clock, Recorder};
-use super::host::{Lab, LabError, Machine, WallClock};
-use super::nemesis::{Hands, Kind, Nemesis, hosts, plan};
-use super::options::names;
-use super::packets::{Member, Packets};
-use super::report::Outcome;
-use super::workload::{self, Client, Clients, Reader, Server, Workload};
-use super::{RunOptions, report};
-use ending::{AtEnd, RECOVER_WITHIN, at_end, recover};
-use forming::{FORM_WITHIN, form, prepare};
-use processes::{crashes, refusals, snapshots};
+use super::checker::{self, CheckResult};
+use super::fleet::{self, RolloutWorkload, TestFleet};
+use super::history::{HistoryRecorder, RunClock};
+use super::host::{FakeWallClock, LabSetupError, ManagerMachine, NetworkLab};
+use super::nemesis::{FaultInjector, FaultKind, FaultPlanExecutor, manager_host_count, plan};
+use super::options::cli_names;
+use super::packets::{GossipMember, PacketInjector};
+use super::report::FaultRunReport;
+use super::workload::{
+    self, ClientContext, EventStreamReader, ManagerEndpoint, WorkloadClient, WorkloadKind,
+};
+use super::{FaultRunOptions, report};
+use bootstrap::{BOOTSTRAP_TIMEOUT, form_group, prepare};
+use final_state::{FinalState, RECOVERY_TIMEOUT, check_recovery, read_final_state};
+use process_checks::{check_corruption_errors, check_no_crashes, count_snapshots};
 
 /// By this name an outcome tells that no clock of a node could be moved.
-pub const CLOCKS: &str = "clock-jumps";
+pub const CLOCK_JUMPS: &str = "clock-jumps";
 
 /// How a run ended.
 #[derive(Debug)]
-pub enum Ended {
+pub enum FaultRunOutcome {
     /// This machine does not allow it.
     Skipped(String),
     /// The group never became ready.
     NotFormed(String),
-    Done(Box<Outcome>),
+    Done(Box<FaultRunReport>),
 }
 
 /// Runs, checks, and writes history and report into the run's directory.
 ///
 /// # Errors
 /// The run could not be carried out; what the managers did wrong is in the outcome instead.
-pub async fn run(options: &RunOptions) -> Result<Ended> {
-    let managers = hosts(&options.nemeses, options.managers);
-    let lab = match Lab::new(managers + fleet::hosts(&options.workloads)) {
+pub async fn run(options: &FaultRunOptions) -> Result<FaultRunOutcome> {
+    let managers = manager_host_count(&options.nemeses, options.managers);
+    let lab = match NetworkLab::new(managers + fleet::host_count(&options.workloads)) {
         Ok(lab) => lab,
-        Err(LabError::NotPermitted(reason)) => return Ok(Ended::Skipped(reason)),
-        Err(LabError::Broken(error)) => return Err(error.context("make hosts")),
+        Err(LabSetupError::NotPermitted(reason)) => return Ok(FaultRunOutcome::Skipped(reason)),
+        Err(LabSetupError::Failed(error)) => return Err(error.context("make hosts")),
     };
-    let packets = attacker(&lab, options, managers);
+    let packets = packet_injector(&lab, options, managers);
     let prepared = prepare(&lab, options)?;
-    let formed = form(prepared.machines).await;
+    let formed = form_group(prepared.machines).await;
     let (machines, token) = match formed {
         Ok(formed) => formed,
-        Err(error) => return Ok(Ended::NotFormed(format!("{error:#}"))),
+        Err(error) => return Ok(FaultRunOutcome::NotFormed(format!("{error:#}"))),
     };
-    let clock = Clock::start();
-    let recorder = Recorder::new(clock);
-    let servers = machines.iter().map(|machine| Server {
+    let clock = RunClock::start();
+    let recorder = HistoryRecorder::new(clock);
+    let servers = machines.iter().map(|machine| ManagerEndpoint {
         http: machine.http,
         starts: machine.starts(),
-        member: Arc::new(AtomicBool::new(machine.deployed)),
+        is_member: Arc::new(AtomicBool::new(machine.deployed)),
     });
-    let clients = Clients::new(recorder.clone(), servers.collect(), &token, options.keys);
+    let clients = ClientContext::new(recorder.clone(), servers.collect(), &token, options.keys);
     let network = lab.network();
     let secret = prepared.secret.clone();
-    let hands = Hands::new(machines, network.clone(), clients.clone(), prepared.secret);
-    let reader = clients.next();
+    let injector = FaultInjector::new(machines, network.clone(), clients.clone(), prepared.secret);
+    let reader = clients.new_client();
     let ready = async {
-        workload::make_fleets(&reader, FORM_WITHIN).await?;
-        workload::barrier_write(&reader, FORM_WITHIN).await
+        workload::create_fleets(&reader, BOOTSTRAP_TIMEOUT).await?;
+        workload::barrier_write(&reader, BOOTSTRAP_TIMEOUT).await
     };
     let from = match ready.await {
         Ok(index) => index,
-        Err(error) => return Ok(Ended::NotFormed(format!("{error:#}"))),
+        Err(error) => return Ok(FaultRunOutcome::NotFormed(format!("{error:#}"))),
     };
-    let fleet = match fleet::hosts(&options.workloads) {
+    let fleet = match fleet::host_count(&options.workloads) {
         0 => None,
         _ => {
             let group = (&clients, secret.as_path());
-            Some(Fleet::start((&lab, network), options, group, managers).await?)
+            Some(TestFleet::start((&lab, network), options, group, managers).await?)
         }
     };
     let others = (fleet.as_ref(), packets.as_ref());
-    let outcome = under_faults(options, &clients, (&hands, others), (&reader, from)).await?;
-    hands.kill(&hands.deployed().await).await?;
-    Ok(Ended::Done(Box::new(outcome)))
+    let outcome = run_under_faults(options, &clients, (&injector, others), (&reader, from)).await?;
+    injector.kill(&injector.deployed().await).await?;
+    Ok(FaultRunOutcome::Done(Box::new(outcome)))
 }
 
 /// Who sends packets, where that is asked for and allowed.
-fn attacker(lab: &Lab, options: &RunOptions, managers: usize) -> Option<Packets> {
-    if !options.nemeses.contains(&Kind::Packets) {
+fn packet_injector(
+    lab: &NetworkLab,
+    options: &FaultRunOptions,
+    managers: usize,
+) -> Option<PacketInjector> {
+    if !options.nemeses.contains(&FaultKind::Packets) {
         return None;
     }
-    let hosts = managers + fleet::hosts(&options.workloads);
+    let hosts = managers + fleet::host_count(&options.workloads);
     let hosts = (0..hosts).map(|host| lab.address(host)).collect();
-    let packets = Packets::new(lab.outside(), hosts);
+    let packets = PacketInjector::new(lab.bridge_address(), hosts);
     packets
         .inspect_err(|error| eprintln!("no false packets in this run: {error:#}"))
         .ok()
 }
 
 /// The kinds that this machine allows: power losses need disks of our own, lost packets a packet filter.
-async fn possible(options: &RunOptions, hands: &Hands, packets: bool) -> Vec<Kind> {
-    let has_disk = hands.machines.lock().await.iter().all(Machine::has_disk);
-    let loses = || match hands.network.can_lose() {
+async fn supported_faults(
+    options: &FaultRunOptions,
+    injector: &FaultInjector,
+    packets: bool,
+) -> Vec<FaultKind> {
+    let has_disk = injector
+        .machines
+        .lock()
+        .await
+        .iter()
+        .all(ManagerMachine::has_disk);
+    let supports_loss = || match injector.network.probe_packet_loss() {
         Ok(()) => true,
         Err(error) => {
             eprintln!("no packets get lost in this run: {error:#}");
@@ -115,204 +130,242 @@ async fn possible(options: &RunOptions, hands: &Hands, packets: bool) -> Vec<Kin
     let kinds = options.nemeses.iter().copied();
     kinds
         .filter(|kind| match kind {
-            Kind::Power => has_disk,
-            Kind::Packets => packets,
-            Kind::Loss => loses(),
+            FaultKind::Power => has_disk,
+            FaultKind::Packets => packets,
+            FaultKind::Loss => supports_loss(),
             // Of two clocks nobody knows which is wrong.
-            Kind::Clock => WallClock::library().is_some() && options.managers > 2,
+            FaultKind::Clock => FakeWallClock::library().is_some() && options.managers > 2,
             _ => true,
         })
         .collect()
 }
 
 /// What was asked for and not done, by the names of the command line.
-fn skipped(options: &RunOptions, done: &[Kind], fleet: Option<&Fleet>) -> Vec<String> {
-    let kinds = options.nemeses.iter().filter(|kind| !done.contains(kind));
-    let mut skipped: Vec<_> = kinds.map(|kind| names(&[*kind])).collect();
-    if fleet.is_some() && WallClock::library().is_none() {
-        skipped.push(CLOCKS.into());
+fn skipped_faults(
+    options: &FaultRunOptions,
+    supported: &[FaultKind],
+    fleet: Option<&TestFleet>,
+) -> Vec<String> {
+    let kinds = options
+        .nemeses
+        .iter()
+        .filter(|kind| !supported.contains(kind));
+    let mut skipped_faults: Vec<_> = kinds.map(|kind| cli_names(&[*kind])).collect();
+    if fleet.is_some() && FakeWallClock::library().is_none() {
+        skipped_faults.push(CLOCK_JUMPS.into());
     }
-    skipped
+    skipped_faults
 }
 
 /// Faults, healing and checks. The last: the client that wrote first, and the log index of that.
-async fn under_faults(
-    options: &RunOptions,
-    clients: &Clients,
-    (hands, (fleet, packets)): (&Hands, (Option<&Fleet>, Option<&Packets>)),
-    (reader_client, from): (&Client, u64),
-) -> Result<Outcome> {
+async fn run_under_faults(
+    options: &FaultRunOptions,
+    clients: &ClientContext,
+    (injector, (fleet, packets)): (
+        &FaultInjector,
+        (Option<&TestFleet>, Option<&PacketInjector>),
+    ),
+    (reader_client, from): (&WorkloadClient, u64),
+) -> Result<FaultRunReport> {
     let recorder = &clients.recorder;
     let clock = recorder.clock;
     let (clients_stop, all_stop) = (CancellationToken::new(), CancellationToken::new());
-    let _ends_all = all_stop.clone().drop_guard();
+    let _all_guard = all_stop.clone().drop_guard();
     let readers = start_readers(options, clients, from, &all_stop);
-    let supervised = tokio::spawn(hands.clone().supervise(clock, all_stop.clone()));
-    let nemeses = possible(options, hands, packets.is_some()).await;
-    let rollouts = match fleet.filter(|_| options.workloads.contains(&Workload::Rollout)) {
-        Some(fleet) => Some(Rollouts::prepare(fleet).await?),
+    let supervisor = tokio::spawn(injector.clone().supervise(clock, all_stop.clone()));
+    let nemeses = supported_faults(options, injector, packets.is_some()).await;
+    let rollouts = match fleet.filter(|_| options.workloads.contains(&WorkloadKind::Rollout)) {
+        Some(fleet) => Some(RolloutWorkload::prepare(fleet).await?),
         None => None,
     };
-    let _rolling = rollouts
+    let _rollout_tasks = rollouts
         .as_ref()
         .map(|it| it.start(&clients_stop, &all_stop));
-    let began = clock.now_ns();
+    let started = clock.now_ns();
     let tasks = workload::start(&options.workloads, clients, options.seed, &clients_stop);
-    let (fleet_stop, trouble) = (CancellationToken::new(), fleet);
-    let _ends_fleet = fleet_stop.clone().drop_guard();
-    let scope = (options.time, nemeses.contains(&Kind::Loss));
-    let trouble = trouble.map(|it| it.trouble(scope, clock, fleet_stop.clone()));
+    let (fleet_stop, fleet_faults) = (CancellationToken::new(), fleet);
+    let _fleet_guard = fleet_stop.clone().drop_guard();
+    let scope = (options.time, nemeses.contains(&FaultKind::Loss));
+    let fleet_faults =
+        fleet_faults.map(|it| it.spawn_faults_and_pollers(scope, clock, fleet_stop.clone()));
     let time_ms = u64::try_from(options.time.as_millis())?;
     let packets_stop = CancellationToken::new();
-    let _ends_packets = packets_stop.clone().drop_guard();
+    let _packets_guard = packets_stop.clone().drop_guard();
     if let Some(packets) = packets {
         tokio::spawn(packets.clone().run(options.seed, packets_stop.clone()));
     }
     let steps = plan(options.seed, &nemeses, options.managers, time_ms);
-    let nemesis = Nemesis::new(hands.clone(), clock);
+    let executor = FaultPlanExecutor::new(injector.clone(), clock);
     let progress = options.progress.then(|| {
-        tokio::spawn(report::progress(
+        tokio::spawn(report::print_progress(
             options.time,
             recorder.clone(),
-            nemesis.clone(),
+            executor.clone(),
         ))
     });
     let faults = async {
-        nemesis.run(steps, options.time, &all_stop).await?;
-        let left = options
+        executor.run(steps, options.time, &all_stop).await?;
+        let remaining = options
             .time
-            .saturating_sub(Duration::from_nanos(clock.now_ns() - began));
-        tokio::time::sleep(left).await;
+            .saturating_sub(Duration::from_nanos(clock.now_ns() - started));
+        tokio::time::sleep(remaining).await;
         anyhow::Ok(())
     };
     faults.await.context("carry out the faults")?;
-    hands.heal().await?;
+    injector.heal().await?;
     let ended = clock.now_ns();
     if let Some(progress) = progress {
         progress.abort();
     }
-    let recovered = recover(reader_client, clients_stop, tasks).await;
-    let members = hands.settle().await?;
-    let clocks = nemeses.contains(&Kind::Clock);
+    let recovered = check_recovery(reader_client, clients_stop, tasks).await;
+    let members = injector.check_membership().await?;
+    let clocks = nemeses.contains(&FaultKind::Clock);
     if clocks {
         // Or no state would come to be true. An alarm that stays is found below.
-        let _ = hands.reset_time(RECOVER_WITHIN).await;
+        let _ = injector.reset_time(RECOVERY_TIMEOUT).await;
     }
-    let mut of_nodes = Vec::new();
+    let mut node_results = Vec::new();
     if let Some(fleet) = fleet {
         fleet.heal().await?;
         if let Some(rollouts) = &rollouts {
-            of_nodes.push(rollouts.end().await);
+            node_results.push(rollouts.check_completion().await);
         }
-        of_nodes.push(fleet.converge().await?);
-        if fleet.seen_leases().is_some() {
-            of_nodes.push(fleet.licensed_again().await);
+        node_results.push(fleet.check_convergence().await?);
+        if fleet.lease_observations().is_some() {
+            node_results.push(fleet.check_relicensed().await);
         }
     }
     if clocks {
-        of_nodes.push(hands.wrong_leaders_are_named().await);
+        node_results.push(injector.check_leader_clock_alarms().await);
     }
     packets_stop.cancel();
     if let Some(packets) = packets {
-        of_nodes.push(match members_of_gossip(hands, fleet).await {
+        node_results.push(match gossip_members(injector, fleet).await {
             Ok(members) => packets.verify(&members, clients).await,
-            Err(error) => Finding::fail("packets", format!("{error:#}"), Vec::new()),
+            Err(error) => CheckResult::fail("packets", format!("{error:#}"), Vec::new()),
         });
     }
     fleet_stop.cancel();
-    if let Some(trouble) = trouble {
-        trouble.join_all().await;
+    if let Some(fleet_faults) = fleet_faults {
+        fleet_faults.join_all().await;
     }
-    let (at_end, last) = at_end(reader_client, &readers, from, recovered.ok).await;
+    let (final_state, final_reads) =
+        read_final_state(reader_client, &readers, from, recovered.ok).await;
     all_stop.cancel();
-    supervised.await?;
-    let mut findings = vec![recovered, members, last, crashes(hands).await];
-    let snapshots = snapshots(hands).await;
-    let often = options.snapshots_often().then_some(options.time);
-    findings.push(checker::snapshots(snapshots, hands.newcomers(), often));
-    if nemeses.contains(&Kind::Corrupt) {
-        findings.push(refusals(hands).await);
+    supervisor.await?;
+    let mut results = vec![
+        recovered,
+        members,
+        final_reads,
+        check_no_crashes(injector).await,
+    ];
+    let snapshots = count_snapshots(injector).await;
+    let frequent_for = options.frequent_snapshots().then_some(options.time);
+    results.push(checker::check_snapshots(
+        snapshots,
+        injector.empty_joins(),
+        frequent_for,
+    ));
+    if nemeses.contains(&FaultKind::Corrupt) {
+        results.push(check_corruption_errors(injector).await);
     }
-    findings.extend(check(options, recorder, &at_end));
+    results.extend(check_history(options, recorder, &final_state));
     if let Some(fleet) = fleet {
-        let told: Vec<_> = at_end.streams.first().map_or_else(Vec::new, told);
-        of_nodes.push(checker::seats(&told, &fleet.shown(), fleet.limit));
-        of_nodes.push(checker::stories(&told));
-        of_nodes.push(checker::stops(&told, &fleet.stops().await));
-        if let Some(seen) = fleet.seen_leases() {
-            of_nodes.push(checker::leases(&seen, fleet::LEASE_MS));
+        let node_events: Vec<_> = final_state
+            .streams
+            .first()
+            .map_or_else(Vec::new, node_events);
+        node_results.push(checker::check_seats(
+            &node_events,
+            &fleet.seat_samples(),
+            fleet.seat_limit,
+        ));
+        node_results.push(checker::check_lifecycles(&node_events));
+        node_results.push(checker::check_stops(
+            &node_events,
+            &fleet.stop_counts().await,
+        ));
+        if let Some(observations) = fleet.lease_observations() {
+            node_results.push(checker::check_leases(&observations, fleet::LEASE_MS));
         }
         fleet.write(&options.dir)?;
     }
-    if let Some((rollouts, stream)) = rollouts.zip(at_end.streams.first()) {
+    if let Some((rollouts, stream)) = rollouts.zip(final_state.streams.first()) {
         let events = stream
             .events
             .iter()
             .map(|it| (it.kind.as_str(), it.message.as_str()));
-        of_nodes.push(checker::rollouts(
-            &rollouts.looks(),
+        node_results.push(checker::check_rollouts(
+            &rollouts.samples(),
             &events.collect::<Vec<_>>(),
         ));
     }
-    findings.extend(of_nodes);
+    results.extend(node_results);
     let operations = recorder.operations();
-    let outcome = Outcome {
-        command: options.command(),
-        findings,
+    let outcome = FaultRunReport {
+        command: options.reproduce_command(),
+        results,
         counts: recorder.counts(),
-        longest_unavailable_ms: checker::longest_unavailable_ms(&operations, began, ended),
-        ended_by_themselves: hands.ended().await,
-        bands: nemesis.bands(),
-        skipped: skipped(options, &nemeses, fleet),
-        damaged: hands.damaged().await,
+        longest_unavailable_ms: checker::longest_unavailable_ms(&operations, started, ended),
+        unexpected_exits: injector.unexpected_exits().await,
+        faults: executor.intervals(),
+        skipped: skipped_faults(options, &nemeses, fleet),
+        corruptions: injector.corruptions().await,
         snapshots,
         dir: options.dir.clone(),
     };
-    outcome.write(&operations, &at_end.streams)?;
+    outcome.write(&operations, &final_state.streams)?;
     Ok(outcome)
 }
 
 /// Everybody who gossips.
-async fn members_of_gossip(hands: &Hands, fleet: Option<&Fleet>) -> Result<Vec<Member>> {
-    let machines = hands.machines.lock().await;
+async fn gossip_members(
+    injector: &FaultInjector,
+    fleet: Option<&TestFleet>,
+) -> Result<Vec<GossipMember>> {
+    let machines = injector.machines.lock().await;
     let managers = machines.iter().filter(|machine| machine.deployed);
     let mut members: Vec<_> = managers
-        .map(|machine| Member::new(&machine.name, machine.http))
+        .map(|machine| GossipMember::new(&machine.name, machine.http))
         .collect();
     if let Some(fleet) = fleet {
         let nodes = fleet.members().await?;
-        members.extend(nodes.iter().map(|(name, api)| Member::new(name, *api)));
+        members.extend(
+            nodes
+                .iter()
+                .map(|(name, api)| GossipMember::new(name, *api)),
+        );
     }
     Ok(members)
 }
 
 fn start_readers(
-    options: &RunOptions,
-    clients: &Clients,
+    options: &FaultRunOptions,
+    clients: &ClientContext,
     from: u64,
     stop: &CancellationToken,
-) -> Vec<Reader> {
-    let nodes = fleet::hosts(&options.workloads) > 0;
-    let count = match options.workloads.contains(&Workload::Watch) {
+) -> Vec<EventStreamReader> {
+    let nodes = fleet::host_count(&options.workloads) > 0;
+    let count = match options.workloads.contains(&WorkloadKind::Watch) {
         true => options.managers,
         // What the trail says of nodes is checked, too.
         false => usize::from(nodes),
     };
     (0..count)
         .map(|number| {
-            let rng = workload::rng(options.seed, 20_000 + number);
-            Reader::start(number, clients.clone(), from, rng, stop.clone())
+            let rng = workload::seeded_rng(options.seed, 20_000 + number);
+            EventStreamReader::start(number, clients.clone(), from, rng, stop.clone())
         })
         .collect()
 }
 
 /// What the trail says of nodes. Their names are the first word of each message.
-fn told(stream: &checker::Stream) -> Vec<checker::Told> {
-    let of_nodes = stream
+fn node_events(stream: &checker::ReceivedEvents) -> Vec<checker::NodeEvent> {
+    let events = stream
         .events
         .iter()
         .filter(|it| it.kind.starts_with("node_"));
-    let told = of_nodes.map(|event| checker::Told {
+    let node_events = events.map(|event| checker::NodeEvent {
         index: event.index,
         position: u64::from(event.position),
         kind: event.kind.clone(),
@@ -324,31 +377,46 @@ fn told(stream: &checker::Stream) -> Vec<checker::Told> {
             .to_owned(),
         message: event.message.clone(),
     });
-    told.collect()
+    node_events.collect()
 }
 
-fn check(options: &RunOptions, recorder: &Recorder, at_end: &AtEnd) -> Vec<Finding> {
+fn check_history(
+    options: &FaultRunOptions,
+    recorder: &HistoryRecorder,
+    final_state: &FinalState,
+) -> Vec<CheckResult> {
     let operations = recorder.operations();
-    let mut findings = vec![
-        checker::linearizable(&operations, checker::linearizability::Budget::default()),
-        checker::stale_reads(&operations),
-        checker::agreement(&operations),
-        checker::chain(&at_end.chains, &operations),
-        checker::answers(&operations),
+    let mut results = vec![
+        checker::check_linearizable(
+            &operations,
+            checker::linearizability::SearchBudget::default(),
+        ),
+        checker::check_stale_reads(&operations),
+        checker::check_agreement(&operations),
+        checker::check_chains(&final_state.chains, &operations),
+        checker::check_responses(&operations),
     ];
-    if !options.workloads.contains(&Workload::Lease)
-        && let Some(stream) = at_end.streams.first()
+    if !options.workloads.contains(&WorkloadKind::Lease)
+        && let Some(stream) = final_state.streams.first()
     {
-        findings.push(checker::expired(&stream.events));
+        results.push(checker::check_nothing_expired(&stream.events));
     }
-    if options.workloads.contains(&Workload::Idempotent) {
-        findings.push(checker::idempotence(&at_end.tokens, &operations));
-        findings.push(checker::replayed(&at_end.tokens, &operations));
+    if options.workloads.contains(&WorkloadKind::Idempotent) {
+        results.push(checker::check_idempotence(&final_state.tokens, &operations));
+        results.push(checker::check_replayed_responses(
+            &final_state.tokens,
+            &operations,
+        ));
     }
-    if options.workloads.contains(&Workload::Watch) {
-        let (from, until) = at_end.watched;
-        findings.push(checker::watch(&at_end.streams, &operations, from, until));
-        findings.push(checker::blocking_reads(&operations));
+    if options.workloads.contains(&WorkloadKind::Watch) {
+        let (from, until) = final_state.watched_range;
+        results.push(checker::check_event_streams(
+            &final_state.streams,
+            &operations,
+            from,
+            until,
+        ));
+        results.push(checker::check_blocking_reads(&operations));
     }
-    findings
+    results
 }

@@ -9,101 +9,108 @@ use rand::seq::IndexedRandom;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::http::{Answer, Ask};
-use crate::robustness::history::{Outcome, Recorder};
+use crate::http::{HttpRequest, HttpResponse};
+use crate::robustness::history::{HistoryRecorder, OperationOutcome};
 
 /// How long a client waits for an answer before it calls the outcome unknown.
-pub const PATIENCE: Duration = Duration::from_secs(5);
-const CONNECT: Duration = Duration::from_secs(2);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One manager as clients see it.
 #[derive(Clone, Debug)]
-pub struct Server {
+pub struct ManagerEndpoint {
     pub http: SocketAddr,
     /// Counts its starts.
     pub starts: Arc<AtomicU32>,
     /// Whether it belongs to the group, as far as clients were told.
-    pub member: Arc<AtomicBool>,
+    pub is_member: Arc<AtomicBool>,
 }
 
 /// What all clients share.
 #[derive(Clone, Debug)]
-pub struct Clients {
-    pub recorder: Recorder,
-    pub servers: Arc<Vec<Server>>,
+pub struct ClientContext {
+    pub recorder: HistoryRecorder,
+    pub servers: Arc<Vec<ManagerEndpoint>>,
     /// How many registers there are: a fleet is one.
     pub keys: usize,
     token: Arc<str>,
-    values: Arc<AtomicU64>,
-    made: Arc<AtomicUsize>,
+    next_value: Arc<AtomicU64>,
+    next_client_id: Arc<AtomicUsize>,
 }
 
 /// One client: at most one operation at a time.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct WorkloadClient {
     pub id: usize,
     /// How long it waits for an answer.
-    pub patience: Duration,
-    pub shared: Clients,
+    pub timeout: Duration,
+    pub context: ClientContext,
 }
 
 /// What came of one request.
 #[derive(Debug)]
-pub enum Reply {
-    Answer(Answer),
+pub enum SendOutcome {
+    Response(HttpResponse),
     /// Nothing was sent.
     NotSent(String),
     /// It was sent, and nobody knows what came of it.
     Lost(String),
 }
 
-impl Clients {
+impl ClientContext {
     /// Clients with the admin's token.
-    pub fn new(recorder: Recorder, servers: Vec<Server>, token: &str, keys: usize) -> Self {
+    pub fn new(
+        recorder: HistoryRecorder,
+        servers: Vec<ManagerEndpoint>,
+        token: &str,
+        keys: usize,
+    ) -> Self {
         Self {
             recorder,
             servers: Arc::new(servers),
             keys,
             token: token.into(),
-            values: Arc::new(AtomicU64::new(1)),
-            made: Arc::default(),
+            next_value: Arc::new(AtomicU64::new(1)),
+            next_client_id: Arc::default(),
         }
     }
 
     /// One more client.
-    pub fn next(&self) -> Client {
-        Client {
-            id: self.made.fetch_add(1, Ordering::SeqCst),
-            patience: PATIENCE,
-            shared: self.clone(),
+    pub fn new_client(&self) -> WorkloadClient {
+        WorkloadClient {
+            id: self.next_client_id.fetch_add(1, Ordering::SeqCst),
+            timeout: RESPONSE_TIMEOUT,
+            context: self.clone(),
         }
     }
 
     /// A number that no other call gives.
-    pub fn value(&self) -> u64 {
-        self.values.fetch_add(1, Ordering::SeqCst)
+    pub fn unique_value(&self) -> u64 {
+        self.next_value.fetch_add(1, Ordering::SeqCst)
     }
 
     /// One of the keys, the lower ones more often: some are fought over, some are quiet.
-    pub fn key(&self, rng: &mut StdRng) -> usize {
+    pub fn random_key(&self, rng: &mut StdRng) -> usize {
         let mut draw = || rng.random_range(0..self.keys);
         draw().min(draw())
     }
 
     /// Numbers of the managers that clients speak to.
     pub fn members(&self) -> Vec<usize> {
-        let is_member = |number: &usize| self.servers[*number].member.load(Ordering::SeqCst);
+        let is_member = |number: &usize| self.servers[*number].is_member.load(Ordering::SeqCst);
         (0..self.servers.len()).filter(is_member).collect()
     }
 
     /// One of the managers.
-    pub fn manager(&self, rng: &mut StdRng) -> usize {
+    pub fn random_manager(&self, rng: &mut StdRng) -> usize {
         self.members().choose(rng).copied().unwrap_or(0)
     }
 
     /// Tells clients whether a manager belongs to the group.
-    pub fn set_member(&self, manager: usize, member: bool) {
-        self.servers[manager].member.store(member, Ordering::SeqCst);
+    pub fn set_member(&self, manager: usize, is_member: bool) {
+        self.servers[manager]
+            .is_member
+            .store(is_member, Ordering::SeqCst);
     }
 
     /// Starts of a manager so far.
@@ -112,23 +119,23 @@ impl Clients {
     }
 
     /// Adds the token.
-    pub fn authorised(&self, ask: Ask) -> Ask {
-        ask.header("authorization", format!("Bearer {}", self.token))
+    pub fn with_auth(&self, request: HttpRequest) -> HttpRequest {
+        request.header("authorization", format!("Bearer {}", self.token))
     }
 
     /// Who leads by the word of the managers: the one of the highest term.
-    pub async fn leader(&self, patience: Duration) -> Option<usize> {
+    pub async fn leader(&self, timeout: Duration) -> Option<usize> {
         let servers = self.servers.len();
-        let mut asked = tokio::task::JoinSet::new();
+        let mut requests = tokio::task::JoinSet::new();
         for manager in 0..servers {
             let clients = self.clone();
-            asked.spawn(async move {
-                let ask = Ask::get("/v1/status?consistency=stale");
-                clients.send(manager, ask, patience).await.json()
+            requests.spawn(async move {
+                let request = HttpRequest::get("/v1/status?consistency=stale");
+                clients.send(manager, request, timeout).await.json()
             });
         }
-        let answers: Vec<Option<Value>> = asked.join_all().await;
-        let best = answers
+        let statuses: Vec<Option<Value>> = requests.join_all().await;
+        let best = statuses
             .into_iter()
             .flatten()
             .filter(|status| status["leader_name"].is_string())
@@ -139,35 +146,42 @@ impl Clients {
     }
 
     /// Sends one request to one manager and tells apart what can be told apart.
-    pub async fn send(&self, manager: usize, ask: Ask, patience: Duration) -> Reply {
+    pub async fn send(
+        &self,
+        manager: usize,
+        request: HttpRequest,
+        timeout: Duration,
+    ) -> SendOutcome {
         let server = self.servers[manager].http;
-        let ask = self.authorised(ask);
+        let request = self.with_auth(request);
         let stream =
-            match tokio::time::timeout(CONNECT.min(patience), TcpStream::connect(server)).await {
+            match tokio::time::timeout(CONNECT_TIMEOUT.min(timeout), TcpStream::connect(server))
+                .await
+            {
                 Ok(Ok(stream)) => stream,
-                Ok(Err(error)) => return Reply::NotSent(error.to_string()),
-                Err(_) => return Reply::NotSent("no connection in time".into()),
+                Ok(Err(error)) => return SendOutcome::NotSent(error.to_string()),
+                Err(_) => return SendOutcome::NotSent("no connection in time".into()),
             };
-        match tokio::time::timeout(patience, ask.exchange_on(stream, server)).await {
-            Ok(Ok(answer)) => Reply::Answer(answer),
-            Ok(Err(error)) => Reply::Lost(format!("{error:#}")),
-            Err(_) => Reply::Lost(format!("no answer within {patience:?}")),
+        match tokio::time::timeout(timeout, request.exchange_on(stream, server)).await {
+            Ok(Ok(response)) => SendOutcome::Response(response),
+            Ok(Err(error)) => SendOutcome::Lost(format!("{error:#}")),
+            Err(_) => SendOutcome::Lost(format!("no answer within {timeout:?}")),
         }
     }
 }
 
-impl Reply {
+impl SendOutcome {
     /// The outcome when it is none of those that the caller expects.
-    pub fn outcome(&self) -> Outcome {
+    pub fn outcome(&self) -> OperationOutcome {
         match self {
-            Self::NotSent(reason) => Outcome::Failed(reason.clone()),
-            Self::Lost(reason) => Outcome::Indeterminate(reason.clone()),
-            Self::Answer(answer) => {
-                let text = format!("{} {}", answer.status.as_u16(), answer.excerpt());
-                match answer.status.as_u16() {
-                    503 => Outcome::Failed(text),
-                    500 | 502 | 504 => Outcome::Indeterminate(text),
-                    _ => Outcome::Unexpected(text),
+            Self::NotSent(reason) => OperationOutcome::Failed(reason.clone()),
+            Self::Lost(reason) => OperationOutcome::Indeterminate(reason.clone()),
+            Self::Response(response) => {
+                let text = format!("{} {}", response.status.as_u16(), response.excerpt());
+                match response.status.as_u16() {
+                    503 => OperationOutcome::Failed(text),
+                    500 | 502 | 504 => OperationOutcome::Indeterminate(text),
+                    _ => OperationOutcome::Unexpected(text),
                 }
             }
         }
@@ -176,7 +190,7 @@ impl Reply {
     /// A good answer's JSON.
     pub fn json(&self) -> Option<Value> {
         match self {
-            Self::Answer(answer) if answer.status.is_success() => answer.json().ok(),
+            Self::Response(response) if response.status.is_success() => response.json().ok(),
             _ => None,
         }
     }
@@ -184,7 +198,7 @@ impl Reply {
     /// The status of an answer.
     pub fn status(&self) -> Option<u16> {
         match self {
-            Self::Answer(answer) => Some(answer.status.as_u16()),
+            Self::Response(response) => Some(response.status.as_u16()),
             _ => None,
         }
     }
@@ -192,7 +206,7 @@ impl Reply {
     /// A header of an answer.
     pub fn header(&self, name: &str) -> Option<&str> {
         match self {
-            Self::Answer(answer) => answer.headers.get(name)?.to_str().ok(),
+            Self::Response(response) => response.headers.get(name)?.to_str().ok(),
             _ => None,
         }
     }

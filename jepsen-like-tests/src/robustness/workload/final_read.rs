@@ -6,27 +6,27 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::client::{Client, PATIENCE, Reply};
-use super::register::{publication, published, read, version, versions_of};
-use crate::http::Ask;
-use crate::robustness::checker::{Chains, Link, Listed};
-use crate::robustness::history::{Action, Outcome, Seen, fleet};
+use super::client::{RESPONSE_TIMEOUT, SendOutcome, WorkloadClient};
+use super::register::{parse_publish_reply, parse_version, publish_request, read, versions_path};
+use crate::http::HttpRequest;
+use crate::robustness::checker::{ListedToken, ListedVersion, VersionChains};
+use crate::robustness::history::{ClientAction, OperationOutcome, OperationOutput, fleet_name};
 use crate::wait;
 
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A linearizable read on every manager, again and again until it is answered: afterwards each has applied everything that
 /// was acknowledged before.
 ///
 /// # Errors
 /// One does not answer within `limit`.
-pub async fn read_everywhere(client: &Client, limit: Duration) -> Result<()> {
-    for manager in client.shared.members() {
-        let what = format!("manager-{} answers a linearizable read", manager + 1);
-        wait::until(&what, limit, async || {
+pub async fn read_from_all_managers(client: &WorkloadClient, timeout: Duration) -> Result<()> {
+    for manager in client.context.members() {
+        let description = format!("manager-{} answers a linearizable read", manager + 1);
+        wait::until(&description, timeout, async || {
             Ok(match read(client, manager, 0, false).await {
-                Some(_) => wait::Seen::Yes(()),
-                None => wait::Seen::No("no answer".into()),
+                Some(_) => wait::PollResult::Ready(()),
+                None => wait::PollResult::Pending("no answer".into()),
             })
         })
         .await?;
@@ -35,38 +35,43 @@ pub async fn read_everywhere(client: &Client, limit: Duration) -> Result<()> {
 }
 
 /// The managers one after the other, as they are now.
-fn in_turn(client: &Client, turn: &AtomicUsize) -> usize {
-    let members = client.shared.members();
-    members[turn.fetch_add(1, Ordering::SeqCst) % members.len()]
+fn round_robin(client: &WorkloadClient, counter: &AtomicUsize) -> usize {
+    let members = client.context.members();
+    members[counter.fetch_add(1, Ordering::SeqCst) % members.len()]
 }
 
 /// Publishes until it is taken; the log index of it.
 ///
 /// # Errors
 /// Not taken within `limit`.
-pub async fn barrier_write(client: &Client, limit: Duration) -> Result<u64> {
-    let turn = AtomicUsize::new(0);
-    wait::until("a write is taken", limit, async || {
-        let manager = in_turn(client, &turn);
+pub async fn barrier_write(client: &WorkloadClient, timeout: Duration) -> Result<u64> {
+    let counter = AtomicUsize::new(0);
+    wait::until("a write is taken", timeout, async || {
+        let manager = round_robin(client, &counter);
         let Some(parent) = read(client, manager, 0, false).await else {
-            return Ok(wait::Seen::No("no answer to a read".into()));
+            return Ok(wait::PollResult::Pending("no answer to a read".into()));
         };
-        let value = client.shared.value();
-        let action = Action::Publish {
+        let value = client.context.unique_value();
+        let action = ClientAction::Publish {
             key: 0,
             parent: parent.as_ref().map(|parent| parent.value),
             value,
             keyed: false,
         };
-        let recorder = &client.shared.recorder;
+        let recorder = &client.context.recorder;
         let id = recorder.invoke(client.id, manager, action);
-        let ask = publication(0, value, parent.as_ref());
-        let reply = client.shared.send(manager, ask, PATIENCE).await;
-        let (outcome, _) = published(&reply).unwrap_or_else(|| (reply.outcome(), None));
+        let request = publish_request(0, value, parent.as_ref());
+        let reply = client
+            .context
+            .send(manager, request, RESPONSE_TIMEOUT)
+            .await;
+        let (outcome, _) = parse_publish_reply(&reply).unwrap_or_else(|| (reply.outcome(), None));
         recorder.complete(id, manager, outcome.clone());
         Ok(match outcome {
-            Outcome::Ok(Seen::Published { index, .. }) => wait::Seen::Yes(index),
-            other => wait::Seen::No(format!("{other:?}")),
+            OperationOutcome::Ok(OperationOutput::Published { index, .. }) => {
+                wait::PollResult::Ready(index)
+            }
+            other => wait::PollResult::Pending(format!("{other:?}")),
         })
     })
     .await
@@ -76,27 +81,31 @@ pub async fn barrier_write(client: &Client, limit: Duration) -> Result<u64> {
 ///
 /// # Errors
 /// It does not answer, or with something else.
-pub async fn versions(client: &Client, manager: usize) -> Result<Chains> {
+pub async fn list_versions(client: &WorkloadClient, manager: usize) -> Result<VersionChains> {
     let mut chains = Vec::new();
-    for key in 0..client.shared.keys {
+    for key in 0..client.context.keys {
         chains.push(versions_of_key(client, manager, key).await?);
     }
     Ok(chains)
 }
 
-async fn versions_of_key(client: &Client, manager: usize, key: usize) -> Result<Vec<Link>> {
-    let mut links = Vec::new();
+async fn versions_of_key(
+    client: &WorkloadClient,
+    manager: usize,
+    key: usize,
+) -> Result<Vec<ListedVersion>> {
+    let mut chain = Vec::new();
     let mut cursor = String::new();
     loop {
-        let page = get(
+        let page = get_with_retry(
             client,
             manager,
-            &format!("{}?limit=1000{cursor}", versions_of(key)),
+            &format!("{}?limit=1000{cursor}", versions_path(key)),
         )
         .await?;
         for listed in page["versions"].as_array().context("no list of versions")? {
-            let version = version(listed).context("a version that is none of ours")?;
-            links.push(Link {
+            let version = parse_version(listed).context("a version that is none of ours")?;
+            chain.push(ListedVersion {
                 number: version.number,
                 value: version.value,
                 digest: version.digest,
@@ -108,37 +117,40 @@ async fn versions_of_key(client: &Client, manager: usize, key: usize) -> Result<
             None => break,
         }
     }
-    links.reverse();
-    Ok(links)
+    chain.reverse();
+    Ok(chain)
 }
 
 /// Makes the fleets that are keys, where they are missing.
 ///
 /// # Errors
 /// Not made within `limit`.
-pub async fn make_fleets(client: &Client, limit: Duration) -> Result<()> {
+pub async fn create_fleets(client: &WorkloadClient, timeout: Duration) -> Result<()> {
     // The first is there from the start.
-    for key in 1..client.shared.keys {
-        make_fleet(client, &fleet(key), limit).await?;
+    for key in 1..client.context.keys {
+        create_fleet(client, &fleet_name(key), timeout).await?;
     }
     Ok(())
 }
 
 /// # Errors
 /// Not made within `limit`.
-pub async fn make_fleet(client: &Client, name: &str, limit: Duration) -> Result<()> {
-    let turn = AtomicUsize::new(0);
-    wait::until("a fleet is made", limit, async || {
-        let manager = in_turn(client, &turn);
-        let ask = Ask {
+pub async fn create_fleet(client: &WorkloadClient, name: &str, timeout: Duration) -> Result<()> {
+    let counter = AtomicUsize::new(0);
+    wait::until("a fleet is made", timeout, async || {
+        let manager = round_robin(client, &counter);
+        let request = HttpRequest {
             method: "PUT",
             path: format!("/v1/fleets/{name}"),
-            ..Ask::default()
+            ..HttpRequest::default()
         };
-        let reply = client.shared.send(manager, ask, PATIENCE).await;
+        let reply = client
+            .context
+            .send(manager, request, RESPONSE_TIMEOUT)
+            .await;
         Ok(match reply.status() {
-            Some(200 | 201) => wait::Seen::Yes(()),
-            _ => wait::Seen::No(format!("{:?}", reply.outcome())),
+            Some(200 | 201) => wait::PollResult::Ready(()),
+            _ => wait::PollResult::Pending(format!("{:?}", reply.outcome())),
         })
     })
     .await
@@ -148,13 +160,14 @@ pub async fn make_fleet(client: &Client, name: &str, limit: Duration) -> Result<
 ///
 /// # Errors
 /// It does not answer, or with something else.
-pub async fn tokens(client: &Client, manager: usize) -> Result<Vec<Listed>> {
+pub async fn tokens(client: &WorkloadClient, manager: usize) -> Result<Vec<ListedToken>> {
     let mut listed = Vec::new();
     let mut cursor = String::new();
     loop {
-        let page = get(client, manager, &format!("/v1/tokens?limit=1000{cursor}")).await?;
+        let page =
+            get_with_retry(client, manager, &format!("/v1/tokens?limit=1000{cursor}")).await?;
         let tokens = page["tokens"].as_array().context("no list of tokens")?;
-        listed.extend(tokens.iter().map(|token| Listed {
+        listed.extend(tokens.iter().map(|token| ListedToken {
             name: token["name"].as_str().unwrap_or_default().to_owned(),
             id: token["id"].as_str().unwrap_or_default().to_owned(),
         }));
@@ -168,15 +181,20 @@ pub async fn tokens(client: &Client, manager: usize) -> Result<Vec<Listed>> {
 }
 
 /// A manager on a busy machine may let a deadline pass; what it says in the end is what counts.
-async fn get(client: &Client, manager: usize, path: &str) -> Result<Value> {
-    let what = format!("manager-{} answers {path}", manager + 1);
-    wait::until(&what, ANSWERED_WITHIN, async || {
-        let ask = Ask::get(path);
-        let reply = client.shared.send(manager, ask, 4 * PATIENCE).await;
+async fn get_with_retry(client: &WorkloadClient, manager: usize, path: &str) -> Result<Value> {
+    let description = format!("manager-{} answers {path}", manager + 1);
+    wait::until(&description, RETRY_TIMEOUT, async || {
+        let request = HttpRequest::get(path);
+        let reply = client
+            .context
+            .send(manager, request, 4 * RESPONSE_TIMEOUT)
+            .await;
         Ok(match (reply.json(), &reply) {
-            (Some(body), _) => wait::Seen::Yes(body),
-            (None, Reply::Answer(answer)) => wait::Seen::No(format!("status {}", answer.status)),
-            (None, other) => wait::Seen::No(format!("{other:?}")),
+            (Some(body), _) => wait::PollResult::Ready(body),
+            (None, SendOutcome::Response(response)) => {
+                wait::PollResult::Pending(format!("status {}", response.status))
+            }
+            (None, other) => wait::PollResult::Pending(format!("{other:?}")),
         })
     })
     .await

@@ -5,22 +5,24 @@ use rand::rngs::StdRng;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::client::{Client, PATIENCE, Reply};
-use super::register::{publication, published, read};
-use crate::http::Ask;
-use crate::robustness::history::{Action, Outcome, Seen, Version};
+use super::client::{RESPONSE_TIMEOUT, SendOutcome, WorkloadClient};
+use super::register::{parse_publish_reply, publish_request, read};
+use crate::http::HttpRequest;
+use crate::robustness::history::{
+    ClientAction, ObservedVersion, OperationOutcome, OperationOutput,
+};
 
 /// More tokens than this are not made: the managers keep 10,000.
 const MAX_TOKENS: u64 = 6_000;
 
 /// Makes tokens and publishes versions under Idempotency-Keys; gives up on an answer early, sometimes, and asks another
 /// manager with the same key until one decides.
-pub async fn run(client: Client, mut rng: StdRng, stop: CancellationToken) {
-    let mut made = 0;
+pub async fn run(client: WorkloadClient, mut rng: StdRng, stop: CancellationToken) {
+    let mut created = 0;
     while !stop.is_cancelled() {
-        if rng.random_bool(0.7) && made < MAX_TOKENS {
-            made += 1;
-            create_token(&client, made, &mut rng, &stop).await;
+        if rng.random_bool(0.7) && created < MAX_TOKENS {
+            created += 1;
+            create_token(&client, created, &mut rng, &stop).await;
         } else {
             publish(&client, &mut rng, &stop).await;
         }
@@ -30,42 +32,42 @@ pub async fn run(client: Client, mut rng: StdRng, stop: CancellationToken) {
 }
 
 /// What came of a request that was sent again and again.
-struct Decided {
-    reply: Reply,
+struct RetryResult {
+    reply: SendOutcome,
     manager: usize,
     /// Whether an earlier attempt may have done it: then a refusal or a stop leaves it open.
-    unsure: bool,
+    maybe_applied: bool,
 }
 
 /// Sends until a manager decides, or until the run ends.
-async fn persist(
-    client: &Client,
-    ask: &Ask,
+async fn send_until_definitive(
+    client: &WorkloadClient,
+    request: &HttpRequest,
     rng: &mut StdRng,
     stop: &CancellationToken,
-) -> Decided {
-    let mut unsure = false;
+) -> RetryResult {
+    let mut maybe_applied = false;
     loop {
-        let manager = client.shared.manager(rng);
-        let patience = if rng.random_bool(0.3) {
+        let manager = client.context.random_manager(rng);
+        let timeout = if rng.random_bool(0.3) {
             Duration::from_millis(rng.random_range(1..60))
         } else {
-            PATIENCE
+            RESPONSE_TIMEOUT
         };
-        let reply = client.shared.send(manager, ask.clone(), patience).await;
-        let decided = match reply.outcome() {
-            Outcome::Unexpected(_) => true,
-            Outcome::Indeterminate(_) => {
-                unsure = true;
+        let reply = client.context.send(manager, request.clone(), timeout).await;
+        let is_definitive = match reply.outcome() {
+            OperationOutcome::Unexpected(_) => true,
+            OperationOutcome::Indeterminate(_) => {
+                maybe_applied = true;
                 false
             }
             _ => false,
         };
-        if decided || stop.is_cancelled() {
-            return Decided {
+        if is_definitive || stop.is_cancelled() {
+            return RetryResult {
                 reply,
                 manager,
-                unsure,
+                maybe_applied,
             };
         }
         let pause = Duration::from_millis(rng.random_range(10..200));
@@ -73,60 +75,70 @@ async fn persist(
     }
 }
 
-fn open_if(unsure: bool, outcome: Outcome) -> Outcome {
+fn indeterminate_if(maybe_applied: bool, outcome: OperationOutcome) -> OperationOutcome {
     match outcome {
-        Outcome::Failed(reason) if unsure => Outcome::Indeterminate(reason),
+        OperationOutcome::Failed(reason) if maybe_applied => {
+            OperationOutcome::Indeterminate(reason)
+        }
         outcome => outcome,
     }
 }
 
-async fn create_token(client: &Client, number: u64, rng: &mut StdRng, stop: &CancellationToken) {
-    let shared = &client.shared;
+async fn create_token(
+    client: &WorkloadClient,
+    number: u64,
+    rng: &mut StdRng,
+    stop: &CancellationToken,
+) {
+    let context = &client.context;
     let name = format!("t{}-{number}", client.id);
     let body = json!({"name": name, "role": "viewer"});
     let key = format!("{:032x}", rng.random::<u128>());
-    let ask = Ask::json("POST", "/v1/tokens", &body).header("idempotency-key", key);
-    let id = shared
+    let request = HttpRequest::json("POST", "/v1/tokens", &body).header("idempotency-key", key);
+    let id = context
         .recorder
-        .invoke(client.id, 0, Action::CreateToken { name });
-    let decided = persist(client, &ask, rng, stop).await;
-    let token = |reply: &Reply| Some(reply.json()?["id"].as_str()?.to_owned());
-    let outcome = match token(&decided.reply) {
+        .invoke(client.id, 0, ClientAction::CreateToken { name });
+    let result = send_until_definitive(client, &request, rng, stop).await;
+    let token = |reply: &SendOutcome| Some(reply.json()?["id"].as_str()?.to_owned());
+    let outcome = match token(&result.reply) {
         Some(id) => {
-            let again = if rng.random_bool(0.25) {
-                let manager = shared.manager(rng);
-                token(&shared.send(manager, ask, PATIENCE).await)
+            let retry_id = if rng.random_bool(0.25) {
+                let manager = context.random_manager(rng);
+                token(&context.send(manager, request, RESPONSE_TIMEOUT).await)
             } else {
                 None
             };
-            Outcome::Ok(Seen::Token { id, again })
+            OperationOutcome::Ok(OperationOutput::Token {
+                id,
+                again: retry_id,
+            })
         }
-        None => open_if(decided.unsure, decided.reply.outcome()),
+        None => indeterminate_if(result.maybe_applied, result.reply.outcome()),
     };
-    shared.recorder.complete(id, decided.manager, outcome);
+    context.recorder.complete(id, result.manager, outcome);
 }
 
-async fn publish(client: &Client, rng: &mut StdRng, stop: &CancellationToken) {
-    let shared = &client.shared;
-    let manager = shared.manager(rng);
-    let register = shared.key(rng);
+async fn publish(client: &WorkloadClient, rng: &mut StdRng, stop: &CancellationToken) {
+    let context = &client.context;
+    let manager = context.random_manager(rng);
+    let register = context.random_key(rng);
     let Some(parent) = read(client, manager, register, false).await else {
         return;
     };
-    let value = shared.value();
-    let action = Action::Publish {
+    let value = context.unique_value();
+    let action = ClientAction::Publish {
         key: register,
-        parent: parent.as_ref().map(|parent: &Version| parent.value),
+        parent: parent.as_ref().map(|parent: &ObservedVersion| parent.value),
         value,
         keyed: true,
     };
     let key = format!("{:032x}", rng.random::<u128>());
-    let ask = publication(register, value, parent.as_ref()).header("idempotency-key", key);
-    let id = shared.recorder.invoke(client.id, manager, action);
-    let decided = persist(client, &ask, rng, stop).await;
-    let outcome = match published(&decided.reply) {
+    let request = publish_request(register, value, parent.as_ref()).header("idempotency-key", key);
+    let id = context.recorder.invoke(client.id, manager, action);
+    let result = send_until_definitive(client, &request, rng, stop).await;
+    let outcome = match parse_publish_reply(&result.reply) {
         Some((outcome, _)) => outcome,
-        None => open_if(decided.unsure, decided.reply.outcome()),
+        None => indeterminate_if(result.maybe_applied, result.reply.outcome()),
     };
-    shared.recorder.complete(id, decided.manager, outcome);
+    context.recorder.complete(id, result.manager, outcome);
 }

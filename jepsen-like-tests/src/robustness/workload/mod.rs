@@ -1,16 +1,18 @@
 //! What clients do while the managers are treated badly.
 
+mod blocking_reads;
 mod client;
 mod final_read;
-mod follow;
 mod idempotent;
 mod readers;
 mod register;
 mod watch;
 
-pub use client::{Client, Clients, Reply, Server};
-pub use final_read::{barrier_write, make_fleet, make_fleets, read_everywhere, tokens, versions};
-pub use watch::Reader;
+pub use client::{ClientContext, ManagerEndpoint, SendOutcome, WorkloadClient};
+pub use final_read::{
+    barrier_write, create_fleet, create_fleets, list_versions, read_from_all_managers, tokens,
+};
+pub use watch::EventStreamReader;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -20,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 /// What is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Workload {
+pub enum WorkloadKind {
     /// Reads and compare-and-sets on the newest versions of several fleets.
     Register,
     /// Writes with an Idempotency-Key, resent until they are decided.
@@ -44,47 +46,47 @@ pub enum Workload {
 
 const REGISTER_CLIENTS: usize = 5;
 const IDEMPOTENT_CLIENTS: usize = 3;
-const FOLLOWERS: usize = 3;
+const BLOCKING_READ_CLIENTS: usize = 3;
 
 /// Starts the clients of `workloads`; they end when `stop` is cancelled.
 pub fn start(
-    workloads: &[Workload],
-    clients: &Clients,
+    workloads: &[WorkloadKind],
+    clients: &ClientContext,
     seed: u64,
     stop: &CancellationToken,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let has = |workload| workloads.contains(&workload);
-    let registers = match (has(Workload::Register), has(Workload::Watch)) {
+    let registers = match (has(WorkloadKind::Register), has(WorkloadKind::Watch)) {
         (true, _) => REGISTER_CLIENTS,
         // Readers of events need something that happens.
         (false, true) => 2,
         (false, false) => 0,
     };
     for _ in 0..registers {
-        let client = clients.next();
-        let rng = rng(seed, client.id);
+        let client = clients.new_client();
+        let rng = seeded_rng(seed, client.id);
         tasks.spawn(register::run(client, rng, stop.clone()));
     }
-    if has(Workload::Watch) {
-        for _ in 0..FOLLOWERS {
-            let client = clients.next();
-            let rng = rng(seed, client.id);
-            tasks.spawn(follow::run(client, rng, stop.clone()));
+    if has(WorkloadKind::Watch) {
+        for _ in 0..BLOCKING_READ_CLIENTS {
+            let client = clients.new_client();
+            let rng = seeded_rng(seed, client.id);
+            tasks.spawn(blocking_reads::run(client, rng, stop.clone()));
         }
     }
-    if has(Workload::Idempotent) {
+    if has(WorkloadKind::Idempotent) {
         for _ in 0..IDEMPOTENT_CLIENTS {
-            let client = clients.next();
-            let rng = rng(seed, client.id);
+            let client = clients.new_client();
+            let rng = seeded_rng(seed, client.id);
             tasks.spawn(idempotent::run(client, rng, stop.clone()));
         }
     }
-    if has(Workload::Readers) {
+    if has(WorkloadKind::Readers) {
         for manager in clients.members() {
             for writes in [true, false, false] {
-                let client = clients.next();
-                let rng = rng(seed, client.id);
+                let client = clients.new_client();
+                let rng = seeded_rng(seed, client.id);
                 tasks.spawn(readers::run(client, (manager, writes), rng, stop.clone()));
             }
         }
@@ -93,7 +95,7 @@ pub fn start(
 }
 
 /// One seed makes all randomness; each user of it has a lane of its own.
-pub fn rng(seed: u64, lane: usize) -> StdRng {
-    let lane = (lane as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    StdRng::seed_from_u64(seed ^ lane)
+pub fn seeded_rng(seed: u64, stream: usize) -> StdRng {
+    let stream = (stream as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    StdRng::seed_from_u64(seed ^ stream)
 }

@@ -4,20 +4,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::robustness::nemesis::Kind;
-use jepsen_like_tests::robustness::report::Outcome;
-use jepsen_like_tests::robustness::workload::Workload;
-use jepsen_like_tests::robustness::{Ended, RunOptions, run};
-use jepsen_like_tests::{Gateway, Options, run_once};
+use jepsen_like_tests::robustness::nemesis::FaultKind;
+use jepsen_like_tests::robustness::report::FaultRunReport;
+use jepsen_like_tests::robustness::workload::WorkloadKind;
+use jepsen_like_tests::robustness::{FaultRunOptions, FaultRunOutcome, run};
+use jepsen_like_tests::{GatewayKind, ScenarioOptions, run_once};
 use tempfile::TempDir;
 
 /// Runs the scenario in a directory that is kept when it fails.
-pub async fn passes(gateway: Gateway, krakend_bin: Option<PathBuf>) {
+pub async fn assert_scenario_passes(gateway: GatewayKind, krakend_bin: Option<PathBuf>) {
     let dir = tempfile::Builder::new()
         .prefix("scenario-")
         .tempdir()
         .expect("a temporary directory");
-    let options = Options {
+    let options = ScenarioOptions {
         gateway,
         nodes: 3,
         dir: dir.path().join("run"),
@@ -38,28 +38,28 @@ pub async fn passes(gateway: Gateway, krakend_bin: Option<PathBuf>) {
         report.ok,
         "files kept in {}\n{}",
         dir.keep().display(),
-        report.complaint()
+        report.failure_message()
     );
 }
 
 /// The tester's seed: another one in each run, printed with the command that does the same again.
-pub fn seed() -> u64 {
+pub fn random_seed() -> u64 {
     rand::random_range(1..1_000_000)
 }
 
 /// A run against three managers, and the directory that it writes into.
-pub fn options(
-    (time, seed): (Duration, u64),
-    workloads: Vec<Workload>,
-    nemeses: Vec<Kind>,
-) -> (RunOptions, TempDir) {
+pub fn run_options(
+    (duration, seed): (Duration, u64),
+    workloads: Vec<WorkloadKind>,
+    nemeses: Vec<FaultKind>,
+) -> (FaultRunOptions, TempDir) {
     let dir = tempfile::Builder::new()
         .prefix("krakend-jepsen-")
         .tempdir()
         .expect("a temporary directory");
     let bin_dir = sibling_bin_dir().expect("the target directory");
-    let options = RunOptions {
-        time,
+    let options = FaultRunOptions {
+        time: duration,
         seed,
         workloads,
         nemeses,
@@ -67,7 +67,7 @@ pub fn options(
         keys: 4,
         dir: dir.path().join("run"),
         program: bin_dir.join("krakend-cluster-manager"),
-        planted: None,
+        planted_bug: None,
         progress: true,
     };
     assert!(
@@ -80,35 +80,37 @@ pub fn options(
 
 /// Treats three managers badly, for `time` and as the seed says: every check must pass. `None` where the machine allows no
 /// hosts of our own; what else it does not allow is said. The directory has what the run wrote, and is kept when it failed.
-pub async fn withstands(
-    (time, seed): (Duration, u64),
-    workloads: Vec<Workload>,
-    nemeses: Vec<Kind>,
-) -> Option<(Outcome, TempDir)> {
-    let (options, dir) = options((time, seed), workloads, nemeses);
-    println!("{}", options.command());
+pub async fn assert_survives_faults(
+    (duration, seed): (Duration, u64),
+    workloads: Vec<WorkloadKind>,
+    nemeses: Vec<FaultKind>,
+) -> Option<(FaultRunReport, TempDir)> {
+    let (options, dir) = run_options((duration, seed), workloads, nemeses);
+    println!("{}", options.reproduce_command());
     let outcome = match run(&options).await.expect("the run is carried out") {
-        Ended::Skipped(reason) => {
-            let what = "hosts in network namespaces are not permitted here";
-            say_skipped(&format!(
-                "faults under {:?}: {what} ({reason})",
+        FaultRunOutcome::Skipped(reason) => {
+            let cause = "hosts in network namespaces are not permitted here";
+            report_skipped(&format!(
+                "faults under {:?}: {cause} ({reason})",
                 options.workloads
             ));
             return None;
         }
-        Ended::NotFormed(reason) => panic!("{reason}\nfiles kept in {}", dir.keep().display()),
-        Ended::Done(outcome) => outcome,
+        FaultRunOutcome::NotFormed(reason) => {
+            panic!("{reason}\nfiles kept in {}", dir.keep().display())
+        }
+        FaultRunOutcome::Done(outcome) => outcome,
     };
     for fault in &outcome.skipped {
-        say_skipped(&format!("faults of the kind {fault} are not possible here"));
+        report_skipped(&format!("faults of the kind {fault} are not possible here"));
     }
-    println!("{}{}", outcome.lines(), outcome.json());
+    println!("{}{}", outcome.format_lines(), outcome.json());
     assert!(
         outcome.ok(),
         "again: {}\nfiles kept in {}\n{}",
         outcome.command,
         dir.keep().display(),
-        outcome.lines()
+        outcome.format_lines()
     );
     Some((*outcome, dir))
 }
@@ -119,11 +121,11 @@ pub fn skip(reason: &str) {
         std::env::var("CI").as_deref() != Ok("true"),
         "{reason}; with CI=true that is a failure"
     );
-    say_skipped(reason);
+    report_skipped(reason);
 }
 
 /// Says what this machine does not allow to be tried, also to the file that `cargo xtask test` sums up from.
-pub fn say_skipped(reason: &str) {
+pub fn report_skipped(reason: &str) {
     eprintln!("skipped: {reason}");
     if let Some(file) = std::env::var_os("XTASK_SKIPS") {
         use std::io::Write;

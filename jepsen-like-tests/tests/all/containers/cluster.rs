@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::backend::Backend;
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::backend::SampleBackend;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{self, loopback};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::{Value, json};
 
-use crate::group::{Group, LIMIT};
-use crate::operator::{command, says};
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli_stdout, command};
 
 pub const SECRET: &str = "new-join-secret-0123456789abcdef0123456789";
 pub const OLD_SECRET: &str = "old-join-secret-0123456789abcdef0123456789";
@@ -22,50 +22,50 @@ const ADMIN_TOKEN: &str = "admin-token-0123456789abcdef0123456789";
 const FLEET_TOKEN: &str = "fleet-token-0123456789abcdef0123456789";
 
 /// A group with the fleet `edge`.
-pub struct Cluster {
-    pub group: Group,
-    backend: Backend,
+pub struct ContainerCluster {
+    pub group: ManagerGroup,
+    backend: SampleBackend,
     secrets: tempfile::TempDir,
 }
 
-pub struct Pod {
-    pub process: Process,
+pub struct SimulatedPod {
+    pub process: ChildProcess,
     pub public: SocketAddr,
     api: SocketAddr,
     dir: PathBuf,
     environment: Vec<(String, String)>,
 }
 
-impl Cluster {
+impl ContainerCluster {
     pub async fn start(managers: usize) -> Result<Self> {
         let secrets = tempfile::tempdir()?;
         let dir = secrets.path().display();
         let settings = format!(
             "admin_token_file: {dir}/admin\nlicense_file: {dir}/license\njoin_secret_file: {dir}/join\nfleet_token_file: edge={dir}/fleet\n"
         );
-        let mut group = Group::lay_out(
+        let mut group = ManagerGroup::prepare(
             managers,
             |_| settings.clone(),
-            |_, program| Ok(program.to_owned()),
+            |_, binary| Ok(binary.to_owned()),
         )?;
         group.token = ADMIN_TOKEN.into();
         std::fs::create_dir(secrets.path().join("join"))?;
         let mut cluster = Self {
             group,
-            backend: Backend::start(ports::reserve_many(1)?[0]).await?,
+            backend: SampleBackend::start(ports::reserve_many(1)?[0]).await?,
             secrets,
         };
         cluster.write_secret("admin", ADMIN_TOKEN)?;
         cluster.write_secret("license", "")?;
         cluster.write_secret("fleet", FLEET_TOKEN)?;
         cluster.write_secret("join/edge", &format!("{SECRET}\r\n{OLD_SECRET}\r\n"))?;
-        (0..managers).try_for_each(|at| cluster.group.restart(at))?;
-        until("the fleet's token exists", LIMIT, || async {
+        (0..managers).try_for_each(|index| cluster.group.restart(index))?;
+        until("the fleet's token exists", TIMEOUT, || async {
             let tokens = cluster.get("/v1/tokens").await?.to_string();
             Ok(if tokens.contains("fleet-edge") {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(tokens)
+                PollResult::Pending(tokens)
             })
         })
         .await?;
@@ -79,17 +79,21 @@ impl Cluster {
         Ok(std::fs::rename(next, self.secrets.path().join(name))?)
     }
 
-    pub fn license(&self, nodes: u32) -> Result<String> {
+    pub fn issue_license(&self, nodes: u32) -> Result<String> {
         let secret = self.group.dir.path().join("group-secret");
         let line = format!(
             "license issue --subscriber Acme --max-nodes {nodes} --secret-file {}",
             secret.display()
         );
-        says(&self.group, &line.split(' ').collect::<Vec<_>>())
+        cli_stdout(&self.group, &line.split(' ').collect::<Vec<_>>())
     }
 
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.group.ask(0, Ask::get(path)).await?.ok()?.json()
+        self.group
+            .request(0, HttpRequest::get(path))
+            .await?
+            .ok()?
+            .json()
     }
 
     /// A configuration whose endpoint `/name` responds with this name.
@@ -129,7 +133,7 @@ impl Cluster {
         }
         let mut command = tokio::process::Command::from(command(&self.group, &arguments)?);
         command.env("KRAKEND_CM_TOKEN", token).kill_on_drop(true);
-        let output = tokio::time::timeout(LIMIT, command.output())
+        let output = tokio::time::timeout(TIMEOUT, command.output())
             .await
             .context(line.to_owned())??;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -142,11 +146,16 @@ impl Cluster {
     }
 
     /// With a file in its image that responds with `image`.
-    pub fn pod(&self, name: &str, environment: &[(&str, &str)]) -> Result<Pod> {
-        self.pod_with(name, &self.document("image"), environment)
+    pub fn start_pod(&self, name: &str, environment: &[(&str, &str)]) -> Result<SimulatedPod> {
+        self.start_pod_with(name, &self.document("image"), environment)
     }
 
-    pub fn pod_with(&self, name: &str, file: &str, environment: &[(&str, &str)]) -> Result<Pod> {
+    pub fn start_pod_with(
+        &self,
+        name: &str,
+        file: &str,
+        environment: &[(&str, &str)],
+    ) -> Result<SimulatedPod> {
         let dir = self.group.dir.path().join(name);
         std::fs::create_dir(&dir)?;
         std::fs::write(dir.join("krakend.json"), file)?;
@@ -159,7 +168,7 @@ impl Cluster {
             .group
             .managers
             .iter()
-            .map(|it| it.nodes.to_string())
+            .map(|it| it.node_address.to_string())
             .collect();
         let settings = [
             ("SEED", seeds.join(",")),
@@ -176,11 +185,11 @@ impl Cluster {
         let settings = settings
             .into_iter()
             .map(|(key, value)| (format!("KRAKEND_NODE_{key}"), value));
-        let own = environment
+        let overrides = environment
             .iter()
             .map(|it| (it.0.to_owned(), it.1.to_owned()));
-        let environment: Vec<_> = settings.chain(own).collect();
-        Ok(Pod {
+        let environment: Vec<_> = settings.chain(overrides).collect();
+        Ok(SimulatedPod {
             process: start(&dir, &environment)?,
             public,
             api,
@@ -190,13 +199,13 @@ impl Cluster {
     }
 }
 
-fn start(dir: &std::path::Path, environment: &[(String, String)]) -> Result<Process> {
+fn start(dir: &std::path::Path, environment: &[(String, String)]) -> Result<ChildProcess> {
     let file = dir.join("krakend.json").display().to_string();
     let environment: Vec<_> = environment
         .iter()
         .map(|it| (it.0.as_str(), it.1.as_str()))
         .collect();
-    Process::start_with(
+    ChildProcess::start_with_env(
         "pod",
         &dir.join("krakend"),
         &["run", "-c", &file],
@@ -205,40 +214,40 @@ fn start(dir: &std::path::Path, environment: &[(String, String)]) -> Result<Proc
     )
 }
 
-impl Pod {
+impl SimulatedPod {
     pub async fn is_ready(&self) -> Result<bool> {
-        Ok(Ask::get("/readyz")
-            .send(self.api, LIMIT)
+        Ok(HttpRequest::get("/readyz")
+            .send(self.api, TIMEOUT)
             .await?
             .status
             .is_success())
     }
 
     pub async fn is_alive(&self) -> Result<bool> {
-        Ok(Ask::get("/livez")
-            .send(self.api, LIMIT)
+        Ok(HttpRequest::get("/livez")
+            .send(self.api, TIMEOUT)
             .await?
             .status
             .is_success())
     }
 
     /// The name that its endpoint responds with.
-    pub async fn serves(&self) -> Result<String> {
-        let body = Ask::get("/name")
-            .send(self.public, LIMIT)
+    pub async fn served_name(&self) -> Result<String> {
+        let body = HttpRequest::get("/name")
+            .send(self.public, TIMEOUT)
             .await?
             .ok()?
             .json()?;
         Ok(body["name"].as_str().context("a name")?.to_owned())
     }
 
-    pub async fn comes_to_serve(&self, name: &str) -> Result<()> {
-        let serving = until("the pod is ready and serves", LIMIT, || async {
-            let served = self.serves().await?;
+    pub async fn wait_until_serving(&self, name: &str) -> Result<()> {
+        let serving = until("the pod is ready and serves", TIMEOUT, || async {
+            let served = self.served_name().await?;
             Ok(if served == name && self.is_ready().await? {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(served)
+                PollResult::Pending(served)
             })
         });
         serving
@@ -246,13 +255,13 @@ impl Pod {
             .with_context(|| std::fs::read_to_string(self.process.log()).unwrap_or_default())
     }
 
-    pub async fn comes_to_log(&self, text: &str) -> Result<()> {
-        until(text, LIMIT, || async {
+    pub async fn wait_for_log(&self, text: &str) -> Result<()> {
+        until(text, TIMEOUT, || async {
             let log = std::fs::read_to_string(self.process.log())?;
             Ok(if log.contains(text) {
-                Seen::Yes(())
+                PollResult::Ready(())
             } else {
-                Seen::No(log)
+                PollResult::Pending(log)
             })
         })
         .await
@@ -260,17 +269,17 @@ impl Pod {
 
     pub async fn stop(&mut self) -> Result<()> {
         self.process.terminate()?;
-        self.process.wait(LIMIT).await.map(drop)
+        self.process.wait(TIMEOUT).await.map(drop)
     }
 
     /// The same pod after its container was killed.
-    pub async fn restarted(mut self) -> Result<Self> {
+    pub async fn kill_and_restart(mut self) -> Result<Self> {
         self.process.kill().await?;
-        self.started_again()
+        self.restart()
     }
 
     /// The same pod after it has stopped.
-    pub fn started_again(mut self) -> Result<Self> {
+    pub fn restart(mut self) -> Result<Self> {
         self.process = start(&self.dir, &self.environment)?;
         Ok(self)
     }

@@ -12,11 +12,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use jepsen_like_tests::{
-    http::{Answer, Ask},
-    managers::{Manager, PORTS_EACH, write_secret},
+    http::{HttpRequest, HttpResponse},
+    managers::{ManagerProcess, PORTS_PER_MANAGER, write_secret},
     options::sibling_bin_dir,
     ports,
-    wait::{Seen, until},
+    wait::{PollResult, until},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -25,44 +25,47 @@ use tokio::{
     task::JoinHandle,
 };
 
-pub const LIMIT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Managers in a directory of their own.
-pub struct Group {
+pub struct ManagerGroup {
     pub dir: tempfile::TempDir,
-    pub managers: Vec<Manager>,
+    pub managers: Vec<ManagerProcess>,
     pub token: String,
     /// With `https` the command line and browsers ask, and [`Self::ask`] does not.
     pub scheme: &'static str,
 }
 
-impl Group {
+impl ManagerGroup {
     pub async fn start(count: usize) -> Result<Self> {
-        Self::start_with(count, |_, program| Ok(program.to_owned())).await
+        Self::start_wrapped(count, |_, binary| Ok(binary.to_owned())).await
     }
 
     /// `wrap` may put something else in the program's place.
-    pub async fn start_with(
+    pub async fn start_wrapped(
         count: usize,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
     ) -> Result<Self> {
-        Self::start_all(count, "", wrap).await
+        Self::start_uniform(count, "", wrap).await
     }
 
     /// `settings`: lines at the end of each manager's settings file.
-    pub async fn start_saying(count: usize, settings: &str) -> Result<Self> {
-        Self::start_all(count, settings, |_, program| Ok(program.to_owned())).await
+    pub async fn start_with_settings(count: usize, settings: &str) -> Result<Self> {
+        Self::start_uniform(count, settings, |_, binary| Ok(binary.to_owned())).await
     }
 
     /// With settings of its own for each manager.
-    pub async fn start_each(count: usize, settings: impl Fn(usize) -> String) -> Result<Self> {
-        Self::start_any(count, settings, |_, program| Ok(program.to_owned())).await
+    pub async fn start_with_each_settings(
+        count: usize,
+        settings: impl Fn(usize) -> String,
+    ) -> Result<Self> {
+        Self::start_and_wait(count, settings, |_, binary| Ok(binary.to_owned())).await
     }
 
     /// Managers that speak HTTPS with certificates of their own.
-    pub async fn start_secure(count: usize) -> Result<Self> {
+    pub async fn start_https(count: usize) -> Result<Self> {
         let settings = |_| "https: auto\n".to_owned();
-        let group = Self::launch(count, settings, |_, program| Ok(program.to_owned())).await?;
+        let group = Self::launch(count, settings, |_, binary| Ok(binary.to_owned())).await?;
         Ok(Self {
             scheme: "https",
             ..group
@@ -74,27 +77,27 @@ impl Group {
         self.managers[0].data_dir().join("https-ca.pem")
     }
 
-    async fn start_all(
+    async fn start_uniform(
         count: usize,
         settings: &str,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
     ) -> Result<Self> {
-        Self::start_any(count, |_| settings.to_owned(), wrap).await
+        Self::start_and_wait(count, |_| settings.to_owned(), wrap).await
     }
 
-    async fn start_any(
+    async fn start_and_wait(
         count: usize,
         settings: impl Fn(usize) -> String,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
     ) -> Result<Self> {
         let group = Self::launch(count, settings, wrap).await?;
-        for at in 0..count {
-            until("every manager answers", LIMIT, || async {
+        for index in 0..count {
+            until("every manager answers", TIMEOUT, || async {
                 group
-                    .ask(at, Ask::get("/v1/status"))
+                    .request(index, HttpRequest::get("/v1/status"))
                     .await?
                     .ok()
-                    .map(Seen::Yes)
+                    .map(PollResult::Ready)
             })
             .await?;
         }
@@ -107,13 +110,13 @@ impl Group {
         settings: impl Fn(usize) -> String,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
     ) -> Result<Self> {
-        let mut group = Self::lay_out(count, settings, wrap)?;
-        (0..count).try_for_each(|at| group.restart(at))?;
-        let file = group.managers[0].admin_token();
-        let token = until("the admin token", LIMIT, || async {
+        let mut group = Self::prepare(count, settings, wrap)?;
+        (0..count).try_for_each(|index| group.restart(index))?;
+        let file = group.managers[0].admin_token_path();
+        let token = until("the admin token", TIMEOUT, || async {
             Ok(match std::fs::read_to_string(&file) {
-                Ok(token) => Seen::Yes(token.trim().to_owned()),
-                Err(error) => Seen::No(error.to_string()),
+                Ok(token) => PollResult::Ready(token.trim().to_owned()),
+                Err(error) => PollResult::Pending(error.to_string()),
             })
         });
         group.token = token.await?;
@@ -121,7 +124,7 @@ impl Group {
     }
 
     /// Directories and settings. No manager runs yet, and there is no token.
-    pub fn lay_out(
+    pub fn prepare(
         count: usize,
         settings: impl Fn(usize) -> String,
         wrap: impl Fn(&Path, &Path) -> Result<PathBuf>,
@@ -129,21 +132,23 @@ impl Group {
         let dir = tempfile::tempdir()?;
         let secret = dir.path().join("group-secret");
         write_secret(&secret)?;
-        let program = sibling_bin_dir()?.join("krakend-cluster-manager");
-        let ports = ports::reserve_many(PORTS_EACH * count)?;
+        let binary = sibling_bin_dir()?.join("krakend-cluster-manager");
+        let ports = ports::reserve_many(PORTS_PER_MANAGER * count)?;
         let mut managers = Vec::new();
-        for (number, ports) in ports.chunks_exact(PORTS_EACH).enumerate() {
+        for (number, ports) in ports.chunks_exact(PORTS_PER_MANAGER).enumerate() {
             let ports = [ports[0], ports[1], ports[2]];
             let home = dir.path().join(format!("manager-{}", number + 1));
             std::fs::create_dir_all(&home)?;
-            let program = wrap(&home, &program)?;
-            managers.push(Manager::new(number + 1, dir.path(), &program, ports)?);
+            let binary = wrap(&home, &binary)?;
+            managers.push(ManagerProcess::new(number + 1, dir.path(), &binary, ports)?);
         }
-        let peers: Vec<_> = managers.iter().map(|it| it.managers).collect();
-        for (at, manager) in managers.iter_mut().enumerate() {
+        let peers: Vec<_> = managers.iter().map(|it| it.peer_address).collect();
+        for (index, manager) in managers.iter_mut().enumerate() {
             manager.configure(&peers, &secret, 5)?;
-            let mut file = OpenOptions::new().append(true).open(manager.settings())?;
-            file.write_all(settings(at).as_bytes())?;
+            let mut file = OpenOptions::new()
+                .append(true)
+                .open(manager.settings_path())?;
+            file.write_all(settings(index).as_bytes())?;
         }
         Ok(Self {
             dir,
@@ -153,80 +158,88 @@ impl Group {
         })
     }
 
-    pub fn http(&self, at: usize) -> SocketAddr {
-        self.managers[at].http
+    pub fn http(&self, index: usize) -> SocketAddr {
+        self.managers[index].http
     }
 
-    fn authorised(&self, ask: Ask) -> Ask {
-        ask.header("authorization", format!("Bearer {}", self.token))
+    fn authorised(&self, request: HttpRequest) -> HttpRequest {
+        request.header("authorization", format!("Bearer {}", self.token))
     }
 
-    pub async fn ask(&self, at: usize, ask: Ask) -> Result<Answer> {
-        self.authorised(ask).send(self.http(at), LIMIT).await
+    pub async fn request(&self, index: usize, request: HttpRequest) -> Result<HttpResponse> {
+        self.authorised(request)
+            .send(self.http(index), TIMEOUT)
+            .await
     }
 
     /// Asks while the test goes on; the request is on its way on return, as far as one can know.
-    pub fn spawn(&self, at: usize, ask: Ask) -> JoinHandle<Result<Answer>> {
-        let (ask, server) = (self.authorised(ask), self.http(at));
-        tokio::spawn(async move { ask.send(server, LIMIT).await })
+    pub fn spawn_request(
+        &self,
+        index: usize,
+        request: HttpRequest,
+    ) -> JoinHandle<Result<HttpResponse>> {
+        let (request, server) = (self.authorised(request), self.http(index));
+        tokio::spawn(async move { request.send(server, TIMEOUT).await })
     }
 
-    pub async fn status(&self, at: usize) -> Result<Value> {
-        let ask = Ask::get("/v1/status?consistency=stale");
-        self.ask(at, ask).await?.ok()?.json()
+    pub async fn status(&self, index: usize) -> Result<Value> {
+        let request = HttpRequest::get("/v1/status?consistency=stale");
+        self.request(index, request).await?.ok()?.json()
     }
 
     /// The position of the manager that leads.
     pub async fn leader(&self) -> Result<usize> {
-        until("a leader", LIMIT, || async {
-            for at in 0..self.managers.len() {
-                let Ok(status) = self.status(at).await else {
+        until("a leader", TIMEOUT, || async {
+            for index in 0..self.managers.len() {
+                let Ok(status) = self.status(index).await else {
                     continue;
                 };
                 if status["leader_id"].is_string() && status["leader_id"] == status["answered_by"] {
-                    return Ok(Seen::Yes(at));
+                    return Ok(PollResult::Ready(index));
                 }
             }
-            Ok(Seen::No("nobody leads".into()))
+            Ok(PollResult::Pending("nobody leads".into()))
         })
         .await
     }
 
     /// Who leads, once all follow that one and nobody is behind.
-    pub async fn whole(&self) -> Result<usize> {
-        until("a whole group", LIMIT, || async {
+    pub async fn wait_until_converged(&self) -> Result<usize> {
+        until("a whole group", TIMEOUT, || async {
             let leader = self.leader().await?;
-            let ask = Ask::get("/v1/managers");
-            let managers: Value = self.ask(leader, ask).await?.ok()?.json()?;
+            let request = HttpRequest::get("/v1/managers");
+            let managers: Value = self.request(leader, request).await?.ok()?.json()?;
             let managers = managers["managers"].as_array().cloned().unwrap_or_default();
             let caught_up = managers.iter().filter(|it| it["behind"] == 0).count();
-            for at in 0..self.managers.len() {
-                let status = self.status(at).await?;
+            for index in 0..self.managers.len() {
+                let status = self.status(index).await?;
                 if status["leader_id"] != self.status(leader).await?["leader_id"] {
-                    return Ok(Seen::No(format!("manager {at} follows another")));
+                    return Ok(PollResult::Pending(format!(
+                        "manager {index} follows another"
+                    )));
                 }
             }
             Ok(if caught_up == self.managers.len() {
-                Seen::Yes(leader)
+                PollResult::Ready(leader)
             } else {
-                Seen::No(format!("{caught_up} managers have everything"))
+                PollResult::Pending(format!("{caught_up} managers have everything"))
             })
         })
         .await
     }
 
     /// The messages of this kind of event, newest first, once there is one.
-    pub async fn messages(&self, at: usize, kind: &str) -> Result<Vec<String>> {
-        until(kind, LIMIT, || async {
-            let ask = Ask::get(format!("/v1/events?history=true&kind={kind}"));
-            let list = self.ask(at, ask).await?.json()?;
+    pub async fn wait_for_event_messages(&self, index: usize, kind: &str) -> Result<Vec<String>> {
+        until(kind, TIMEOUT, || async {
+            let request = HttpRequest::get(format!("/v1/events?history=true&kind={kind}"));
+            let list = self.request(index, request).await?.json()?;
             let events = list["events"].as_array().into_iter().flatten();
             let found: Vec<_> = events
                 .filter_map(|it| it["message"].as_str().map(String::from))
                 .collect();
             Ok(match found.is_empty() {
-                true => Seen::No(list.to_string()),
-                false => Seen::Yes(found),
+                true => PollResult::Pending(list.to_string()),
+                false => PollResult::Ready(found),
             })
         })
         .await
@@ -236,47 +249,48 @@ impl Group {
         Ok((self.leader().await? + 1) % self.managers.len())
     }
 
-    pub async fn kill(&mut self, at: usize) -> Result<()> {
-        self.managers[at].kill().await
+    pub async fn kill(&mut self, index: usize) -> Result<()> {
+        self.managers[index].kill().await
     }
 
-    pub fn restart(&mut self, at: usize) -> Result<()> {
-        self.managers[at].start()
+    pub fn restart(&mut self, index: usize) -> Result<()> {
+        self.managers[index].start()
     }
 
-    pub async fn publish(&self, at: usize) -> Result<Answer> {
+    pub async fn publish(&self, index: usize) -> Result<HttpResponse> {
         let document = r#"{"version": 3, "endpoints": [{"endpoint": "/a", "backend": [
             {"url_pattern": "/b", "host": ["http://127.0.0.1:8000"]}]}]}"#;
-        let ask = Ask::get("/v1/fleets/default/versions").with_body("POST", Bytes::from(document));
-        let ask = ask.header("if-none-match", "*");
-        self.ask(at, ask).await?.ok()
+        let request = HttpRequest::get("/v1/fleets/default/versions")
+            .with_body("POST", Bytes::from(document));
+        let request = request.header("if-none-match", "*");
+        self.request(index, request).await?.ok()
     }
 
     /// Many writes of which each is an event; leaves nothing behind but events.
-    pub fn busy(&self, worker: usize, count: usize) -> JoinHandle<Result<()>> {
+    pub fn spawn_writes(&self, worker: usize, count: usize) -> JoinHandle<Result<()>> {
         let server = self.http(0);
-        let asks: Vec<_> = (0..count)
+        let requests: Vec<_> = (0..count)
             .map(|n| {
                 let body = json!({ "name": format!("w{worker}-{n}"), "role": "viewer" });
-                self.authorised(Ask::json("POST", "/v1/tokens", &body))
+                self.authorised(HttpRequest::json("POST", "/v1/tokens", &body))
             })
             .collect();
         tokio::spawn(async move {
-            for ask in asks {
-                ask.send(server, LIMIT).await?.ok()?;
+            for request in requests {
+                request.send(server, TIMEOUT).await?.ok()?;
             }
             Ok(())
         })
     }
 
     /// The ids of at least `count` events after `last` (from the beginning without), from a connection of its own.
-    pub async fn events(
+    pub async fn stream_event_ids(
         &self,
-        at: usize,
+        manager: usize,
         last: Option<(u64, u32)>,
         count: usize,
     ) -> Result<Vec<(u64, u32)>> {
-        let mut stream = TcpStream::connect(self.http(at)).await?;
+        let mut stream = TcpStream::connect(self.http(manager)).await?;
         let resume = last.map_or(String::new(), |(index, position)| {
             format!("last-event-id: {index}.{position}\r\n")
         });
@@ -299,15 +313,15 @@ impl Group {
             }
             Ok(ids)
         };
-        tokio::time::timeout(LIMIT, reading)
+        tokio::time::timeout(TIMEOUT, reading)
             .await
             .context("the stream says nothing")?
     }
 }
 
 /// The live figures that the stream tells first, of a fleet.
-pub async fn live(group: &Group, at: usize, fleet: &str) -> Result<Value> {
-    let mut stream = TcpStream::connect(group.http(at)).await?;
+pub async fn live_statistics(group: &ManagerGroup, index: usize, fleet: &str) -> Result<Value> {
+    let mut stream = TcpStream::connect(group.http(index)).await?;
     let request = format!(
         "GET /v1/events?fleet={fleet} HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {}\r\n\r\n",
         group.token
@@ -317,8 +331,8 @@ pub async fn live(group: &Group, at: usize, fleet: &str) -> Result<Value> {
     let reading = async {
         let mut buffer = [0; 4096];
         loop {
-            let told = text.split("event: live\ndata: ").nth(1);
-            if let Some((data, _)) = told.and_then(|it| it.split_once("\n\n")) {
+            let event = text.split("event: live\ndata: ").nth(1);
+            if let Some((data, _)) = event.and_then(|it| it.split_once("\n\n")) {
                 // Chunks of the transfer end between lines, not within one.
                 return Ok(serde_json::from_str(data)?);
             }
@@ -327,7 +341,7 @@ pub async fn live(group: &Group, at: usize, fleet: &str) -> Result<Value> {
             text.push_str(&String::from_utf8_lossy(&buffer[..length]));
         }
     };
-    tokio::time::timeout(LIMIT, reading)
+    tokio::time::timeout(TIMEOUT, reading)
         .await
         .context("the stream tells no live figures")?
 }
@@ -343,21 +357,21 @@ fn complete_ids(text: &str) -> Vec<(u64, u32)> {
         .collect()
 }
 
-pub fn header(answer: &Answer, name: &str) -> Result<String> {
-    let value = answer.headers.get(name);
-    let value = value.with_context(|| format!("{name} is missing: {}", answer.excerpt()))?;
+pub fn header(response: &HttpResponse, name: &str) -> Result<String> {
+    let value = response.headers.get(name);
+    let value = value.with_context(|| format!("{name} is missing: {}", response.excerpt()))?;
     Ok(value.to_str()?.to_owned())
 }
 
-pub fn problem(answer: &Answer, status: u16, kind: &str) -> Result<()> {
+pub fn assert_problem(response: &HttpResponse, status: u16, kind: &str) -> Result<()> {
     ensure!(
-        answer.status.as_u16() == status,
+        response.status.as_u16() == status,
         "{} instead of {status}: {}",
-        answer.status,
-        answer.excerpt()
+        response.status,
+        response.excerpt()
     );
-    let told = answer.json()?;
-    let ends = told["type"].as_str().is_some_and(|it| it.ends_with(kind));
-    ensure!(ends, "{kind} is expected: {told}");
+    let body = response.json()?;
+    let has_kind = body["type"].as_str().is_some_and(|it| it.ends_with(kind));
+    ensure!(has_kind, "{kind} is expected: {body}");
     Ok(())
 }

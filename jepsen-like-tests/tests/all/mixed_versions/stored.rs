@@ -6,111 +6,117 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use jepsen_like_tests::http::{Answer, Ask};
+use jepsen_like_tests::http::{HttpRequest, HttpResponse};
 use jepsen_like_tests::managers::write_private;
 use jepsen_like_tests::options::sibling_bin_dir;
-use jepsen_like_tests::stage::Stage;
-use jepsen_like_tests::steps::{form, join};
-use jepsen_like_tests::wait::{Seen, until};
-use jepsen_like_tests::{Gateway, Options, documents};
+use jepsen_like_tests::scenario_cluster::ScenarioCluster;
+use jepsen_like_tests::steps::{form_group, join};
+use jepsen_like_tests::wait::{PollResult, until};
+use jepsen_like_tests::{GatewayKind, ScenarioOptions, documents};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::common;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What starts next runs this program: what managers and nodes run are links.
-fn run_from(programs: &Path, links: &Path) -> Result<()> {
+fn link_binaries(bin_dir: &Path, links: &Path) -> Result<()> {
     for name in ["krakend-cluster-manager", "krakend-node"] {
         let link = links.join(name);
         let _ = fs::remove_file(&link);
-        std::os::unix::fs::symlink(programs.join(name), &link)?;
+        std::os::unix::fs::symlink(bin_dir.join(name), &link)?;
     }
     Ok(())
 }
 
 async fn write(
-    stage: &Stage,
+    cluster: &ScenarioCluster,
     method: &'static str,
     path: &str,
     body: Option<Value>,
-) -> Result<Answer> {
+) -> Result<HttpResponse> {
     let body = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-    let ask = Ask::get(path).with_body(method, body);
-    stage.api.write(ask, LIMIT).await
+    let request = HttpRequest::get(path).with_body(method, body);
+    cluster.api.write(request, TIMEOUT).await
 }
 
 /// Two nodes that serve two versions and are stopped, and what operators do meanwhile.
-async fn live(stage: &mut Stage) -> Result<()> {
-    stage.license(2).await?;
-    let token = stage.api.join_token().await?;
-    write_private(&stage.join_token_file(), &format!("{token}\n"))?;
-    join::start_nodes(stage).await?;
+async fn populate_state(cluster: &mut ScenarioCluster) -> Result<()> {
+    cluster.install_license(2).await?;
+    let token = cluster.api.create_join_token().await?;
+    write_private(&cluster.join_token_file(), &format!("{token}\n"))?;
+    join::start_nodes(cluster).await?;
     let mut parent = None;
     for number in 1..=2 {
-        let document = documents::version(number, &stage.backend.url());
-        let published = stage.api.publish(&document, parent.as_deref(), LIMIT);
+        let document = documents::version(number, &cluster.backend.url());
+        let published = cluster.api.publish(&document, parent.as_deref(), TIMEOUT);
         parent = Some(published.await?.digest);
-        stage.until_all_serve(number, LIMIT).await?;
+        cluster.wait_until_all_serve(number, TIMEOUT).await?;
     }
-    write(stage, "PUT", "/v1/fleets/edge", None).await?;
-    write(stage, "PUT", "/v1/fleets/gone", None).await?;
-    write(stage, "DELETE", "/v1/fleets/gone", None).await?;
+    write(cluster, "PUT", "/v1/fleets/edge", None).await?;
+    write(cluster, "PUT", "/v1/fleets/gone", None).await?;
+    write(cluster, "DELETE", "/v1/fleets/gone", None).await?;
     let scoped = json!({ "name": "ci", "role": "operator", "fleets": ["edge"], "concurrent": 2 });
-    write(stage, "POST", "/v1/tokens", Some(scoped)).await?;
-    let key = write(stage, "POST", "/v1/keyring", None).await?.json()?;
-    let drain = format!("/v1/nodes/{}/drain", stage.nodes[0].id);
-    write(stage, "POST", &drain, None).await?;
+    write(cluster, "POST", "/v1/tokens", Some(scoped)).await?;
+    let key = write(cluster, "POST", "/v1/keyring", None).await?.json()?;
+    let drain = format!("/v1/nodes/{}/drain", cluster.nodes[0].id);
+    write(cluster, "POST", &drain, None).await?;
     until(
         "both nodes have reported and hold the new key",
-        LIMIT,
+        TIMEOUT,
         || async {
-            let reported = stage.api.get("/v1/statistics").await?;
-            let keyring = stage.api.get("/v1/keyring").await?;
+            let reported = cluster.api.get("/v1/statistics").await?;
+            let keyring = cluster.api.get("/v1/keyring").await?;
             let reported = reported["nodes"].as_array().map_or(0, Vec::len);
             Ok(match reported == 2 && keyring["waiting_for"] == json!([]) {
-                true => Seen::Yes(()),
-                false => Seen::No(format!("{reported} have reported; {keyring}")),
+                true => PollResult::Ready(()),
+                false => PollResult::Pending(format!("{reported} have reported; {keyring}")),
             })
         },
     )
     .await?;
     let key = key["installed"].as_str().context("a key")?;
-    write(stage, "POST", &format!("/v1/keyring/{key}/use"), None).await?;
-    for node in &mut stage.nodes {
+    write(cluster, "POST", &format!("/v1/keyring/{key}/use"), None).await?;
+    for node in &mut cluster.nodes {
         node.process()?.terminate()?;
-        node.process()?.wait(LIMIT).await?;
+        node.process()?.wait(TIMEOUT).await?;
     }
-    for at in 0..stage.nodes.len() {
-        stage.until_node_is(at, "removed", LIMIT).await?;
+    for index in 0..cluster.nodes.len() {
+        cluster
+            .wait_for_node_state(index, "removed", TIMEOUT)
+            .await?;
     }
     Ok(())
 }
 
 /// The backup that a manager makes of its own state.
-async fn backup(stage: &Stage, at: usize) -> Result<Bytes> {
-    let bearer = format!("Bearer {}", stage.api.token());
-    let ask = Ask::get("/v1/snapshot").header("authorization", bearer);
-    Ok(ask.send(stage.managers[at].http, LIMIT).await?.ok()?.body)
+async fn backup(cluster: &ScenarioCluster, index: usize) -> Result<Bytes> {
+    let bearer = format!("Bearer {}", cluster.api.token());
+    let request = HttpRequest::get("/v1/snapshot").header("authorization", bearer);
+    Ok(request
+        .send(cluster.managers[index].http, TIMEOUT)
+        .await?
+        .ok()?
+        .body)
 }
 
 /// A backup's records, compressed: the head before them names the program's version, the digest behind them covers it.
 fn records(backup: &[u8]) -> Result<&[u8]> {
-    const FRAME: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+    const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
     const TAIL_BYTES: usize = 40;
-    let begin = backup.windows(4).position(|it| it == FRAME);
+    let begin = backup.windows(4).position(|it| it == ZSTD_MAGIC);
     let end = backup.len().saturating_sub(TAIL_BYTES);
     backup.get(begin.context("no records")?..end).context("cut")
 }
 
 /// Whichever version a manager runs, it has the state that the others have, byte by byte.
-async fn all_have_the_same(stage: &Stage, what: &str) -> Result<()> {
-    let what = format!("equal states, {what}");
-    until(&what, LIMIT, || async {
+async fn wait_for_equal_states(cluster: &ScenarioCluster, description: &str) -> Result<()> {
+    let description = format!("equal states, {description}");
+    until(&description, TIMEOUT, || async {
         let mut all = Vec::new();
-        for at in 0..stage.managers.len() {
-            all.push(backup(stage, at).await?);
+        for index in 0..cluster.managers.len() {
+            all.push(backup(cluster, index).await?);
         }
         // An entry may come between two answers.
         let first = records(&all[0])?;
@@ -120,23 +126,23 @@ async fn all_have_the_same(stage: &Stage, what: &str) -> Result<()> {
         }
         let lengths: Vec<_> = all.iter().map(Bytes::len).collect();
         Ok(match same {
-            true => Seen::Yes(()),
-            false => Seen::No(format!("backups of {lengths:?} bytes")),
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(format!("backups of {lengths:?} bytes")),
         })
     })
     .await
 }
 
 /// Whether there is something of every kind that a backup tells of.
-async fn has_every_kind(stage: &Stage, programs: &Path) -> Result<()> {
-    let file = stage.options.dir.join("one.backup");
-    fs::write(&file, backup(stage, 0).await?)?;
-    let mut command = Command::new(programs.join("krakend-cluster-manager"));
+async fn assert_has_every_record_kind(cluster: &ScenarioCluster, bin_dir: &Path) -> Result<()> {
+    let file = cluster.options.dir.join("one.backup");
+    fs::write(&file, backup(cluster, 0).await?)?;
+    let mut command = Command::new(bin_dir.join("krakend-cluster-manager"));
     command.args(["snapshot", "inspect", "--output", "json"]);
     let output = command.arg(&file).output().await?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{error}");
-    let told: Value = serde_json::from_slice(&output.stdout)?;
+    let summary: Value = serde_json::from_slice(&output.stdout)?;
     for kind in [
         "group",
         "managers",
@@ -155,60 +161,59 @@ async fn has_every_kind(stage: &Stage, programs: &Path) -> Result<()> {
         "idempotency keys",
     ] {
         ensure!(
-            told["kinds"][kind]["count"].as_u64() > Some(0),
-            "{kind}: {told}"
+            summary["kinds"][kind]["count"].as_u64() > Some(0),
+            "{kind}: {summary}"
         );
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_release_stored_and_logged_gives_managers_of_both_versions_one_state() -> Result<()>
-{
+async fn old_and_new_managers_derive_the_same_state_from_a_releases_files() -> Result<()> {
     let releases = super::releases();
     if releases.is_empty() {
-        common::say_skipped(
+        common::report_skipped(
             "what an earlier version stored: KRAKEND_PREVIOUS_BIN names no earlier programs",
         );
     }
     for released in releases {
         println!("beside {}", released.display());
-        have_one_state(released).await?;
+        assert_same_state_as_release(released).await?;
     }
     Ok(())
 }
 
-async fn have_one_state(released: PathBuf) -> Result<()> {
-    let own = sibling_bin_dir()?;
+async fn assert_same_state_as_release(released: PathBuf) -> Result<()> {
+    let current = sibling_bin_dir()?;
     let dir = tempfile::tempdir()?;
     let links = dir.path().join("programs");
     fs::create_dir(&links)?;
-    run_from(&released, &links)?;
-    let options = Options {
-        gateway: Gateway::Embedded,
+    link_binaries(&released, &links)?;
+    let options = ScenarioOptions {
+        gateway: GatewayKind::Embedded,
         nodes: 2,
         dir: dir.path().join("run"),
         bin_dir: links.clone(),
         krakend_bin: None,
     };
-    let mut stage = Stage::prepare(options, None).await?;
-    form::run(&mut stage).await?;
-    live(&mut stage).await?;
-    has_every_kind(&stage, &own).await?;
-    for (at, programs, from_log, what) in [
-        (0, &own, false, "one opened what the release stored"),
-        (1, &own, true, "one read the log of the release"),
+    let mut cluster = ScenarioCluster::prepare(options, None).await?;
+    form_group::run(&mut cluster).await?;
+    populate_state(&mut cluster).await?;
+    assert_has_every_record_kind(&cluster, &current).await?;
+    for (index, bin_dir, from_log, description) in [
+        (0, &current, false, "one opened what the release stored"),
+        (1, &current, true, "one read the log of the release"),
         (0, &released, false, "one went back"),
         (0, &released, true, "one read the log of both"),
-        (2, &own, false, "one stayed behind"),
+        (2, &current, false, "one stayed behind"),
     ] {
-        stage.managers[at].kill().await?;
-        run_from(programs, &links)?;
+        cluster.managers[index].kill().await?;
+        link_binaries(bin_dir, &links)?;
         if from_log {
-            fs::remove_dir_all(stage.managers[at].data_dir().join("state"))?;
+            fs::remove_dir_all(cluster.managers[index].data_dir().join("state"))?;
         }
-        stage.managers[at].start()?;
-        all_have_the_same(&stage, what).await?;
+        cluster.managers[index].start()?;
+        wait_for_equal_states(&cluster, description).await?;
     }
     Ok(())
 }

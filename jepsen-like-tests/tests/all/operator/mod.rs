@@ -6,10 +6,10 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use jepsen_like_tests::options::sibling_bin_dir;
 
-use crate::group::Group;
+use crate::group::ManagerGroup;
 
 /// The command line as an operator has it, with every manager named.
-pub fn command(group: &Group, arguments: &[&str]) -> Result<Command> {
+pub fn command(group: &ManagerGroup, arguments: &[&str]) -> Result<Command> {
     let servers: Vec<_> = group
         .managers
         .iter()
@@ -33,13 +33,13 @@ pub fn command(group: &Group, arguments: &[&str]) -> Result<Command> {
 }
 
 /// Runs it to its end.
-pub fn cli(group: &Group, arguments: &[&str]) -> Result<Output> {
+pub fn cli(group: &ManagerGroup, arguments: &[&str]) -> Result<Output> {
     let mut command = command(group, arguments)?;
     command.output().context("the command line")
 }
 
 /// What it prints when it ends well.
-pub fn says(group: &Group, arguments: &[&str]) -> Result<String> {
+pub fn cli_stdout(group: &ManagerGroup, arguments: &[&str]) -> Result<String> {
     let output = cli(group, arguments)?;
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(
@@ -51,7 +51,7 @@ pub fn says(group: &Group, arguments: &[&str]) -> Result<String> {
 }
 
 /// The same, asked of this manager alone.
-pub fn says_through(group: &Group, at: usize, arguments: &[&str]) -> Result<String> {
-    let server = format!("{}://{}", group.scheme, group.http(at));
-    says(group, &[arguments, &["--server", &server]].concat())
+pub fn cli_stdout_via(group: &ManagerGroup, index: usize, arguments: &[&str]) -> Result<String> {
+    let server = format!("{}://{}", group.scheme, group.http(index));
+    cli_stdout(group, &[arguments, &["--server", &server]].concat())
 }

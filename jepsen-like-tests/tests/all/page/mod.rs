@@ -6,30 +6,30 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use jepsen_like_tests::browser::{Browser, Programs};
-use jepsen_like_tests::http::Ask;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::browser::{Browser, BrowserBinaries};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
 use serde_json::Value;
 
 use crate::common;
-use crate::group::{Group, LIMIT};
+use crate::group::{ManagerGroup, TIMEOUT};
 
 /// Widths and heights of which pictures are taken, with the part of their names.
-pub const SIZES: [(&str, u32, u32); 2] = [("", 1440, 900), ("-phone", 390, 844)];
+pub const VIEWPORTS: [(&str, u32, u32); 2] = [("", 1440, 900), ("-phone", 390, 844)];
 
-pub struct Page<'a> {
+pub struct DashboardPage<'a> {
     pub browser: &'a Browser,
-    pub base: String,
-    pub group: &'a Group,
+    pub base_url: String,
+    pub group: &'a ManagerGroup,
     /// The text of axe-core, where it is there.
     pub axe: Option<String>,
     /// What it found so far: one run shows all.
-    barriers: Mutex<Vec<String>>,
+    violations: Mutex<Vec<String>>,
 }
 
 /// Chromium and its driver; without them the test is skipped.
-pub fn programs() -> Option<Programs> {
-    let found = Programs::find();
+pub fn find_browser() -> Option<BrowserBinaries> {
+    let found = BrowserBinaries::find();
     if found.is_none() {
         common::skip(
             "chromium or chromedriver is not on the PATH (Debian: apt-get install chromium chromium-driver)",
@@ -39,12 +39,12 @@ pub fn programs() -> Option<Programs> {
 }
 
 /// axe-core, which `cargo xtask setup` puts into the user's cache.
-pub fn axe() -> Result<Option<String>> {
-    let named = std::env::var_os("KRAKEND_CM_AXE").map(PathBuf::from);
+pub fn load_axe() -> Result<Option<String>> {
+    let configured = std::env::var_os("KRAKEND_CM_AXE").map(PathBuf::from);
     let cache = std::env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
         .or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
-    let file = named.or_else(|| {
+    let file = configured.or_else(|| {
         Some(cache?.join("krakend-cluster-manager/axe-core/node_modules/axe-core/axe.min.js"))
     });
     match file.filter(|file| file.is_file()) {
@@ -57,67 +57,74 @@ pub fn axe() -> Result<Option<String>> {
 }
 
 /// Where pictures stay.
-pub fn pictures() -> Result<PathBuf> {
+pub fn screenshot_dir() -> Result<PathBuf> {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("dashboard");
     std::fs::create_dir_all(&dir)?;
     Ok(dir)
 }
 
 /// What lies right of the sheet, unless it scrolls by itself.
-const BEYOND: &str = "const sheet = document.querySelector('#sheet'); if (!sheet || sheet.scrollWidth <= sheet.clientWidth) return ''; const edge = sheet.getBoundingClientRect().right + 1; return sheet.scrollWidth + ' of ' + sheet.clientWidth + ': ' + [...sheet.querySelectorAll('*')].filter(e => e.getBoundingClientRect().right > edge).slice(0, 8).map(e => e.tagName + '.' + (e.getAttribute('class') ?? '')).join(' ')";
+const OVERFLOW_SCRIPT: &str = "const sheet = document.querySelector('#sheet'); if (!sheet || sheet.scrollWidth <= sheet.clientWidth) return ''; const edge = sheet.getBoundingClientRect().right + 1; return sheet.scrollWidth + ' of ' + sheet.clientWidth + ': ' + [...sheet.querySelectorAll('*')].filter(e => e.getBoundingClientRect().right > edge).slice(0, 8).map(e => e.tagName + '.' + (e.getAttribute('class') ?? '')).join(' ')";
 
-impl<'a> Page<'a> {
-    pub fn new(browser: &'a Browser, group: &'a Group, at: usize) -> Self {
+impl<'a> DashboardPage<'a> {
+    pub fn new(browser: &'a Browser, group: &'a ManagerGroup, index: usize) -> Self {
         Self {
             browser,
-            base: format!("{}://{}", group.scheme, group.http(at)),
+            base_url: format!("{}://{}", group.scheme, group.http(index)),
             group,
             axe: None,
-            barriers: Mutex::default(),
+            violations: Mutex::default(),
         }
     }
 }
 
-impl Page<'_> {
+impl DashboardPage<'_> {
     pub async fn open(&self, path: &str, title: &str) -> Result<()> {
-        self.browser.open(&format!("{}{path}", self.base)).await?;
-        self.shows("page-title", title).await
+        self.browser
+            .open(&format!("{}{path}", self.base_url))
+            .await?;
+        self.wait_for_text("page-title", title).await
     }
 
-    pub async fn shows(&self, test_id: &str, wanted: &str) -> Result<()> {
-        until(&format!("{test_id} shows {wanted:?}"), LIMIT, || async {
-            let text = self.browser.text(test_id, Duration::from_secs(20)).await?;
-            Ok(if text.contains(wanted) {
-                Seen::Yes(())
-            } else {
-                Seen::No(text)
-            })
-        })
+    pub async fn wait_for_text(&self, test_id: &str, expected: &str) -> Result<()> {
+        until(
+            &format!("{test_id} shows {expected:?}"),
+            TIMEOUT,
+            || async {
+                let text = self.browser.text(test_id, Duration::from_secs(20)).await?;
+                Ok(if text.contains(expected) {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(text)
+                })
+            },
+        )
         .await
     }
 
     /// Waits for a script to return true.
-    pub async fn holds(&self, what: &str, script: &str) -> Result<()> {
-        until(what, LIMIT, || async {
-            let seen = self.browser.run(script).await?;
-            Ok(if seen == true {
-                Seen::Yes(())
+    pub async fn wait_until(&self, description: &str, script: &str) -> Result<()> {
+        until(description, TIMEOUT, || async {
+            let result = self.browser.run_script(script).await?;
+            Ok(if result == true {
+                PollResult::Ready(())
             } else {
-                Seen::No(seen.to_string())
+                PollResult::Pending(result.to_string())
             })
         })
         .await
     }
 
     /// Waits until something with this `data-testid` is in the page.
-    pub async fn is_there(&self, test_id: &str) -> Result<()> {
+    pub async fn wait_for_element(&self, test_id: &str) -> Result<()> {
         let script = format!("return !!document.querySelector('[data-testid=\"{test_id}\"]')");
-        self.holds(&format!("{test_id} is there"), &script).await
+        self.wait_until(&format!("{test_id} is there"), &script)
+            .await
     }
 
     /// Waits until nothing is loading.
-    pub async fn is_loaded(&self) -> Result<()> {
-        self.holds(
+    pub async fn wait_until_loaded(&self) -> Result<()> {
+        self.wait_until(
             "nothing is loading",
             "return document.querySelectorAll('.waiting, [aria-busy=true]').length === 0",
         )
@@ -129,7 +136,7 @@ impl Page<'_> {
         let script = format!(
             "const e = document.querySelector('[data-testid=\"{test_id}\"]'); return !!e && !e.disabled && e.getAttribute('aria-disabled') !== 'true'"
         );
-        self.holds(&format!("{test_id} can be used"), &script)
+        self.wait_until(&format!("{test_id} can be used"), &script)
             .await?;
         self.browser.click(test_id).await
     }
@@ -140,11 +147,15 @@ impl Page<'_> {
         let script = format!(
             "const e = document.querySelector('[data-testid=\"{test_id}\"]'); e.value = {text}; e.dispatchEvent(new Event('input', {{bubbles: true}})); return true"
         );
-        self.browser.run(&script).await.map(drop)
+        self.browser.run_script(&script).await.map(drop)
     }
 
     pub async fn api(&self, path: &str) -> Result<Value> {
-        self.group.ask(0, Ask::get(path)).await?.ok()?.json()
+        self.group
+            .request(0, HttpRequest::get(path))
+            .await?
+            .ok()?
+            .json()
     }
 
     /// Signs in with the admin's token, after having asked for the page of the nodes.
@@ -154,9 +165,11 @@ impl Page<'_> {
 
     /// The same with another token, for whoever is signed out.
     pub async fn sign_in_with(&self, token: &str) -> Result<()> {
-        self.browser.look_like(1440, 900, "light").await?;
-        self.browser.open(&format!("{}/nodes", self.base)).await?;
-        self.holds(
+        self.browser.emulate_screen(1440, 900, "light").await?;
+        self.browser
+            .open(&format!("{}/nodes", self.base_url))
+            .await?;
+        self.wait_until(
             "the login page is there",
             "return !!document.querySelector('[data-testid=\"login-token\"]')",
         )
@@ -164,12 +177,12 @@ impl Page<'_> {
         self.browser.type_into("login-token", token).await?;
         self.browser.click("login-submit").await?;
         // The address that was asked for is the one that opens.
-        self.shows("page-title", "Nodes").await
+        self.wait_for_text("page-title", "Nodes").await
     }
 
     pub async fn sign_out(&self) -> Result<()> {
         self.click("sign-out").await?;
-        self.holds(
+        self.wait_until(
             "the login page is there",
             "return !!document.querySelector('[data-testid=\"login-token\"]')",
         )
@@ -177,62 +190,70 @@ impl Page<'_> {
     }
 
     /// Pictures in both themes and on a phone; nothing is too wide, and axe-core looks at each.
-    pub async fn picture(&self, dir: &Path, name: &str) -> Result<()> {
-        for (size, width, height) in SIZES {
+    pub async fn screenshot_and_audit(&self, dir: &Path, name: &str) -> Result<()> {
+        for (size, width, height) in VIEWPORTS {
             for scheme in ["light", "dark"] {
                 self.settle(width, height, scheme).await?;
-                let wide = self
+                let excess_width = self
                     .browser
-                    .run("return document.documentElement.scrollWidth - document.documentElement.clientWidth")
+                    .run_script("return document.documentElement.scrollWidth - document.documentElement.clientWidth")
                     .await?;
                 ensure!(
-                    wide.as_i64().unwrap_or(1) <= 0,
-                    "{name} is {wide} pixels too wide at {width}"
+                    excess_width.as_i64().unwrap_or(1) <= 0,
+                    "{name} is {excess_width} pixels too wide at {width}"
                 );
-                let beyond = self.browser.run(BEYOND).await?;
-                if beyond.as_str() != Some("") {
+                let overflow = self.browser.run_script(OVERFLOW_SCRIPT).await?;
+                if overflow.as_str() != Some("") {
                     // Told at the end with what axe-core finds, so that one run tells of all pages.
-                    let line = format!("{name}{size}-{scheme}: scrolls sideways: {beyond}");
+                    let line = format!("{name}{size}-{scheme}: scrolls sideways: {overflow}");
                     eprintln!("{line}");
-                    let mut barriers = self.barriers.lock().unwrap_or_else(PoisonError::into_inner);
-                    barriers.push(line);
+                    let mut violations = self
+                        .violations
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner);
+                    violations.push(line);
                 }
                 let file = dir.join(format!("{name}{size}-{scheme}.png"));
                 self.browser.screenshot(&file).await?;
-                self.is_accessible(&format!("{name}{size}-{scheme}"))
+                self.audit_accessibility(&format!("{name}{size}-{scheme}"))
                     .await?;
             }
         }
-        self.browser.look_like(1440, 900, "light").await
+        self.browser.emulate_screen(1440, 900, "light").await
     }
 
     /// One picture of what is there now.
-    pub async fn snap(&self, file: &Path, (width, height): (u32, u32), scheme: &str) -> Result<()> {
+    pub async fn screenshot(
+        &self,
+        file: &Path,
+        (width, height): (u32, u32),
+        scheme: &str,
+    ) -> Result<()> {
         self.settle(width, height, scheme).await?;
         self.browser.screenshot(file).await
     }
 
     async fn settle(&self, width: u32, height: u32, scheme: &str) -> Result<()> {
-        self.browser.look_like(width, height, scheme).await?;
+        self.browser.emulate_screen(width, height, scheme).await?;
         // Two frames, and the end of what moves when something opens.
         self.browser
-            .run("return new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(() => done(true), 150))))")
+            .run_script("return new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(() => done(true), 150))))")
             .await
             .map(drop)
     }
 
     /// What axe-core holds for serious or critical in the page as it is now.
-    async fn is_accessible(&self, name: &str) -> Result<()> {
+    async fn audit_accessibility(&self, name: &str) -> Result<()> {
         let Some(axe) = &self.axe else { return Ok(()) };
-        if self.browser.run("return typeof axe").await? != "object" {
+        if self.browser.run_script("return typeof axe").await? != "object" {
             self.browser
-                .run(&format!("{axe}; return true"))
+                .run_script(&format!("{axe}; return true"))
                 .await
                 .context("load axe-core")?;
         }
         let found = self
             .browser
-            .run(
+            .run_script(
                 "return axe.run(document, {resultTypes: ['violations']}).then(r => r.violations
                     .filter(v => v.impact === 'serious' || v.impact === 'critical')
                     .map(v => v.id + ': ' + v.help + ' at ' + v.nodes.slice(0, 4).map(n => n.target.join(' ') + ' ' + n.html.slice(0, 160) + ' (' + n.failureSummary.replace(/\\s+/g, ' ').slice(0, 260) + ')').join('; ')))",
@@ -243,15 +264,25 @@ impl Page<'_> {
         let lines = found.iter().filter_map(Value::as_str);
         let lines = lines.map(|line| format!("{name}: {line}"));
         let lines = lines.inspect(|line| eprintln!("{line}"));
-        let mut barriers = self.barriers.lock().unwrap_or_else(PoisonError::into_inner);
-        barriers.extend(lines);
+        let mut violations = self
+            .violations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        violations.extend(lines);
         Ok(())
     }
 
     /// Nothing that axe-core holds for serious or critical was in any picture.
-    pub fn was_accessible(&self) -> Result<()> {
-        let barriers = self.barriers.lock().unwrap_or_else(PoisonError::into_inner);
-        ensure!(barriers.is_empty(), "axe-core:\n{}", barriers.join("\n"));
+    pub fn assert_accessible(&self) -> Result<()> {
+        let violations = self
+            .violations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        ensure!(
+            violations.is_empty(),
+            "axe-core:\n{}",
+            violations.join("\n")
+        );
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
 //! Real nodes of a group, each with a directory of its own.
 #![allow(dead_code)]
 
-mod own;
-mod wrapped;
+mod per_node;
+mod wrappers;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,46 +10,46 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use jepsen_like_tests::http::Ask;
+use jepsen_like_tests::http::HttpRequest;
 use jepsen_like_tests::managers::write_private;
-use jepsen_like_tests::nodes::PORTS_EACH;
+use jepsen_like_tests::nodes::PORTS_PER_NODE;
 use jepsen_like_tests::options::sibling_bin_dir;
 use jepsen_like_tests::ports::{self, loopback};
-use jepsen_like_tests::process::Process;
-use jepsen_like_tests::robustness::host::WallClock;
-use jepsen_like_tests::wait::{Seen, until};
+use jepsen_like_tests::process::ChildProcess;
+use jepsen_like_tests::robustness::host::FakeWallClock;
+use jepsen_like_tests::wait::{PollResult, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::group::{Group, LIMIT};
+use super::group::{ManagerGroup, TIMEOUT};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// What `service.yml` says of the gateway.
-const EMBEDDED: &str = "gateway: embedded";
+const EMBEDDED_GATEWAY_SETTING: &str = "gateway: embedded";
 
 /// The library that moves a program's clock.
-pub fn faketime() -> Option<&'static str> {
-    WallClock::library()
+pub fn faketime_library() -> Option<&'static str> {
+    FakeWallClock::library()
 }
 
-struct Node {
+struct PoolNode {
     dir: PathBuf,
     public: SocketAddr,
     api: SocketAddr,
     id: String,
-    process: Option<Process>,
-    clock: Option<&'static str>,
-    machine: Option<String>,
+    process: Option<ChildProcess>,
+    clock_library: Option<&'static str>,
+    machine_id: Option<String>,
 }
 
-pub struct Pool {
-    nodes: Vec<Node>,
-    program: PathBuf,
+pub struct NodePool {
+    nodes: Vec<PoolNode>,
+    binary: PathBuf,
 }
 
 /// A killed node leaves its KrakenD behind, in a process group of its own: it is known by the node's files that it runs from.
-impl Drop for Pool {
+impl Drop for NodePool {
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|it| it.process = None);
         let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -65,13 +65,13 @@ impl Drop for Pool {
     }
 }
 
-impl Pool {
-    pub async fn start(group: &Group, count: usize) -> Result<Self> {
-        Self::start_all(group, count, None, EMBEDDED).await
+impl NodePool {
+    pub async fn start(group: &ManagerGroup, count: usize) -> Result<Self> {
+        Self::start_all(group, count, None, EMBEDDED_GATEWAY_SETTING).await
     }
 
     /// Nodes with a real KrakenD behind their front door.
-    pub async fn start_krakend(group: &Group, count: usize, krakend: &Path) -> Result<Self> {
+    pub async fn start_krakend(group: &ManagerGroup, count: usize, krakend: &Path) -> Result<Self> {
         let gateway = format!("gateway: krakend\nkrakend_bin: {}", krakend.display());
         Self::start_all(group, count, None, &gateway).await
     }
@@ -79,104 +79,104 @@ impl Pool {
     /// `count` nodes with addresses and settings of their own, of which the first `now` are started; the others by
     /// [`Self::join`].
     pub async fn start_on(
-        group: &Group,
+        group: &ManagerGroup,
         count: usize,
         host: impl Fn(usize) -> std::net::Ipv4Addr,
         settings: impl Fn(usize) -> String,
-        now: usize,
+        start_count: usize,
     ) -> Result<Self> {
-        let mut pool = Self::lay_out(group, count, None, EMBEDDED).await?;
-        for (at, node) in pool.nodes.iter_mut().enumerate() {
+        let mut pool = Self::prepare(group, count, None, EMBEDDED_GATEWAY_SETTING).await?;
+        for (index, node) in pool.nodes.iter_mut().enumerate() {
             let file = node.dir.join("service.yml");
-            let public = SocketAddr::from((host(at), node.public.port()));
+            let public = SocketAddr::from((host(index), node.public.port()));
             let text = std::fs::read_to_string(&file)?;
-            let listens = |address: SocketAddr| format!("\nlisten: {address}\n");
-            let text = text.replace(&listens(node.public), &listens(public));
+            let listen_line = |address: SocketAddr| format!("\nlisten: {address}\n");
+            let text = text.replace(&listen_line(node.public), &listen_line(public));
             node.public = public;
-            std::fs::write(&file, format!("{text}{}", settings(at)))?;
+            std::fs::write(&file, format!("{text}{}", settings(index)))?;
         }
-        for at in 0..now {
-            pool.join(at).await?;
+        for index in 0..start_count {
+            pool.join(index).await?;
         }
         Ok(pool)
     }
 
     /// Starts it, and waits until it has an id.
-    pub async fn join(&mut self, at: usize) -> Result<()> {
-        self.restart(at).await?;
-        let id = until("it has an id", LIMIT, || async {
-            let status = self.status(at).await?;
+    pub async fn join(&mut self, index: usize) -> Result<()> {
+        self.restart(index).await?;
+        let id = until("it has an id", TIMEOUT, || async {
+            let status = self.status(index).await?;
             Ok(match status["node_id"].as_str() {
-                Some(id) => Seen::Yes(id.to_owned()),
-                None => Seen::No(status.to_string()),
+                Some(id) => PollResult::Ready(id.to_owned()),
+                None => PollResult::Pending(status.to_string()),
             })
         });
         let id = id.await?;
-        self.nodes[at].id = id;
+        self.nodes[index].id = id;
         Ok(())
     }
 
     /// The same with a join token of its own.
-    pub async fn join_by(&mut self, at: usize, token: &str) -> Result<()> {
-        let dir = &self.nodes[at].dir;
+    pub async fn join_with_token(&mut self, index: usize, token: &str) -> Result<()> {
+        let dir = &self.nodes[index].dir;
         let (file, settings) = (dir.join("join-token"), dir.join("service.yml"));
         write_private(&file, token)?;
         let text = std::fs::read_to_string(&settings)?;
         let others = text.lines().filter(|it| !it.starts_with("join_token_file"));
-        let mine = format!("join_token_file: {}", file.display());
-        let lines: Vec<_> = others.chain([mine.as_str()]).collect();
+        let token_line = format!("join_token_file: {}", file.display());
+        let lines: Vec<_> = others.chain([token_line.as_str()]).collect();
         std::fs::write(&settings, lines.join("\n"))?;
-        self.join(at).await
+        self.join(index).await
     }
 
     /// Under wall clocks that a file moves; the boot clock stays.
     pub async fn start_with_clocks(
-        group: &Group,
+        group: &ManagerGroup,
         count: usize,
         library: &'static str,
     ) -> Result<Self> {
-        Self::start_all(group, count, Some(library), EMBEDDED).await
+        Self::start_all(group, count, Some(library), EMBEDDED_GATEWAY_SETTING).await
     }
 
     async fn start_all(
-        group: &Group,
+        group: &ManagerGroup,
         count: usize,
-        clock: Option<&'static str>,
+        clock_library: Option<&'static str>,
         gateway: &str,
     ) -> Result<Self> {
-        let mut pool = Self::lay_out(group, count, clock, gateway).await?;
-        for at in 0..count {
-            if clock.is_some() {
-                pool.set_clock(at, "+0")?;
+        let mut pool = Self::prepare(group, count, clock_library, gateway).await?;
+        for index in 0..count {
+            if clock_library.is_some() {
+                pool.set_clock(index, "+0")?;
             }
-            pool.restart(at).await?;
+            pool.restart(index).await?;
         }
-        for at in 0..count {
-            let id = until("it has an id", LIMIT, || async {
-                let status = pool.status(at).await?;
+        for index in 0..count {
+            let id = until("it has an id", TIMEOUT, || async {
+                let status = pool.status(index).await?;
                 Ok(match status["node_id"].as_str() {
-                    Some(id) => Seen::Yes(id.to_owned()),
-                    None => Seen::No(status.to_string()),
+                    Some(id) => PollResult::Ready(id.to_owned()),
+                    None => PollResult::Pending(status.to_string()),
                 })
             });
-            pool.nodes[at].id = id.await?;
+            pool.nodes[index].id = id.await?;
         }
         Ok(pool)
     }
 
     /// Directories and settings; nothing runs yet.
-    async fn lay_out(
-        group: &Group,
+    async fn prepare(
+        group: &ManagerGroup,
         count: usize,
-        clock: Option<&'static str>,
+        clock_library: Option<&'static str>,
         gateway: &str,
     ) -> Result<Self> {
         let body = json!({ "fleet": "default", "ttl_s": 3_600, "max_uses": 1_000 });
-        let token = until("a join token", LIMIT, || async {
-            let ask = Ask::json("POST", "/v1/join-tokens", &body);
-            let answer = group.ask(0, ask).await?.ok()?.json()?;
-            let token = answer["token"].as_str().context("a token")?;
-            Ok(Seen::Yes(token.to_owned()))
+        let token = until("a join token", TIMEOUT, || async {
+            let request = HttpRequest::json("POST", "/v1/join-tokens", &body);
+            let response = group.request(0, request).await?.ok()?.json()?;
+            let token = response["token"].as_str().context("a token")?;
+            Ok(PollResult::Ready(token.to_owned()))
         })
         .await?;
         let home = group.dir.path().join("nodes");
@@ -186,66 +186,66 @@ impl Pool {
         let seeds: Vec<_> = group
             .managers
             .iter()
-            .map(|it| it.nodes.to_string())
+            .map(|it| it.node_address.to_string())
             .collect();
         let mut nodes = Vec::new();
-        for (at, ports) in ports::reserve_many(PORTS_EACH * count)?
-            .chunks_exact(PORTS_EACH)
+        for (index, ports) in ports::reserve_many(PORTS_PER_NODE * count)?
+            .chunks_exact(PORTS_PER_NODE)
             .enumerate()
         {
             let [public, gossip, api] = [ports[0], ports[1], ports[2]].map(loopback);
-            let dir = home.join(format!("node-{}", at + 1));
+            let dir = home.join(format!("node-{}", index + 1));
             std::fs::create_dir_all(&dir)?;
             let text = format!(
                 "seed: [{}]\nname: node-{}\ndata_dir: {}\njoin_token_file: {}\nlisten: {public}\ngossip_listen: {gossip}\napi_listen: {api}\n{gateway}\nsample_period_s: 1\nretry_max_s: 1\n",
                 seeds.join(", "),
-                at + 1,
+                index + 1,
                 dir.join("data").display(),
                 token_file.display(),
             );
             std::fs::write(dir.join("service.yml"), text)?;
-            nodes.push(Node {
+            nodes.push(PoolNode {
                 dir,
                 public,
                 api,
                 id: String::new(),
                 process: None,
-                clock,
-                machine: None,
+                clock_library,
+                machine_id: None,
             });
         }
         Ok(Self {
             nodes,
-            program: sibling_bin_dir()?.join("krakend-node"),
+            binary: sibling_bin_dir()?.join("krakend-node"),
         })
     }
 
     /// From its next start on it runs on a machine that calls itself so.
-    pub fn set_machine(&mut self, at: usize, name: &str) {
-        self.nodes[at].machine = Some(name.into());
+    pub fn set_machine_id(&mut self, index: usize, name: &str) {
+        self.nodes[index].machine_id = Some(name.into());
     }
 
     /// Where the node keeps what it has.
-    pub fn data(&self, at: usize) -> PathBuf {
-        self.nodes[at].dir.join("data")
+    pub fn data_dir(&self, index: usize) -> PathBuf {
+        self.nodes[index].dir.join("data")
     }
 
     /// What `from` keeps, while it runs, becomes what `to` begins with.
     pub fn clone_data(&self, from: usize, to: usize) -> Result<()> {
-        copy(&self.data(from), &self.data(to))
+        copy_dir(&self.data_dir(from), &self.data_dir(to))
     }
 
-    pub fn id(&self, at: usize) -> &str {
-        &self.nodes[at].id
+    pub fn id(&self, index: usize) -> &str {
+        &self.nodes[index].id
     }
 
-    pub fn public(&self, at: usize) -> SocketAddr {
-        self.nodes[at].public
+    pub fn public(&self, index: usize) -> SocketAddr {
+        self.nodes[index].public
     }
 
     /// The only version that it keeps on its disk.
-    pub fn stored_version(&self, at: usize) -> Result<PathBuf> {
-        let versions = std::fs::read_dir(self.nodes[at].dir.join("data/versions"))?;
+    pub fn stored_version(&self, index: usize) -> Result<PathBuf> {
+        let versions = std::fs::read_dir(self.nodes[index].dir.join("data/versions"))?;
         let files: std::io::Result<Vec<_>> = versions.map(|it| it.map(|it| it.path())).collect();
         match files?.as_slice() {
             [one] => Ok(one.clone()),
@@ -254,72 +254,76 @@ impl Pool {
     }
 
     /// From its next start on it serves at another address.
-    pub fn move_to(&mut self, at: usize, host: std::net::Ipv4Addr) -> Result<()> {
-        let node = &mut self.nodes[at];
+    pub fn move_to(&mut self, index: usize, host: std::net::Ipv4Addr) -> Result<()> {
+        let node = &mut self.nodes[index];
         let file = node.dir.join("service.yml");
-        let now = SocketAddr::from((host, node.public.port()));
-        let listens = |address: SocketAddr| format!("\nlisten: {address}\n");
+        let new_address = SocketAddr::from((host, node.public.port()));
+        let listen_line = |address: SocketAddr| format!("\nlisten: {address}\n");
         let text = std::fs::read_to_string(&file)?;
-        std::fs::write(&file, text.replace(&listens(node.public), &listens(now)))?;
-        node.public = now;
+        std::fs::write(
+            &file,
+            text.replace(&listen_line(node.public), &listen_line(new_address)),
+        )?;
+        node.public = new_address;
         Ok(())
     }
 
     /// Starts it, and waits until it answers on its own port.
-    pub async fn restart(&mut self, at: usize) -> Result<()> {
-        if self.nodes[at].process.is_some() {
-            self.kill(at).await?;
+    pub async fn restart(&mut self, index: usize) -> Result<()> {
+        if self.nodes[index].process.is_some() {
+            self.kill(index).await?;
         }
-        let node = &mut self.nodes[at];
-        let (name, log) = (format!("node-{}", at + 1), node.dir.join("log"));
+        let node = &mut self.nodes[index];
+        let (name, log) = (format!("node-{}", index + 1), node.dir.join("log"));
         let settings = node.dir.join("service.yml").display().to_string();
-        let program = match node.clock {
-            None => self.program.clone(),
-            Some(library) => wrapped::with_clock(library, &node.dir, &self.program)?,
+        let binary = match node.clock_library {
+            None => self.binary.clone(),
+            Some(library) => wrappers::with_clock(library, &node.dir, &self.binary)?,
         };
-        let program = match &node.machine {
-            None => program,
-            Some(name) => wrapped::on_machine(name, &node.dir, &program)?,
+        let binary = match &node.machine_id {
+            None => binary,
+            Some(name) => wrappers::with_machine_id(name, &node.dir, &binary)?,
         };
-        let process = Process::start(&name, &program, &["--settings", &settings], &log)?;
+        let process = ChildProcess::start(&name, &binary, &["--settings", &settings], &log)?;
         node.process = Some(process);
-        until("the node answers", LIMIT, || async {
-            self.status(at).await.map(Seen::Yes)
+        until("the node answers", TIMEOUT, || async {
+            self.status(index).await.map(PollResult::Ready)
         })
         .await
         .map(drop)
     }
 
-    pub async fn kill(&mut self, at: usize) -> Result<()> {
-        let process = self.nodes[at].process.take();
+    pub async fn kill(&mut self, index: usize) -> Result<()> {
+        let process = self.nodes[index].process.take();
         process.context("it does not run")?.kill().await
     }
 
     /// SIGTERM, and waits for the end.
-    pub async fn terminate(&mut self, at: usize) -> Result<()> {
-        let process = self.nodes[at].process.take();
+    pub async fn terminate(&mut self, index: usize) -> Result<()> {
+        let process = self.nodes[index].process.take();
         let mut process = process.context("it does not run")?;
         process.terminate()?;
-        let status = process.wait(LIMIT).await?;
+        let status = process.wait(TIMEOUT).await?;
         ensure!(status.success(), "it ended with {status}");
         Ok(())
     }
 
     /// `krakend-node leave`: what it printed.
-    pub async fn leave(&mut self, at: usize) -> Result<String> {
-        let settings = self.nodes[at].dir.join("service.yml");
+    pub async fn leave(&mut self, index: usize) -> Result<String> {
+        let settings = self.nodes[index].dir.join("service.yml");
         let settings = settings.display().to_string();
-        let said = self
-            .ask_program(&["leave", "--settings", &settings])
-            .await?;
-        let mut process = self.nodes[at].process.take().context("it does not run")?;
-        let status = process.wait(LIMIT).await?;
+        let output = self.run_cli(&["leave", "--settings", &settings]).await?;
+        let mut process = self.nodes[index]
+            .process
+            .take()
+            .context("it does not run")?;
+        let status = process.wait(TIMEOUT).await?;
         ensure!(status.success(), "it ended with {status}");
-        Ok(said)
+        Ok(output)
     }
 
-    async fn ask_program(&self, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new(&self.program);
+    async fn run_cli(&self, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new(&self.binary);
         command.args(arguments);
         for (key, _) in std::env::vars_os() {
             if key.to_string_lossy().starts_with("KRAKEND_") {
@@ -334,123 +338,133 @@ impl Pool {
     }
 
     /// What `krakend-node members` prints.
-    pub async fn members_table(&self, at: usize) -> Result<String> {
-        let api = self.nodes[at].api.to_string();
-        self.ask_program(&["members", "--api", &api]).await
+    pub async fn members_table(&self, index: usize) -> Result<String> {
+        let api = self.nodes[index].api.to_string();
+        self.run_cli(&["members", "--api", &api]).await
     }
 
     /// What `krakend-node status` prints.
-    pub async fn status_table(&self, at: usize) -> Result<String> {
-        let api = self.nodes[at].api.to_string();
-        self.ask_program(&["status", "--api", &api]).await
+    pub async fn status_table(&self, index: usize) -> Result<String> {
+        let api = self.nodes[index].api.to_string();
+        self.run_cli(&["status", "--api", &api]).await
     }
 
-    pub async fn members(&self, at: usize) -> Result<Vec<Value>> {
-        let answer = self.get(at, "/v1/members").await?;
-        answer["members"].as_array().cloned().context("members")
+    pub async fn members(&self, index: usize) -> Result<Vec<Value>> {
+        let response = self.get(index, "/v1/members").await?;
+        response["members"].as_array().cloned().context("members")
     }
 
-    async fn get(&self, at: usize, path: &str) -> Result<Value> {
-        let ask = Ask::get(path);
-        let answer = ask.send(self.nodes[at].api, ANSWER_WITHIN).await?;
-        answer.ok()?.json()
+    async fn get(&self, index: usize, path: &str) -> Result<Value> {
+        let request = HttpRequest::get(path);
+        let response = request.send(self.nodes[index].api, REQUEST_TIMEOUT).await?;
+        response.ok()?.json()
     }
 
-    pub async fn status(&self, at: usize) -> Result<Value> {
-        self.get(at, "/v1/status").await
+    pub async fn status(&self, index: usize) -> Result<Value> {
+        self.get(index, "/v1/status").await
     }
 
-    pub async fn figures(&self, at: usize) -> Result<String> {
-        let ask = Ask::get("/metrics");
-        let answer = ask.send(self.nodes[at].api, ANSWER_WITHIN).await?.ok()?;
-        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+    pub async fn metrics(&self, index: usize) -> Result<String> {
+        let request = HttpRequest::get("/metrics");
+        let response = request
+            .send(self.nodes[index].api, REQUEST_TIMEOUT)
+            .await?
+            .ok()?;
+        Ok(String::from_utf8_lossy(&response.body).into_owned())
     }
 
     /// Waits until each node that runs has this mode.
-    pub async fn all_are(&self, mode: &str, limit: Duration) -> Result<()> {
-        self.all_say("mode", mode, limit).await
+    pub async fn wait_for_mode(&self, mode: &str, timeout: Duration) -> Result<()> {
+        self.wait_for_status("mode", mode, timeout).await
     }
 
-    pub async fn all_joined(&self, limit: Duration) -> Result<()> {
-        self.all_say("state", "joined", limit).await
+    pub async fn wait_until_joined(&self, timeout: Duration) -> Result<()> {
+        self.wait_for_status("state", "joined", timeout).await
     }
 
-    async fn all_say(&self, key: &str, value: &str, limit: Duration) -> Result<()> {
-        until(&format!("{key} is {value} everywhere"), limit, || async {
-            for at in 0..self.nodes.len() {
-                if self.nodes[at].process.is_none() {
+    async fn wait_for_status(&self, key: &str, value: &str, timeout: Duration) -> Result<()> {
+        until(&format!("{key} is {value} everywhere"), timeout, || async {
+            for index in 0..self.nodes.len() {
+                if self.nodes[index].process.is_none() {
                     continue;
                 }
-                let status = self.status(at).await?;
+                let status = self.status(index).await?;
                 if status[key] != value {
-                    return Ok(Seen::No(format!("node-{}: {status}", at + 1)));
+                    return Ok(PollResult::Pending(format!("node-{}: {status}", index + 1)));
                 }
             }
-            Ok(Seen::Yes(()))
+            Ok(PollResult::Ready(()))
         })
         .await
     }
 
     /// A version that the gateway answers by itself, and waits until all serve it.
-    pub async fn publish(&self, group: &Group) -> Result<()> {
+    pub async fn publish(&self, group: &ManagerGroup) -> Result<()> {
         group.publish(0).await?;
-        self.serve_the_first().await
+        self.wait_for_first_version().await
     }
 
     /// The first version, and waits until all that run serve it.
-    pub async fn publish_document(&self, group: &Group, document: &Value) -> Result<()> {
-        let ask = Ask::json("POST", "/v1/fleets/default/versions", document);
-        group.ask(0, ask.header("if-none-match", "*")).await?.ok()?;
-        self.serve_the_first().await
+    pub async fn publish_document(&self, group: &ManagerGroup, document: &Value) -> Result<()> {
+        let request = HttpRequest::json("POST", "/v1/fleets/default/versions", document);
+        group
+            .request(0, request.header("if-none-match", "*"))
+            .await?
+            .ok()?;
+        self.wait_for_first_version().await
     }
 
-    async fn serve_the_first(&self) -> Result<()> {
-        until("all serve the version", LIMIT, || async {
-            for at in 0..self.nodes.len() {
-                if self.nodes[at].process.is_none() {
+    async fn wait_for_first_version(&self) -> Result<()> {
+        until("all serve the version", TIMEOUT, || async {
+            for index in 0..self.nodes.len() {
+                if self.nodes[index].process.is_none() {
                     continue;
                 }
-                let status = self.status(at).await?;
+                let status = self.status(index).await?;
                 if status["applied"]["number"] != 1 {
-                    return Ok(Seen::No(status.to_string()));
+                    return Ok(PollResult::Pending(status.to_string()));
                 }
             }
-            Ok(Seen::Yes(()))
+            Ok(PollResult::Ready(()))
         })
         .await
     }
 
     /// The gateway answers with the version's route: its backend is not there, and says so.
-    pub async fn serves(&self, at: usize) -> Result<()> {
-        let ask = Ask::get("/__health");
-        let health = ask.send(self.nodes[at].public, ANSWER_WITHIN).await?;
+    pub async fn assert_serving(&self, index: usize) -> Result<()> {
+        let request = HttpRequest::get("/__health");
+        let health = request
+            .send(self.nodes[index].public, REQUEST_TIMEOUT)
+            .await?;
         ensure!(health.status.is_success(), "{}", health.excerpt());
-        self.serves_without_health(at).await
+        self.assert_route_served(index).await
     }
 
     /// The same of a node that says it wants no traffic.
-    pub async fn serves_without_health(&self, at: usize) -> Result<()> {
-        let answer = Ask::get("/a")
-            .send(self.nodes[at].public, ANSWER_WITHIN)
+    pub async fn assert_route_served(&self, index: usize) -> Result<()> {
+        let response = HttpRequest::get("/a")
+            .send(self.nodes[index].public, REQUEST_TIMEOUT)
             .await?;
         ensure!(
-            answer.status.as_u16() != 404 && answer.status.as_u16() != 503,
+            response.status.as_u16() != 404 && response.status.as_u16() != 503,
             "{}",
-            answer.status
+            response.status
         );
         Ok(())
     }
 
-    pub async fn log_says(&self, at: usize, text: &str) -> Result<()> {
-        let log = self.nodes[at].dir.join("log");
+    pub async fn wait_for_log(&self, index: usize, text: &str) -> Result<()> {
+        let log = self.nodes[index].dir.join("log");
         until(
-            &format!("node-{}'s log says: {text}", at + 1),
-            LIMIT,
+            &format!("node-{}'s log says: {text}", index + 1),
+            TIMEOUT,
             || async {
-                let said = std::fs::read_to_string(&log)?;
-                Ok(match said.contains(text) {
-                    true => Seen::Yes(()),
-                    false => Seen::No(said.lines().last().unwrap_or_default().to_owned()),
+                let content = std::fs::read_to_string(&log)?;
+                Ok(match content.contains(text) {
+                    true => PollResult::Ready(()),
+                    false => {
+                        PollResult::Pending(content.lines().last().unwrap_or_default().to_owned())
+                    }
                 })
             },
         )
@@ -458,8 +472,8 @@ impl Pool {
     }
 
     /// Flips a bit in the middle of a file of the node, which must not run.
-    pub fn damage(&self, at: usize, file: &str) -> Result<()> {
-        let path = self.nodes[at].dir.join("data").join(file);
+    pub fn corrupt_file(&self, index: usize, file: &str) -> Result<()> {
+        let path = self.nodes[index].dir.join("data").join(file);
         let mut bytes = std::fs::read(&path)?;
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
@@ -467,21 +481,21 @@ impl Pool {
     }
 
     /// Moves the node's wall clock. A rename, so that the program never reads half of it.
-    pub fn set_clock(&self, at: usize, offset: &str) -> Result<()> {
-        let file = self.nodes[at].dir.join("clock");
-        let part = file.with_extension("new");
-        std::fs::write(&part, format!("{offset}\n"))?;
-        std::fs::rename(part, file).context("set the clock")
+    pub fn set_clock(&self, index: usize, offset: &str) -> Result<()> {
+        let file = self.nodes[index].dir.join("clock");
+        let temporary = file.with_extension("new");
+        std::fs::write(&temporary, format!("{offset}\n"))?;
+        std::fs::rename(temporary, file).context("set the clock")
     }
 }
 
-fn copy(from: &Path, to: &Path) -> Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         match entry.file_type()? {
-            kind if kind.is_dir() => copy(&entry.path(), &target)?,
+            kind if kind.is_dir() => copy_dir(&entry.path(), &target)?,
             // It runs meanwhile, and what it has just written anew is gone.
             kind if kind.is_file() => match std::fs::copy(entry.path(), target) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

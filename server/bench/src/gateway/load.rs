@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use super::GatewayArguments;
-use super::servers::{Backend, libraries};
+use super::servers::{NginxBackend, library_path};
 
 /// Of one server and row.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Figures {
+pub struct LoadMetrics {
     pub per_s: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
@@ -29,7 +29,7 @@ pub struct Figures {
     pub memory_mb: f64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for LoadMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             per_s,
@@ -52,7 +52,7 @@ impl fmt::Display for Figures {
 }
 
 /// wrk's own report is for people: this one is for us.
-const TELL: &str = r#"
+const REPORT_SCRIPT: &str = r#"
 done = function(summary, latency)
   local e = summary.errors
   io.write(string.format('\n{"per_s":%f,"p50_ms":%f,"p99_ms":%f,"errors":%d}\n',
@@ -64,14 +64,14 @@ end
 /// Asks as fast as answers come.
 pub async fn measure(
     arguments: &GatewayArguments,
-    backend: &Backend,
+    backend: &NginxBackend,
     url: &str,
     seconds: u32,
-) -> Result<Figures> {
+) -> Result<LoadMetrics> {
     let script = arguments.dir.join("tell.lua");
-    std::fs::write(&script, TELL)?;
+    std::fs::write(&script, REPORT_SCRIPT)?;
     let mut wrk = Command::new("/usr/bin/env");
-    wrk.arg(libraries(&arguments.wrk))
+    wrk.arg(library_path(&arguments.wrk))
         .arg(&arguments.wrk)
         .args(["-t", if arguments.connections > 1 { "2" } else { "1" }])
         .args(["-c", &arguments.connections.to_string()])
@@ -91,29 +91,31 @@ pub async fn measure(
             String::from_utf8_lossy(&output.stderr)
         )
     })?;
-    let figures: Figures = serde_json::from_str(line)?;
-    ensure!(figures.per_s > 0.0, "no request was answered: {text}");
+    let metrics: LoadMetrics = serde_json::from_str(line)?;
+    ensure!(metrics.per_s > 0.0, "no request was answered: {text}");
     ensure!(
-        figures.errors == 0,
+        metrics.errors == 0,
         "{} answers were errors: {text}",
-        figures.errors
+        metrics.errors
     );
-    Ok(figures)
+    Ok(metrics)
 }
 
 /// Until it answers as it should.
-pub async fn wait_for(url: &str, token: &str) -> Result<()> {
+pub async fn wait_until_serving(url: &str, token: &str) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(20);
-    let mut last = String::from("no answer");
+    let mut last_error = String::from("no answer");
     while Instant::now() < deadline {
-        match super::bare::get(url, token).await {
+        match super::bare_proxy::get(url, token).await {
             Ok((200, body)) if body.starts_with(b"{") => return Ok(()),
-            Ok((status, body)) => last = format!("{status} {}", String::from_utf8_lossy(&body)),
-            Err(error) => last = format!("{error:#}"),
+            Ok((status, body)) => {
+                last_error = format!("{status} {}", String::from_utf8_lossy(&body))
+            }
+            Err(error) => last_error = format!("{error:#}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    bail!("{url} is not served: {last}")
+    bail!("{url} is not served: {last_error}")
 }
 
 /// Until it accepts connections. wrk then checks the statuses.

@@ -3,22 +3,22 @@
 //! One server answers at a time, and they take turns, so that a slow minute of the machine meets all of them. nginx is the backend,
 //! wrk the client, with 64 kept connections.
 
-mod bare;
+mod bare_proxy;
 mod load;
 mod report;
 mod servers;
 
-pub use bare::{BareProxyArguments, serve};
+pub use bare_proxy::{BareProxyArguments, serve};
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
 
-use crate::process::Members;
-use load::{Figures, measure};
-use report::{Report, Row};
-use servers::{Backend, SERVERS, Server};
+use crate::process::MemberProcesses;
+use load::{LoadMetrics, measure};
+use report::{GatewayReport, GatewayReportRow};
+use servers::{NginxBackend, SERVERS, ServerUnderTest};
 
 /// Of `gateway`.
 #[derive(Clone, Debug, Args)]
@@ -85,29 +85,32 @@ const ROWS: [(&str, &str); 7] = [
 pub async fn run(arguments: &GatewayArguments) -> Result<()> {
     std::fs::create_dir_all(&arguments.dir)
         .with_context(|| format!("make {}", arguments.dir.display()))?;
-    let backend = Backend::start(arguments).await?;
-    let wanted = |name: &str, filter: &[String]| {
+    let backend = NginxBackend::start(arguments).await?;
+    let is_selected = |name: &str, filter: &[String]| {
         filter.is_empty() || filter.iter().any(|it| name.contains(it.as_str()))
     };
-    let servers: Vec<&Server> = (SERVERS.iter())
-        .filter(|server| wanted(server.name, &arguments.server) && server.is_there(arguments))
+    let servers: Vec<&ServerUnderTest> = (SERVERS.iter())
+        .filter(|server| {
+            is_selected(server.name, &arguments.server) && server.is_available(arguments)
+        })
         .collect();
     let rounds = (arguments.rounds).unwrap_or(if arguments.quick { 1 } else { 3 });
     let seconds = arguments
         .seconds
         .unwrap_or(if arguments.quick { 2 } else { 8 });
-    let mut report = Report::default();
+    let mut report = GatewayReport::default();
     for (name, path) in ROWS
         .into_iter()
-        .filter(|(name, _)| wanted(name, &arguments.row))
+        .filter(|(name, _)| is_selected(name, &arguments.row))
     {
-        let mut row = Row::new(name);
+        let mut row = GatewayReportRow::new(name);
         for _ in 0..rounds {
-            for server in servers.iter().filter(|it| it.answers(name)) {
-                let figures = turn(server, arguments, &backend, (name, path), seconds).await;
-                let figures = figures.with_context(|| format!("{name} by {}", server.name))?;
-                eprintln!("{name:>10} {:>8}: {figures}", server.name);
-                row.add(server.name, figures);
+            for server in servers.iter().filter(|it| it.supports_row(name)) {
+                let metrics =
+                    measure_server(server, arguments, &backend, (name, path), seconds).await;
+                let metrics = metrics.with_context(|| format!("{name} by {}", server.name))?;
+                eprintln!("{name:>10} {:>8}: {metrics}", server.name);
+                row.add(server.name, metrics);
             }
         }
         report.rows.push(row.medians());
@@ -120,32 +123,32 @@ pub async fn run(arguments: &GatewayArguments) -> Result<()> {
 }
 
 /// One server, started for it and ended afterwards.
-async fn turn(
-    server: &Server,
+async fn measure_server(
+    server: &ServerUnderTest,
     arguments: &GatewayArguments,
-    backend: &Backend,
+    backend: &NginxBackend,
     (row, path): (&str, &str),
     seconds: u32,
-) -> Result<Figures> {
-    let (start, address) = server.prepare(arguments, backend, row)?;
-    let mut members = Members::new(vec![start]);
+) -> Result<LoadMetrics> {
+    let (spec, address) = server.prepare(arguments, backend, row)?;
+    let mut members = MemberProcesses::new(vec![spec]);
     members.start_all()?;
     let scheme = if row == TLS_ROW { "https" } else { "http" };
     let url = format!("{scheme}://{address}{path}");
     if row == TLS_ROW {
         load::wait_for_port(address).await?;
     } else {
-        load::wait_for(&url, backend.token()).await?;
+        load::wait_until_serving(&url, backend.token()).await?;
     }
     // Connections, caches and statistics exist before it counts.
     measure(arguments, backend, &url, 1).await?;
-    let busy = members.cpu_s()?;
-    let mut figures = measure(arguments, backend, &url, seconds).await?;
+    let cpu_before = members.cpu_s()?;
+    let mut metrics = measure(arguments, backend, &url, seconds).await?;
     members.expect_running()?;
-    figures.cpu_s = members.cpu_s()?.iter().sum::<f64>() - busy.iter().sum::<f64>();
-    figures.cpu_us_per_request = figures.cpu_s * 1e6 / (figures.per_s * f64::from(seconds));
-    figures.memory_mb = members.memory_mb()?.iter().sum();
+    metrics.cpu_s = members.cpu_s()?.iter().sum::<f64>() - cpu_before.iter().sum::<f64>();
+    metrics.cpu_us_per_request = metrics.cpu_s * 1e6 / (metrics.per_s * f64::from(seconds));
+    metrics.memory_mb = members.memory_mb()?.iter().sum();
     // The front door ends its KrakenD.
     members.terminate(0).await?;
-    Ok(figures)
+    Ok(metrics)
 }

@@ -6,52 +6,52 @@ use std::fmt;
 use comfy_table::Table;
 use serde::Serialize;
 
-use super::load::Figures;
+use super::load::LoadMetrics;
 use super::servers::SERVERS;
 
 /// One kind of request.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub struct GatewayReportRow {
     pub name: &'static str,
     #[serde(flatten)]
-    pub servers: BTreeMap<&'static str, Figures>,
+    pub servers: BTreeMap<&'static str, LoadMetrics>,
     #[serde(skip)]
-    rounds: Vec<(&'static str, Figures)>,
+    rounds: Vec<(&'static str, LoadMetrics)>,
 }
 
 /// The whole run.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Report {
-    pub rows: Vec<Row>,
+pub struct GatewayReport {
+    pub rows: Vec<GatewayReportRow>,
 }
 
-impl Row {
+impl GatewayReportRow {
     pub fn new(name: &'static str) -> Self {
-        Row {
+        GatewayReportRow {
             name,
             servers: BTreeMap::new(),
             rounds: Vec::new(),
         }
     }
 
-    pub fn add(&mut self, server: &'static str, figures: Figures) {
-        self.rounds.push((server, figures));
+    pub fn add(&mut self, server: &'static str, metrics: LoadMetrics) {
+        self.rounds.push((server, metrics));
     }
 
     /// Each figure's median by itself.
     pub fn medians(mut self) -> Self {
         for server in &SERVERS {
-            let of = |figure: fn(&Figures) -> f64| {
+            let median_of = |metric: fn(&LoadMetrics) -> f64| {
                 let rounds = self.rounds.iter().filter(|it| it.0 == server.name);
-                let mut all: Vec<f64> = rounds.map(|it| figure(&it.1)).collect();
+                let mut all: Vec<f64> = rounds.map(|it| metric(&it.1)).collect();
                 all.sort_by(f64::total_cmp);
                 all.get(all.len() / 2).copied()
             };
-            let Some(per_s) = of(|it| it.per_s) else {
+            let Some(per_s) = median_of(|it| it.per_s) else {
                 continue;
             };
-            let median = |figure| of(figure).unwrap_or_default();
-            let figures = Figures {
+            let median = |metric| median_of(metric).unwrap_or_default();
+            let metrics = LoadMetrics {
                 per_s,
                 p50_ms: median(|it| it.p50_ms),
                 p99_ms: median(|it| it.p99_ms),
@@ -60,13 +60,13 @@ impl Row {
                 cpu_us_per_request: median(|it| it.cpu_us_per_request),
                 memory_mb: median(|it| it.memory_mb),
             };
-            self.servers.insert(server.name, figures);
+            self.servers.insert(server.name, metrics);
         }
         self
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for GatewayReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = Table::new();
         table.set_header([

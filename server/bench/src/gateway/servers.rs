@@ -7,10 +7,10 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::{GatewayArguments, TLS_ROW};
-use crate::process::{Members, Start, free_ports, loopback};
+use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 
 /// What the backend answers: a page of records as an API has them.
-fn answer() -> String {
+fn backend_body() -> String {
     let records: Vec<_> = (0..10)
         .map(|id| json!({"id": id, "name": format!("Record {id}"), "tags": ["one", "two"], "price": 10.5, "stock": {"here": 3, "there": 12}}))
         .collect();
@@ -18,31 +18,31 @@ fn answer() -> String {
 }
 
 /// A key for both gateways, and a token that it signed (HS256), without an end.
-const KEY: &str = "bm90LWEtc2VjcmV0LW9ubHktYS1iZW5jaG1hcmstMDE";
+const SIGNING_KEY: &str = "bm90LWEtc2VjcmV0LW9ubHktYS1iZW5jaG1hcmstMDE";
 
-pub struct Backend {
+pub struct NginxBackend {
     pub address: SocketAddr,
     token: String,
-    _nginx: Members,
+    _nginx: MemberProcesses,
 }
 
-impl Backend {
+impl NginxBackend {
     pub async fn start(arguments: &GatewayArguments) -> Result<Self> {
         let address = loopback(*free_ports(1)?.first().context("a port")?);
         let dir = arguments.dir.join("nginx");
         std::fs::create_dir_all(dir.join("temp"))?;
         let dir = dir.canonicalize()?;
-        let places = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|it| format!("{it}_temp_path {}/temp/{it};", dir.display()))
             .join("\n");
         let text = format!(
-            "daemon off;\nmaster_process off;\npid {0}/pid;\nerror_log {0}/error.log;\nevents {{ worker_connections 4096; }}\nhttp {{\n{places}\naccess_log off;\nkeepalive_requests 100000000;\nserver {{ listen {address}; location / {{ default_type application/json; return 200 '{1}'; }} }} }}\n",
+            "daemon off;\nmaster_process off;\npid {0}/pid;\nerror_log {0}/error.log;\nevents {{ worker_connections 4096; }}\nhttp {{\n{temp_paths}\naccess_log off;\nkeepalive_requests 100000000;\nserver {{ listen {address}; location / {{ default_type application/json; return 200 '{1}'; }} }} }}\n",
             dir.display(),
-            answer()
+            backend_body()
         );
         let file = dir.join("nginx.conf");
         std::fs::write(&file, text)?;
-        let told = [
+        let flags = [
             "-p",
             &dir.display().to_string(),
             "-c",
@@ -50,15 +50,15 @@ impl Backend {
         ]
         .map(str::to_owned)
         .to_vec();
-        let nginx = start("nginx", &arguments.nginx, told, dir.join("log"));
-        let mut nginx = Members::new(vec![nginx]);
+        let nginx = process_spec("nginx", &arguments.nginx, flags, dir.join("log"));
+        let mut nginx = MemberProcesses::new(vec![nginx]);
         nginx.start_all()?;
-        let backend = Backend {
+        let backend = NginxBackend {
             address,
-            token: super::bare::token(KEY)?,
+            token: super::bare_proxy::sign_token(SIGNING_KEY)?,
             _nginx: nginx,
         };
-        super::load::wait_for(&format!("http://{address}/"), &backend.token).await?;
+        super::load::wait_until_serving(&format!("http://{address}/"), &backend.token).await?;
         Ok(backend)
     }
 
@@ -68,67 +68,67 @@ impl Backend {
 }
 
 /// A gateway or a proxy.
-pub struct Server {
+pub struct ServerUnderTest {
     pub name: &'static str,
     /// Rows that it can answer; all where there are none.
     rows: &'static [&'static str],
     program: fn(&GatewayArguments) -> Option<&Path>,
     /// Writes its configuration, and says with which arguments it reads it.
-    configure: fn(&Setup<'_>) -> Result<Vec<String>>,
+    configure: fn(&ServerSetup<'_>) -> Result<Vec<String>>,
 }
 
-pub struct Setup<'s> {
+pub struct ServerSetup<'s> {
     arguments: &'s GatewayArguments,
     row: &'s str,
     backend: SocketAddr,
     listen: SocketAddr,
 }
 
-const PROXIES: &[&str] = &["no-op", TLS_ROW, "json"];
+const PLAIN_PROXY_ROWS: &[&str] = &["no-op", TLS_ROW, "json"];
 
 /// In the order of their turns.
-pub static SERVERS: [Server; 7] = [
-    Server {
+pub static SERVERS: [ServerUnderTest; 7] = [
+    ServerUnderTest {
         name: "ours",
         rows: &[],
         program: |it| Some(&it.node),
-        configure: |setup| setup.krakends(&["run", "--gateway", "embedded"]),
+        configure: |setup| setup.write_krakend_config(&["run", "--gateway", "embedded"]),
     },
-    Server {
+    ServerUnderTest {
         name: "other",
         rows: &[],
         program: |it| it.other_node.as_deref(),
-        configure: |setup| setup.krakends(&["run", "--gateway", "embedded"]),
+        configure: |setup| setup.write_krakend_config(&["run", "--gateway", "embedded"]),
     },
-    Server {
+    ServerUnderTest {
         name: "krakend",
         rows: &[],
         program: |it| it.krakend.as_deref(),
-        configure: |setup| setup.krakends(&["run"]),
+        configure: |setup| setup.write_krakend_config(&["run"]),
     },
-    Server {
+    ServerUnderTest {
         name: "metered",
-        rows: PROXIES,
+        rows: PLAIN_PROXY_ROWS,
         program: |it| it.krakend.as_deref(),
-        configure: |setup| setup.krakends_with(&["run"], backend_metrics()?),
+        configure: |setup| setup.write_krakend_config_with(&["run"], backend_metrics()?),
     },
-    Server {
+    ServerUnderTest {
         name: "door",
-        rows: PROXIES,
+        rows: PLAIN_PROXY_ROWS,
         program: |it| it.krakend.as_ref().map(|_| it.node.as_path()),
         configure: |setup| {
             let krakend = setup.arguments.krakend.as_ref().context("a KrakenD")?;
             let krakend = krakend.display().to_string();
-            setup.krakends(&["run", "--gateway", "krakend", "--krakend-bin", &krakend])
+            setup.write_krakend_config(&["run", "--gateway", "krakend", "--krakend-bin", &krakend])
         },
     },
-    Server {
+    ServerUnderTest {
         name: "haproxy",
-        rows: PROXIES,
+        rows: PLAIN_PROXY_ROWS,
         program: |it| it.haproxy.as_deref(),
-        configure: |setup| setup.haproxy(),
+        configure: |setup| setup.write_haproxy_config(),
     },
-    Server {
+    ServerUnderTest {
         name: "bare",
         rows: &["no-op", "json", "merge"],
         program: |_| None,
@@ -153,23 +153,23 @@ fn backend_metrics() -> Result<Value> {
     }}))
 }
 
-impl Server {
-    pub fn is_there(&self, arguments: &GatewayArguments) -> bool {
+impl ServerUnderTest {
+    pub fn is_available(&self, arguments: &GatewayArguments) -> bool {
         self.name == "bare" || (self.program)(arguments).is_some()
     }
 
-    pub fn answers(&self, row: &str) -> bool {
+    pub fn supports_row(&self, row: &str) -> bool {
         self.rows.is_empty() || self.rows.contains(&row)
     }
 
     pub fn prepare(
         &self,
         arguments: &GatewayArguments,
-        backend: &Backend,
+        backend: &NginxBackend,
         row: &str,
-    ) -> Result<(Start, SocketAddr)> {
+    ) -> Result<(ProcessSpec, SocketAddr)> {
         let listen = loopback(*free_ports(1)?.first().context("a port")?);
-        let setup = Setup {
+        let setup = ServerSetup {
             arguments,
             row,
             backend: backend.address,
@@ -180,21 +180,26 @@ impl Server {
             None => std::env::current_exe().context("find this program's own path")?,
         };
         let log = arguments.dir.join(format!("{}.log", self.name));
-        let start = start(self.name, &program, (self.configure)(&setup)?, log);
-        Ok((start, listen))
+        let spec = process_spec(self.name, &program, (self.configure)(&setup)?, log);
+        Ok((spec, listen))
     }
 }
 
-impl Setup<'_> {
+impl ServerSetup<'_> {
     /// The same file for KrakenD and for the embedded gateway.
-    fn krakends(&self, arguments: &[&str]) -> Result<Vec<String>> {
-        self.krakends_with(arguments, json!({}))
+    fn write_krakend_config(&self, arguments: &[&str]) -> Result<Vec<String>> {
+        self.write_krakend_config_with(arguments, json!({}))
     }
 
     /// With more namespaces of the service.
-    fn krakends_with(&self, arguments: &[&str], mut service: Value) -> Result<Vec<String>> {
+    fn write_krakend_config_with(
+        &self,
+        arguments: &[&str],
+        mut service: Value,
+    ) -> Result<Vec<String>> {
         let keys = self.arguments.dir.join("keys.json");
-        let key = json!({"keys": [{"kty": "oct", "kid": "bench", "alg": "HS256", "k": KEY}]});
+        let key =
+            json!({"keys": [{"kty": "oct", "kid": "bench", "alg": "HS256", "k": SIGNING_KEY}]});
         std::fs::write(&keys, key.to_string())?;
         let backend = |path: &str, group: &str| json!({"url_pattern": path, "group": group});
         let endpoint = |path: &str, extra: Value| json!({"endpoint": path, "backend": [backend("/", "")], "extra_config": extra});
@@ -233,13 +238,16 @@ impl Setup<'_> {
         if self.row != TLS_ROW {
             return Ok(None);
         }
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
         let file = self.arguments.dir.join("tls.pem");
-        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem())?;
+        std::fs::write(
+            &file,
+            generated.cert.pem() + &generated.signing_key.serialize_pem(),
+        )?;
         Ok(Some(file))
     }
 
-    fn haproxy(&self) -> Result<Vec<String>> {
+    fn write_haproxy_config(&self) -> Result<Vec<String>> {
         let tls = self
             .certificate()?
             .map(|it| format!(" ssl crt {}", it.display()));
@@ -255,19 +263,19 @@ impl Setup<'_> {
 }
 
 /// Programs of unpacked packages find their libraries beside them.
-pub fn libraries(program: &Path) -> String {
+pub fn library_path(program: &Path) -> String {
     let usr = program.parent().and_then(Path::parent);
-    let libraries = usr.unwrap_or(program).join("lib/x86_64-linux-gnu");
-    format!("LD_LIBRARY_PATH={}", libraries.display())
+    let library_path = usr.unwrap_or(program).join("lib/x86_64-linux-gnu");
+    format!("LD_LIBRARY_PATH={}", library_path.display())
 }
 
-fn start(name: &str, program: &Path, arguments: Vec<String>, log: PathBuf) -> Start {
-    let own = [libraries(program), program.display().to_string()];
-    Start {
+fn process_spec(name: &str, program: &Path, arguments: Vec<String>, log: PathBuf) -> ProcessSpec {
+    let env_arguments = [library_path(program), program.display().to_string()];
+    ProcessSpec {
         name: name.to_owned(),
         // It becomes the program: figures are of that one.
         program: "/usr/bin/env".into(),
-        arguments: own.into_iter().chain(arguments).collect(),
+        arguments: env_arguments.into_iter().chain(arguments).collect(),
         log,
     }
 }

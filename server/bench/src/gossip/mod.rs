@@ -1,8 +1,8 @@
 //! `gossip`: the protocol itself in virtual time, then real UDP on loopback beside hashicorp's memberlist.
 
-mod real;
+mod loopback;
 mod simulate;
-mod world;
+mod simulated_pool;
 
 use std::path::PathBuf;
 
@@ -34,12 +34,12 @@ pub struct GossipArguments {
 }
 
 /// Pool sizes and losses that are simulated.
-const MEMBERS: [usize; 4] = [10, 100, 1_000, 5_000];
-const LOSSES: [f64; 4] = [0.0, 0.05, 0.2, 0.3];
+const SIMULATED_POOL_SIZES: [usize; 4] = [10, 100, 1_000, 5_000];
+const LOSS_RATES: [f64; 4] = [0.0, 0.05, 0.2, 0.3];
 /// Further pools, of the sizes that are usual, at the loss at which an hour must go by without a false down.
-const USUAL: [(usize, f64); 2] = [(12, 0.2), (30, 0.2)];
+const TYPICAL_POOLS: [(usize, f64); 2] = [(12, 0.2), (30, 0.2)];
 /// Pools on real sockets.
-const REAL: [usize; 2] = [30, 100];
+const REAL_POOL_SIZES: [usize; 2] = [30, 100];
 
 /// Runs everything and prints what came of it.
 ///
@@ -49,7 +49,7 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
     let sizes = match (arguments.real_only, arguments.quick) {
         (true, _) => 0,
         (false, true) => 3,
-        (false, false) => MEMBERS.len(),
+        (false, false) => SIMULATED_POOL_SIZES.len(),
     };
     let mut simulated = Vec::new();
     println!("virtual time, seed {}", arguments.seed);
@@ -57,19 +57,19 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
         "members  loss  first p50  all p50  all max  false downs  bytes/s  packets/s  probes failed"
     );
     if let Some(members) = arguments.hour_of {
-        let plan = simulate::Plan::hour();
-        let cell = simulate::run(members as usize, 0.2, arguments.seed, &plan);
-        println!("{}", cell.line());
+        let plan = simulate::SimulationPlan::hour();
+        let result = simulate::run(members as usize, 0.2, arguments.seed, &plan);
+        println!("{}", result.format_line());
         return Ok(());
     }
-    let usual = if sizes > 0 { &USUAL[..] } else { &[] };
-    let all = MEMBERS[..sizes].iter();
-    let all = all.flat_map(|members| LOSSES.map(|loss| (*members, loss)));
-    for (members, loss) in usual.iter().copied().chain(all) {
-        let plan = simulate::Plan::of(members, arguments.quick);
-        let cell = simulate::run(members, loss, arguments.seed, &plan);
-        println!("{}", cell.line());
-        simulated.push(cell.json());
+    let typical = if sizes > 0 { &TYPICAL_POOLS[..] } else { &[] };
+    let all = SIMULATED_POOL_SIZES[..sizes].iter();
+    let all = all.flat_map(|members| LOSS_RATES.map(|loss| (*members, loss)));
+    for (members, loss) in typical.iter().copied().chain(all) {
+        let plan = simulate::SimulationPlan::for_pool_size(members, arguments.quick);
+        let result = simulate::run(members, loss, arguments.seed, &plan);
+        println!("{}", result.format_line());
+        simulated.push(result.json());
     }
     let deaths = if arguments.quick { 2 } else { 5 };
     let mut compared = Vec::new();
@@ -79,9 +79,9 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
     println!(
         "members  ours first, all  memberlist first, all  ours bytes/s  memberlist bytes/s (per member)"
     );
-    for members in REAL {
-        let ours = real::ours(members, deaths).await?;
-        let theirs = real::memberlist(&arguments.memberlist, members, deaths).await?;
+    for members in REAL_POOL_SIZES {
+        let ours = loopback::measure_ours(members, deaths).await?;
+        let theirs = loopback::measure_memberlist(&arguments.memberlist, members, deaths).await?;
         println!(
             "{members:7}  {:5.2}, {:5.2} s  {:11.2}, {:5.2} s  {:12.0}  {:18.0}",
             ours.first_s,
@@ -93,10 +93,10 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
         );
         compared.push(json!({
             "members": members,
-            "ours_first_s": rounded(ours.first_s),
-            "ours_all_s": rounded(ours.all_s),
-            "memberlist_first_s": rounded(theirs.first_s),
-            "memberlist_all_s": rounded(theirs.all_s),
+            "ours_first_s": round_to_ms(ours.first_s),
+            "ours_all_s": round_to_ms(ours.all_s),
+            "memberlist_first_s": round_to_ms(theirs.first_s),
+            "memberlist_all_s": round_to_ms(theirs.all_s),
         }));
     }
     if arguments.json {
@@ -106,6 +106,6 @@ pub async fn run(arguments: &GossipArguments) -> Result<()> {
 }
 
 /// To milliseconds.
-fn rounded(seconds: f64) -> f64 {
+fn round_to_ms(seconds: f64) -> f64 {
     (seconds * 1_000.0).round() / 1_000.0
 }

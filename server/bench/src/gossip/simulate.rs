@@ -3,17 +3,17 @@
 use krakend_gossip::GossipConfig;
 use serde_json::{Value, json};
 
-use super::rounded;
-use super::world::World;
+use super::round_to_ms;
+use super::simulated_pool::SimulatedPool;
 
 /// How much of a pool is simulated.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub struct SimulationPlan {
     pub quiet_ms: u64,
     pub deaths: usize,
 }
 
-impl Plan {
+impl SimulationPlan {
     /// Of a pool that nobody leaves for an hour.
     pub fn hour() -> Self {
         Self {
@@ -23,7 +23,7 @@ impl Plan {
     }
 
     /// Virtual time that a size affords.
-    pub fn of(members: usize, quick: bool) -> Self {
+    pub fn for_pool_size(members: usize, quick: bool) -> Self {
         let (quiet_ms, deaths) = match members {
             0..=10 => (3_600_000, 40),
             11..=100 => (3_600_000, 20),
@@ -43,7 +43,7 @@ impl Plan {
 
 /// What came of it.
 #[derive(Debug)]
-pub struct Cell {
+pub struct SimulationResult {
     members: usize,
     loss: f64,
     first_p50_s: f64,
@@ -59,40 +59,45 @@ pub struct Cell {
 }
 
 /// Nobody has said that a member is down before this time is over: then it is given up.
-const GIVE_UP_MS: u64 = 120_000;
+const DETECTION_TIMEOUT_MS: u64 = 120_000;
 /// Until what a start has stirred up is still.
 const SETTLE_MS: u64 = 5_000;
 
-pub fn run(members: usize, loss: f64, seed: u64, plan: &Plan) -> Cell {
-    let mut world = World::new(members, loss, seed);
-    world.run(SETTLE_MS);
-    let (bytes, packets) = (world.bytes, world.packets);
-    let failed = |world: &World| -> u64 {
-        let all = world.engines.iter().flatten();
+pub fn run(members: usize, loss: f64, seed: u64, plan: &SimulationPlan) -> SimulationResult {
+    let mut pool = SimulatedPool::new(members, loss, seed);
+    pool.run(SETTLE_MS);
+    let (bytes, packets) = (pool.bytes, pool.packets);
+    let failed = |pool: &SimulatedPool| -> u64 {
+        let all = pool.engines.iter().flatten();
         all.map(|engine| engine.counters().probes_failed).sum()
     };
-    let failed_before = failed(&world);
-    world.run(plan.quiet_ms);
+    let failed_before = failed(&pool);
+    pool.run(plan.quiet_ms);
     let member_s = members as f64 * plan.quiet_ms as f64 / 1_000.0;
-    let bytes_per_member_s = (world.bytes - bytes) as f64 / member_s;
-    let packets_per_member_s = (world.packets - packets) as f64 / member_s;
-    let probes_failed_per_member_s = (failed(&world) - failed_before) as f64 / member_s;
-    let deaths: Vec<Death> = (0..plan.deaths).map(|_| death(&mut world)).collect();
-    let in_s = |ms: fn(&Death) -> u64| {
+    let bytes_per_member_s = (pool.bytes - bytes) as f64 / member_s;
+    let packets_per_member_s = (pool.packets - packets) as f64 / member_s;
+    let probes_failed_per_member_s = (failed(&pool) - failed_before) as f64 / member_s;
+    let deaths: Vec<FailureDetection> = (0..plan.deaths)
+        .map(|_| simulate_failure(&mut pool))
+        .collect();
+    let sorted_seconds = |ms: fn(&FailureDetection) -> u64| {
         let mut all: Vec<f64> = deaths.iter().map(|it| ms(it) as f64 / 1_000.0).collect();
         all.sort_by(f64::total_cmp);
         all
     };
-    let (firsts, alls) = (in_s(|it| it.first_ms), in_s(|it| it.all_ms));
+    let (first_times, all_times) = (
+        sorted_seconds(|it| it.first_ms),
+        sorted_seconds(|it| it.all_ms),
+    );
     let dead_ms: u64 = deaths.iter().map(|it| it.all_ms).sum();
-    let lived_ms = members as u64 * world.now - dead_ms;
-    Cell {
+    let lived_ms = members as u64 * pool.now - dead_ms;
+    SimulationResult {
         members,
         loss,
-        first_p50_s: median(&firsts),
-        all_p50_s: median(&alls),
-        all_max_s: alls.last().copied().unwrap_or(0.0),
-        false_downs: world.downs.len() - deaths.iter().map(|it| it.told).sum::<usize>(),
+        first_p50_s: median(&first_times),
+        all_p50_s: median(&all_times),
+        all_max_s: all_times.last().copied().unwrap_or(0.0),
+        false_downs: pool.downs.len() - deaths.iter().map(|it| it.true_downs).sum::<usize>(),
         member_hours: lived_ms as f64 / 3_600_000.0,
         bytes_per_member_s,
         packets_per_member_s,
@@ -101,43 +106,43 @@ pub fn run(members: usize, loss: f64, seed: u64, plan: &Plan) -> Cell {
 }
 
 /// One death, from its moment on.
-struct Death {
+struct FailureDetection {
     /// Until the first knew.
     first_ms: u64,
     /// Until all knew, or it was given up; then the member came back.
     all_ms: u64,
     /// How often it was rightly said to be down.
-    told: usize,
+    true_downs: usize,
 }
 
-fn death(world: &mut World) -> Death {
+fn simulate_failure(pool: &mut SimulatedPool) -> FailureDetection {
     // Members probe in step: at any moment of a round.
-    let moment_ms = world.random_ms(GossipConfig::lan().probe_period_ms);
-    world.run(moment_ms);
-    let dead = world.random_member();
-    world.kill(dead);
-    let begin = world.now;
-    let mut knows = vec![false; world.engines.len()];
-    let (mut known, mut seen, mut told) = (0, world.downs.len(), 0);
+    let offset_ms = pool.random_ms(GossipConfig::lan().probe_period_ms);
+    pool.run(offset_ms);
+    let dead = pool.random_member();
+    pool.kill(dead);
+    let killed_at = pool.now;
+    let mut has_detected = vec![false; pool.engines.len()];
+    let (mut detected, mut processed, mut true_downs) = (0, pool.downs.len(), 0);
     let mut first_ms = None;
-    while known < world.living() && world.now - begin < GIVE_UP_MS {
-        world.step(begin + GIVE_UP_MS);
-        for (at, observer, _) in world.downs[seen..].iter().filter(|it| it.2 == dead) {
-            told += 1;
-            if !std::mem::replace(&mut knows[*observer], true) {
-                known += 1;
-                first_ms.get_or_insert(*at - begin);
+    while detected < pool.alive_count() && pool.now - killed_at < DETECTION_TIMEOUT_MS {
+        pool.step(killed_at + DETECTION_TIMEOUT_MS);
+        for (at, observer, _) in pool.downs[processed..].iter().filter(|it| it.2 == dead) {
+            true_downs += 1;
+            if !std::mem::replace(&mut has_detected[*observer], true) {
+                detected += 1;
+                first_ms.get_or_insert(*at - killed_at);
             }
         }
-        seen = world.downs.len();
+        processed = pool.downs.len();
     }
-    let all_ms = world.now - begin;
-    world.revive(dead);
-    world.run(SETTLE_MS);
-    Death {
-        first_ms: first_ms.unwrap_or(GIVE_UP_MS),
+    let all_ms = pool.now - killed_at;
+    pool.restart(dead);
+    pool.run(SETTLE_MS);
+    FailureDetection {
+        first_ms: first_ms.unwrap_or(DETECTION_TIMEOUT_MS),
         all_ms,
-        told,
+        true_downs,
     }
 }
 
@@ -146,12 +151,12 @@ fn median(values: &[f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(0.0)
 }
 
-impl Cell {
+impl SimulationResult {
     fn false_downs_per_member_hour(&self) -> f64 {
         self.false_downs as f64 / self.member_hours
     }
 
-    pub fn line(&self) -> String {
+    pub fn format_line(&self) -> String {
         format!(
             "{:7}  {:3.0} %  {:7.2} s  {:5.2} s  {:5.2} s  {:3} in {:6.1} h  {:6.0}  {:9.1}  {:.3}/s",
             self.members,
@@ -171,9 +176,9 @@ impl Cell {
         json!({
             "members": self.members,
             "loss": self.loss,
-            "first_p50_s": rounded(self.first_p50_s),
-            "all_p50_s": rounded(self.all_p50_s),
-            "all_max_s": rounded(self.all_max_s),
+            "first_p50_s": round_to_ms(self.first_p50_s),
+            "all_p50_s": round_to_ms(self.all_p50_s),
+            "all_max_s": round_to_ms(self.all_max_s),
             "false_downs_per_member_hour": self.false_downs_per_member_hour(),
             "bytes_per_member_s": self.bytes_per_member_s.round(),
         })
@@ -186,23 +191,23 @@ mod tests {
 
     #[test]
     fn the_same_seed_gives_the_same_figures() {
-        let plan = Plan {
+        let plan = SimulationPlan {
             quiet_ms: 10_000,
             deaths: 2,
         };
-        let cell = || run(20, 0.1, 7, &plan).line();
-        assert_eq!(cell(), cell());
+        let result = || run(20, 0.1, 7, &plan).format_line();
+        assert_eq!(result(), result());
     }
 
     #[test]
-    fn a_death_is_known_to_all_and_nobody_else_is_held_for_dead() {
-        let plan = Plan {
+    fn all_members_detect_a_failure_and_no_live_member_is_declared_down() {
+        let plan = SimulationPlan {
             quiet_ms: 10_000,
             deaths: 3,
         };
-        let cell = run(30, 0.0, 3, &plan);
-        assert!(cell.all_max_s < 10.0, "{}", cell.line());
-        assert!(cell.first_p50_s > 0.5, "{}", cell.line());
-        assert_eq!(cell.false_downs, 0);
+        let result = run(30, 0.0, 3, &plan);
+        assert!(result.all_max_s < 10.0, "{}", result.format_line());
+        assert!(result.first_p50_s > 0.5, "{}", result.format_line());
+        assert_eq!(result.false_downs, 0);
     }
 }

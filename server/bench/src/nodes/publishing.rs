@@ -6,7 +6,7 @@ use hyper::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::managers::Managers;
+use crate::managers::ManagerGroup;
 
 const PUBLICATIONS: usize = 30;
 const ENDPOINTS: usize = 1_000;
@@ -21,16 +21,18 @@ pub struct PublishingReport {
 }
 
 fn document(number: usize) -> String {
-    let endpoint = |at| json!({"endpoint": format!("/things/{at}/{{id}}"), "backend": [{"url_pattern": format!("/v{number}/{at}/{{id}}")}]});
+    let endpoint = |index| json!({"endpoint": format!("/things/{index}/{{id}}"), "backend": [{"url_pattern": format!("/v{number}/{index}/{{id}}")}]});
     let endpoints: Vec<_> = (0..ENDPOINTS).map(endpoint).collect();
     json!({"version": 3, "host": ["http://things:8000"], "endpoints": endpoints}).to_string()
 }
 
-pub async fn measure(managers: &Managers, nodes: usize) -> Result<PublishingReport> {
+pub async fn measure(managers: &ManagerGroup, nodes: usize) -> Result<PublishingReport> {
     let rollout = async || {
         let path = "/v1/fleets/default/rollout?wait=8s";
-        let answer = managers.ask(Method::GET, path, Bytes::new()).await?;
-        anyhow::Ok(serde_json::from_slice::<Value>(&answer)?)
+        let response = managers
+            .send_to_leader(Method::GET, path, Bytes::new())
+            .await?;
+        anyhow::Ok(serde_json::from_slice::<Value>(&response)?)
     };
     let mut newest = rollout().await?;
     let mut took_ms = Vec::new();

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::process::{Members, Start, free_ports, loopback};
+use crate::process::{MemberProcesses, ProcessSpec, free_ports, loopback};
 
 const CAP_MIB: u64 = 1_024;
 /// The allocator keeps some freed pages, and code that ran for the first time stays mapped.
@@ -45,14 +45,14 @@ pub struct SoakArguments {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-struct Usage {
+struct ResourceUsage {
     memory_mib: u64,
     peak_memory_mib: u64,
     open_files: usize,
 }
 
-impl Usage {
-    fn of(proc_dir: &Path) -> Result<Self> {
+impl ResourceUsage {
+    fn read(proc_dir: &Path) -> Result<Self> {
         let status = std::fs::read_to_string(proc_dir.join("status"))?;
         let mib = |name: &str| {
             let value = status
@@ -85,17 +85,17 @@ pub async fn run(arguments: &SoakArguments) -> Result<()> {
         sleep(HEALTH_INTERVAL).await;
     }
     let (mut checks, _) = watch_health(address, Duration::from_secs(2)).await?;
-    let before = Usage::of(&proc_dir)?;
+    let before = ResourceUsage::read(&proc_dir)?;
     let mut clients = JoinSet::new();
     for seed in 0..arguments.clients {
         clients.spawn(peers::run_client(address, seed));
     }
     let (under_load, slowest) =
         watch_health(address, Duration::from_secs(arguments.seconds)).await?;
-    let loaded = Usage::of(&proc_dir)?;
+    let loaded = ResourceUsage::read(&proc_dir)?;
     clients.shutdown().await;
     checks += under_load + watch_health(address, SETTLE_TIME).await?.0;
-    let after = Usage::of(&proc_dir)?;
+    let after = ResourceUsage::read(&proc_dir)?;
     let slowest_ms = slowest.as_millis() as u64;
     println!(
         "{:#}",
@@ -115,7 +115,7 @@ fn start_gateway(
     arguments: &SoakArguments,
     address: SocketAddr,
     backend: SocketAddr,
-) -> Result<Members> {
+) -> Result<MemberProcesses> {
     let backends = json!([{"url_pattern": "/{behaviour}"}]);
     let websocket = json!({"enable_direct_communication": true, "pong_wait": "5s", "timeout": "5s", "write_wait": "5s"});
     let document = json!({
@@ -145,7 +145,7 @@ fn start_gateway(
         "--send-timeout-s",
         "5",
     ];
-    let mut gateway = Members::new(vec![Start {
+    let mut gateway = MemberProcesses::new(vec![ProcessSpec {
         name: "gateway".into(),
         program: arguments.node.clone(),
         arguments: flags.map(str::to_owned).into(),

@@ -23,7 +23,7 @@ static LARGE_BODY: LazyLock<String> =
     LazyLock::new(|| format!("{{\"a\":\"{}\"}}", "x".repeat(4 << 20)));
 
 #[derive(Clone, Copy, Debug)]
-enum Behaviour {
+enum PeerBehaviour {
     Prompt,
     Slow,
     /// Stops halfway, and keeps the connection.
@@ -32,32 +32,32 @@ enum Behaviour {
     Vanishing,
 }
 
-const BEHAVIOURS: [Behaviour; 4] = [
-    Behaviour::Prompt,
-    Behaviour::Slow,
-    Behaviour::Stalling,
-    Behaviour::Vanishing,
+const BEHAVIOURS: [PeerBehaviour; 4] = [
+    PeerBehaviour::Prompt,
+    PeerBehaviour::Slow,
+    PeerBehaviour::Stalling,
+    PeerBehaviour::Vanishing,
 ];
 
-async fn send(stream: &mut TcpStream, bytes: &[u8], behaviour: Behaviour) -> io::Result<()> {
+async fn send(stream: &mut TcpStream, bytes: &[u8], behaviour: PeerBehaviour) -> io::Result<()> {
     match behaviour {
-        Behaviour::Prompt => return stream.write_all(bytes).await,
-        Behaviour::Slow => {
+        PeerBehaviour::Prompt => return stream.write_all(bytes).await,
+        PeerBehaviour::Slow => {
             for piece in bytes.chunks(bytes.len().div_ceil(10).max(1)) {
                 stream.write_all(piece).await?;
                 sleep(PAUSE).await;
             }
             return Ok(());
         }
-        Behaviour::Stalling | Behaviour::Vanishing => {
+        PeerBehaviour::Stalling | PeerBehaviour::Vanishing => {
             stream.write_all(&bytes[..bytes.len() / 2]).await?
         }
     }
     stop(stream, behaviour).await
 }
 
-async fn stop(stream: &TcpStream, behaviour: Behaviour) -> io::Result<()> {
-    if matches!(behaviour, Behaviour::Stalling) {
+async fn stop(stream: &TcpStream, behaviour: PeerBehaviour) -> io::Result<()> {
+    if matches!(behaviour, PeerBehaviour::Stalling) {
         sleep(STALL).await;
     } else {
         stream.set_zero_linger()?;
@@ -66,13 +66,13 @@ async fn stop(stream: &TcpStream, behaviour: Behaviour) -> io::Result<()> {
 }
 
 /// Reads until nothing comes for a while.
-async fn receive(stream: &mut TcpStream, behaviour: Behaviour) -> io::Result<()> {
+async fn receive(stream: &mut TcpStream, behaviour: PeerBehaviour) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
     while timeout(STALL / 3, stream.read(&mut buffer)).await?? > 0 {
         match behaviour {
-            Behaviour::Prompt => {}
-            Behaviour::Slow => sleep(PAUSE).await,
-            Behaviour::Stalling | Behaviour::Vanishing => stop(stream, behaviour).await?,
+            PeerBehaviour::Prompt => {}
+            PeerBehaviour::Slow => sleep(PAUSE).await,
+            PeerBehaviour::Stalling | PeerBehaviour::Vanishing => stop(stream, behaviour).await?,
         }
     }
     Ok(())
@@ -88,7 +88,7 @@ pub async fn run_client(gateway: SocketAddr, seed: u64) {
 
 async fn request(gateway: SocketAddr, rng: &mut StdRng) -> io::Result<()> {
     let [sending, receiving] =
-        [(); 2].map(|()| *BEHAVIOURS.choose(rng).unwrap_or(&Behaviour::Prompt));
+        [(); 2].map(|()| *BEHAVIOURS.choose(rng).unwrap_or(&PeerBehaviour::Prompt));
     // The backend reads its behaviour and the size of its body from the path.
     let path = format!(
         "{}{}",
@@ -112,7 +112,7 @@ async fn request(gateway: SocketAddr, rng: &mut StdRng) -> io::Result<()> {
         &mut stream,
         head.as_bytes(),
         if is_head_prompt {
-            Behaviour::Prompt
+            PeerBehaviour::Prompt
         } else {
             sending
         },

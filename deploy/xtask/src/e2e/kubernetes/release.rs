@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::handbook;
+use super::run_handbook_command;
 use crate::e2e::shell::{retry, sh};
 
 pub const DEPLOYMENT: &str = "deployment/krakend-gateway-default";
@@ -97,14 +97,14 @@ pub fn restart_gateways() -> Result<()> {
 }
 
 /// Runs a command of the manager's command line, as admin.
-pub fn manager(arguments: &str) -> Result<String> {
+pub fn manager_cli(arguments: &str) -> Result<String> {
     sh(&format!(
         "kubectl exec krakend-manager-0 -c manager -- krakend-cluster-manager {arguments}"
     ))
 }
 
 pub fn manager_json(arguments: &str) -> Result<Value> {
-    Ok(serde_json::from_str(&manager(&format!(
+    Ok(serde_json::from_str(&manager_cli(&format!(
         "{arguments} --output json"
     ))?)?)
 }
@@ -123,7 +123,7 @@ pub fn live_nodes() -> Result<Vec<Value>> {
 pub fn wait_until_healthy(nodes: usize) -> Result<()> {
     retry(120, || {
         sh("kubectl wait --for condition=Ready --timeout 5s pod/krakend-manager-{0,1,2}")?;
-        handbook("kubectl exec krakend-manager-0 -- krakend-cluster-manager status")?;
+        run_handbook_command("kubectl exec krakend-manager-0 -- krakend-cluster-manager status")?;
         let live = live_nodes()?;
         let seated = live
             .iter()
@@ -131,7 +131,7 @@ pub fn wait_until_healthy(nodes: usize) -> Result<()> {
         ensure!(
             live.len() == nodes && seated.count() == nodes,
             "{}",
-            manager("nodes")?
+            manager_cli("nodes")?
         );
         Ok(())
     })

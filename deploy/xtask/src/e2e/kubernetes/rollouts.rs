@@ -7,19 +7,19 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 
 use super::release::{self, GatewayConfig};
-use super::{PAGE, handbook};
+use super::{HANDBOOK_PAGE, run_handbook_command};
 use crate::e2e::http;
-use crate::e2e::load::Load;
-use crate::e2e::shell::{documented, retry, sh};
+use crate::e2e::load::LoadGenerator;
+use crate::e2e::shell::{ensure_documented, retry, sh};
 
 const UPGRADE: &str = "helm upgrade krakend deploy/helm/krakend-cluster --reuse-values --set-file fleets.default.config=krakend.json";
 /// Shorter than the chart's default, which the good upgrade runs with.
-const WINDOW: Duration = Duration::from_secs(20);
+const VERIFY_WINDOW: Duration = Duration::from_secs(20);
 
 pub fn good_upgrade() -> Result<()> {
     let pods = release::gateway_pods()?;
     GatewayConfig::good("v2").write()?;
-    handbook(UPGRADE)?;
+    run_handbook_command(UPGRADE)?;
     ensure_all_serve("v2")?;
     ensure!(release::gateway_pods()? == pods, "pods were replaced");
     Ok(())
@@ -27,10 +27,10 @@ pub fn good_upgrade() -> Result<()> {
 
 pub fn bad_upgrade() -> Result<()> {
     // The canary fails these requests, which is how the rollout finds out.
-    let _failing = Load::start(release::gateway_address()?, "/stock");
+    let _failing = LoadGenerator::start(release::gateway_address()?, "/stock");
     let pods = release::gateway_pods()?;
     GatewayConfig::bad("v3").write()?;
-    let upgrade = thread::spawn(|| handbook(UPGRADE));
+    let upgrade = thread::spawn(|| run_handbook_command(UPGRADE));
     let mut reached = BTreeSet::new();
     while !upgrade.is_finished() {
         for pod in &pods {
@@ -42,7 +42,7 @@ pub fn bad_upgrade() -> Result<()> {
     }
     ensure!(join(upgrade).is_err(), "`helm upgrade` succeeded");
     ensure!(reached.len() == 1, "the bad version reached {reached:?}");
-    let log = handbook("kubectl logs job/krakend-publish-default -c publish")?;
+    let log = run_handbook_command("kubectl logs job/krakend-publish-default -c publish")?;
     ensure!(
         log.contains("/stock"),
         "the Job does not name the endpoint: {log}"
@@ -63,14 +63,14 @@ pub fn restart_during_canary() -> Result<()> {
     GatewayConfig::good("v4").write()?;
     let command = format!(
         "{} --set fleets.default.rollout.approval=true,fleets.default.rollout.verify={}s --timeout 10m",
-        documented(PAGE, UPGRADE)?,
-        WINDOW.as_secs()
+        ensure_documented(HANDBOOK_PAGE, UPGRADE)?,
+        VERIFY_WINDOW.as_secs()
     );
     let upgrade = thread::spawn(move || sh(&command));
     retry(120, || ensure_count("v4", 1))?;
     release::restart_gateways()?;
     retry(180, ensure_awaiting_approval)?;
-    thread::sleep(WINDOW);
+    thread::sleep(VERIFY_WINDOW);
     ensure_awaiting_approval()?;
     ensure_count("v4", 1)?;
     if upgrade.is_finished() {
@@ -79,15 +79,17 @@ pub fn restart_during_canary() -> Result<()> {
             join(upgrade)
         );
     }
-    handbook("kubectl exec krakend-manager-0 -- krakend-cluster-manager rollout approve")?;
+    run_handbook_command(
+        "kubectl exec krakend-manager-0 -- krakend-cluster-manager rollout approve",
+    )?;
     join(upgrade)?;
     ensure_all_serve("v4")
 }
 
 pub fn resync() -> Result<()> {
-    release::manager("config rollback 1 --yes --wait")?;
+    release::manager_cli("config rollback 1 --yes --wait")?;
     ensure_all_serve("v1")?;
-    handbook(UPGRADE)?;
+    run_handbook_command(UPGRADE)?;
     ensure_all_serve("v1")
 }
 

@@ -1,16 +1,16 @@
 mod blocking;
 mod generated;
-mod known;
-mod others;
+mod handwritten;
+mod other_checks;
 
-use super::linearizability::{Budget, Timed, Verdict, check};
-use super::register::{Call, Register};
+use super::linearizability::{LinearizabilityVerdict, SearchBudget, TimedCall, check};
+use super::register::{RegisterCall, RegisterModel};
 
 /// A write on top of `parent` that was acknowledged as version `number`.
-fn publish(parent: u64, value: u64, number: u64, times: (u64, u64)) -> Timed<Call> {
-    Timed {
-        call: Call::Publish {
-            parent: some(parent),
+fn publish(parent: u64, value: u64, number: u64, times: (u64, u64)) -> TimedCall<RegisterCall> {
+    TimedCall {
+        call: RegisterCall::Publish {
+            parent: nonzero(parent),
             value,
             number: Some(number),
         },
@@ -20,10 +20,10 @@ fn publish(parent: u64, value: u64, number: u64, times: (u64, u64)) -> Timed<Cal
 }
 
 /// A write that nobody knows the end of.
-fn open(parent: u64, value: u64, from_ns: u64) -> Timed<Call> {
-    Timed {
-        call: Call::Publish {
-            parent: some(parent),
+fn indeterminate_write(parent: u64, value: u64, from_ns: u64) -> TimedCall<RegisterCall> {
+    TimedCall {
+        call: RegisterCall::Publish {
+            parent: nonzero(parent),
             value,
             number: None,
         },
@@ -32,10 +32,10 @@ fn open(parent: u64, value: u64, from_ns: u64) -> Timed<Call> {
     }
 }
 
-fn conflict(parent: u64, times: (u64, u64)) -> Timed<Call> {
-    Timed {
-        call: Call::Conflict {
-            parent: some(parent),
+fn conflict(parent: u64, times: (u64, u64)) -> TimedCall<RegisterCall> {
+    TimedCall {
+        call: RegisterCall::Conflict {
+            parent: nonzero(parent),
         },
         from_ns: times.0,
         to_ns: Some(times.1),
@@ -43,26 +43,26 @@ fn conflict(parent: u64, times: (u64, u64)) -> Timed<Call> {
 }
 
 /// A read of version `number` with `value`; 0 for none.
-fn read(number: u64, value: u64, times: (u64, u64)) -> Timed<Call> {
-    Timed {
-        call: Call::Read((number > 0).then_some((number, value))),
+fn read(number: u64, value: u64, times: (u64, u64)) -> TimedCall<RegisterCall> {
+    TimedCall {
+        call: RegisterCall::Read((number > 0).then_some((number, value))),
         from_ns: times.0,
         to_ns: Some(times.1),
     }
 }
 
-fn some(value: u64) -> Option<u64> {
+fn nonzero(value: u64) -> Option<u64> {
     (value > 0).then_some(value)
 }
 
-fn verdict(history: &[Timed<Call>]) -> Verdict {
-    check(&Register, history, Budget::default())
+fn verdict(history: &[TimedCall<RegisterCall>]) -> LinearizabilityVerdict {
+    check(&RegisterModel, history, SearchBudget::default())
 }
 
-fn holds(history: &[Timed<Call>]) -> bool {
+fn is_linearizable(history: &[TimedCall<RegisterCall>]) -> bool {
     match verdict(history) {
-        Verdict::Linearizable => true,
-        Verdict::Violation { .. } => false,
-        Verdict::Unknown { reason } => panic!("{reason}"),
+        LinearizabilityVerdict::Linearizable => true,
+        LinearizabilityVerdict::Violation { .. } => false,
+        LinearizabilityVerdict::Unknown { reason } => panic!("{reason}"),
     }
 }

@@ -1,0 +1,205 @@
+//! Whether the tester finds bugs that are known to be there.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::nemesis::FaultKind;
+use super::workload::WorkloadKind;
+use super::{FaultRunOptions, FaultRunOutcome, run};
+
+/// The bugs that programs built with `planted-bugs` can be told to have. The first is none: the same program without a bug
+/// must pass, or what is found means nothing.
+pub const BUGS: [&str; 12] = [
+    "none",
+    "read-without-read-index",
+    "apply-twice",
+    "idempotency-forgotten",
+    "precondition-ignored",
+    "vote-not-persisted",
+    "ack-before-fsync",
+    "seats-miscounted",
+    "down-forgotten",
+    "licensed-too-long",
+    "votes-not-asked",
+    "heartbeats-believed",
+];
+
+/// Hunted only by name: real connections seldom leave the moment in which they show. The simulator finds them by a seed.
+const RARELY_TRIGGERED_BUGS: [&str; 2] = ["votes-not-asked", "heartbeats-believed"];
+
+/// A bug must be found within this time of faults.
+pub const DETECTION_TIMEOUT: Duration = Duration::from_secs(300);
+const RUN_DURATION: Duration = Duration::from_secs(50);
+
+/// What came of one bug.
+#[derive(Clone, Debug)]
+pub struct BugDetection {
+    pub bug: &'static str,
+    /// Wall-clock time until the failing checks were known.
+    pub elapsed: Duration,
+    /// The checks that failed; empty when nothing was found.
+    pub failed_checks: Vec<&'static str>,
+    /// The command of the run that found it.
+    pub seed: u64,
+}
+
+impl BugDetection {
+    /// Found where there is a bug, and nothing found where there is none.
+    pub fn ok(&self) -> bool {
+        self.failed_checks.is_empty() == (self.bug == "none")
+    }
+
+    /// One row of the table.
+    pub fn format_row(&self) -> String {
+        let failed_checks = if self.failed_checks.is_empty() {
+            "nothing".into()
+        } else {
+            self.failed_checks.join(", ")
+        };
+        format!(
+            "{:<24} {:>5} s  {failed_checks} (seed {})",
+            self.bug,
+            self.elapsed.as_secs(),
+            self.seed
+        )
+    }
+
+    /// For programs.
+    pub fn json(&self) -> Value {
+        json!({"bug": self.bug, "ok": self.ok(), "after_s": self.elapsed.as_secs(), "checks": self.failed_checks, "seed": self.seed})
+    }
+}
+
+/// How the hunt ended.
+#[derive(Debug)]
+pub enum BugHuntOutcome {
+    Skipped(String),
+    Done(Vec<BugDetection>),
+}
+
+/// Hunts every bug in runs of less than a minute, seed after seed, until it is found or the time is over.
+///
+/// `only` of them where any are named, else those that are found in time; the program without a bug is run first in any case.
+///
+/// # Errors
+/// A run could not be carried out.
+pub async fn hunt(
+    options: &FaultRunOptions,
+    only: &[String],
+    print_line: &mut dyn FnMut(&str),
+) -> Result<BugHuntOutcome> {
+    let is_selected = |bug: &&str| match only.is_empty() {
+        true => !RARELY_TRIGGERED_BUGS.contains(bug),
+        false => *bug == "none" || only.iter().any(|it| it == bug),
+    };
+    // What finds them must find nothing without them.
+    let mut baseline = options.clone();
+    baseline.nemeses = nemeses_for("none");
+    if !only.is_empty() {
+        let requested = || options.workloads.clone();
+        let mut needed: Vec<_> = only
+            .iter()
+            .flat_map(|bug| workloads_for(bug).unwrap_or_else(requested))
+            .collect();
+        needed.sort_unstable();
+        needed.dedup();
+        baseline.workloads = needed;
+        let kinds = only.iter().flat_map(|bug| nemeses_for(bug));
+        baseline.nemeses.extend(kinds);
+        baseline.nemeses.sort_unstable();
+        baseline.nemeses.dedup();
+    }
+    let mut table: Vec<BugDetection> = Vec::new();
+    for bug in BUGS.into_iter().filter(is_selected) {
+        // A check that fails without any bug says nothing about one.
+        let baseline_failures = table.first().map(|none| none.failed_checks.clone());
+        let baseline_failures = baseline_failures.unwrap_or_default();
+        let options = match bug {
+            "none" => baseline.clone(),
+            _ => FaultRunOptions {
+                nemeses: nemeses_for(bug),
+                workloads: workloads_for(bug).unwrap_or_else(|| options.workloads.clone()),
+                ..options.clone()
+            },
+        };
+        let Some(detection) = hunt_bug(&options, bug, &baseline_failures).await? else {
+            return Ok(BugHuntOutcome::Skipped(
+                "hosts are not permitted here".into(),
+            ));
+        };
+        print_line(&detection.format_row());
+        table.push(detection);
+    }
+    Ok(BugHuntOutcome::Done(table))
+}
+
+/// What shows a bug, and nothing that only takes time.
+fn nemeses_for(bug: &str) -> Vec<FaultKind> {
+    match bug {
+        "vote-not-persisted" => vec![
+            FaultKind::Kill,
+            FaultKind::Leader,
+            FaultKind::RestartAll,
+            FaultKind::Partition,
+        ],
+        "ack-before-fsync" => vec![FaultKind::Power],
+        "licensed-too-long" => vec![FaultKind::Blackout, FaultKind::Leader],
+        "votes-not-asked" => vec![FaultKind::Isolate],
+        "heartbeats-believed" => vec![FaultKind::Partition, FaultKind::Pause, FaultKind::Isolate],
+        _ => vec![
+            FaultKind::Partition,
+            FaultKind::Kill,
+            FaultKind::Pause,
+            FaultKind::Leader,
+        ],
+    }
+}
+
+/// Workloads that show a bug, where those that were asked for do not.
+fn workloads_for(bug: &str) -> Option<Vec<WorkloadKind>> {
+    match bug {
+        "seats-miscounted" => Some(vec![WorkloadKind::Seats]),
+        "down-forgotten" => Some(vec![WorkloadKind::Lifecycle]),
+        "licensed-too-long" => Some(vec![WorkloadKind::Lease]),
+        "votes-not-asked" | "heartbeats-believed" => Some(vec![WorkloadKind::Readers]),
+        _ => None,
+    }
+}
+
+async fn hunt_bug(
+    options: &FaultRunOptions,
+    bug: &'static str,
+    baseline_failures: &[&str],
+) -> Result<Option<BugDetection>> {
+    let start = Instant::now();
+    let mut seed = options.seed;
+    loop {
+        let mut options = options.clone();
+        options.seed = seed;
+        options.time = RUN_DURATION;
+        options.dir = options.dir.join(format!("{bug}-{seed}"));
+        options.planted_bug = (bug != "none").then(|| bug.to_owned());
+        let mut failed_checks = match run(&options).await {
+            Ok(FaultRunOutcome::Done(outcome)) => outcome.failed_checks(),
+            Ok(FaultRunOutcome::Skipped(_)) => return Ok(None),
+            Ok(FaultRunOutcome::NotFormed(reason)) => {
+                eprintln!("{bug}: {reason}");
+                vec!["forming"]
+            }
+            Err(error) => return Err(error),
+        };
+        failed_checks.retain(|check| !baseline_failures.contains(check));
+        let is_last_run = bug == "none" || start.elapsed() + RUN_DURATION > DETECTION_TIMEOUT;
+        if !failed_checks.is_empty() || is_last_run {
+            return Ok(Some(BugDetection {
+                bug,
+                elapsed: start.elapsed(),
+                failed_checks,
+                seed,
+            }));
+        }
+        seed += 1;
+    }
+}

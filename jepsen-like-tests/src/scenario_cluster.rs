@@ -1,0 +1,377 @@
+//! Everything that a run has started, and how its parts find each other.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use serde_json::Value;
+
+use crate::api::ApiClient;
+use crate::backend::SampleBackend;
+use crate::ledger::RequestLedger;
+use crate::managers::{self, ManagerProcess};
+use crate::nodes::{self, NodeProcess};
+use crate::options::ScenarioOptions;
+use crate::traffic::{TrafficGenerator, TrafficTarget};
+use crate::wait::{PollResult, until};
+
+/// Managers of the group.
+pub const MANAGER_COUNT: usize = 3;
+/// From unreachable to down; sixty unless a setting says otherwise, five so that the scenario need not wait.
+pub const GRACE_S: u64 = 5;
+/// Requests per second over all nodes.
+pub const REQUESTS_PER_S: u64 = 330;
+
+/// A run's programs. Dropping it ends them all.
+#[derive(Debug)]
+pub struct ScenarioCluster {
+    pub options: ScenarioOptions,
+    pub managers: Vec<ManagerProcess>,
+    pub nodes: Vec<NodeProcess>,
+    /// The one that finds no seat.
+    pub rejected_node: Option<NodeProcess>,
+    pub backend: SampleBackend,
+    pub ledger: RequestLedger,
+    pub traffic: TrafficGenerator,
+    /// Known once the group has formed.
+    pub api: ApiClient,
+    /// Digests of the versions published so far, oldest first.
+    pub digests: Vec<String>,
+    spare_node_ports: Vec<[u16; nodes::PORTS_PER_NODE]>,
+}
+
+impl ScenarioCluster {
+    /// Chooses ports and writes settings; starts nothing but the sample backend.
+    ///
+    /// # Errors
+    /// The directory is not empty or cannot be written, a program is missing, no ports.
+    pub async fn prepare(
+        mut options: ScenarioOptions,
+        dashboard_port: Option<u16>,
+    ) -> Result<Self> {
+        std::fs::create_dir_all(&options.dir)
+            .with_context(|| format!("make {}", options.dir.display()))?;
+        options.dir = options.dir.canonicalize()?;
+        if std::fs::read_dir(&options.dir)?.next().is_some() {
+            bail!(
+                "{} is not empty: name a new directory with --dir",
+                options.dir.display()
+            );
+        }
+        let node_count = options.nodes + 1;
+        let ports = crate::ports::reserve_many(
+            MANAGER_COUNT * managers::PORTS_PER_MANAGER + node_count * nodes::PORTS_PER_NODE + 1,
+        )?;
+        let (backend_port, ports) = ports.split_first().context("no ports")?;
+        let (for_managers, for_nodes) = ports.split_at(MANAGER_COUNT * managers::PORTS_PER_MANAGER);
+        let program = options.binary_path("krakend-cluster-manager")?;
+        let mut managers = Vec::new();
+        for (index, ports) in for_managers.as_chunks().0.iter().enumerate() {
+            let mut ports = *ports;
+            if let (0, Some(port)) = (index, dashboard_port) {
+                ports[0] = crate::ports::prefer(port, ports[0]);
+            }
+            managers.push(ManagerProcess::new(
+                index + 1,
+                &options.dir,
+                &program,
+                ports,
+            )?);
+        }
+        let peers: Vec<_> = managers
+            .iter()
+            .map(|manager| manager.peer_address)
+            .collect();
+        let secret = options.dir.join("group-secret");
+        managers::write_secret(&secret)?;
+        for manager in &managers {
+            manager.configure(&peers, &secret, GRACE_S)?;
+        }
+        let ledger = RequestLedger::default();
+        Ok(Self {
+            traffic: TrafficGenerator::new(ledger.clone(), REQUESTS_PER_S, options.nodes),
+            ledger,
+            backend: SampleBackend::start(*backend_port).await?,
+            api: ApiClient::new(Vec::new(), String::new()),
+            managers,
+            nodes: Vec::new(),
+            rejected_node: None,
+            digests: Vec::new(),
+            spare_node_ports: for_nodes.as_chunks().0.to_vec(),
+            options,
+        })
+    }
+
+    /// Reads the admin's token, which appears at every manager when the group has formed.
+    ///
+    /// # Errors
+    /// It is not there in time.
+    pub async fn wait_for_admin_token(&mut self, timeout: Duration) -> Result<()> {
+        let mut token = String::new();
+        for manager in &self.managers {
+            let file = manager.admin_token_path();
+            let description = format!("the admin's token in {}", file.display());
+            token = until(&description, timeout, || async {
+                let text = std::fs::read_to_string(&file)?.trim().to_owned();
+                Ok(if text.is_empty() {
+                    PollResult::Pending("an empty file".into())
+                } else {
+                    PollResult::Ready(text)
+                })
+            })
+            .await?;
+        }
+        self.api = ApiClient::new(
+            self.managers.iter().map(|manager| manager.http).collect(),
+            token,
+        );
+        Ok(())
+    }
+
+    /// Issues a licence for `max_nodes` with the operator's command line and installs it.
+    ///
+    /// # Errors
+    /// The command fails, or the licence is refused.
+    pub async fn install_license(&self, max_nodes: usize) -> Result<()> {
+        let mut command = Command::new(self.options.binary_path("krakend-cluster-manager")?);
+        command.args([
+            "license",
+            "issue",
+            "--subscriber",
+            "Sample",
+            "--days",
+            "365",
+        ]);
+        command
+            .args(["--max-nodes", &max_nodes.to_string(), "--secret-file"])
+            .arg(self.options.dir.join("group-secret"));
+        let output = command
+            .output()
+            .context("run `krakend-cluster-manager license issue`")?;
+        if !output.status.success() {
+            bail!(
+                "`license issue` ended with {}: {}",
+                output.status,
+                String::from_utf8_lossy(&output.stderr)
+            );
+        }
+        self.api
+            .install_license(String::from_utf8_lossy(&output.stdout).trim())
+            .await
+    }
+
+    /// Lays out the next node; its seed is another manager than that of the node before.
+    ///
+    /// # Errors
+    /// More nodes than ports were kept for, or a file cannot be written.
+    pub fn prepare_node(&mut self, index: usize) -> Result<NodeProcess> {
+        let ports = self
+            .spare_node_ports
+            .pop()
+            .context("no ports left for another node")?;
+        let seed = self.managers[index % self.managers.len()].node_address;
+        NodeProcess::new(index, &self.options, seed, &self.join_token_file(), ports)
+    }
+
+    /// The join token that all nodes use.
+    pub fn join_token_file(&self) -> PathBuf {
+        self.options.dir.join("join-token")
+    }
+
+    /// What the API says of a node, by name.
+    ///
+    /// # Errors
+    /// No manager answers, or none knows the node.
+    pub async fn node_status(&self, index: usize) -> Result<Value> {
+        let node = &self.nodes[index];
+        let all = self.api.nodes().await?;
+        let found = all
+            .into_iter()
+            .find(|status| status["id"] == node.id.as_str());
+        found.with_context(|| format!("{} ({}) is not in /v1/nodes", node.target.name, node.id))
+    }
+
+    /// Waits until the API says this state of a node.
+    ///
+    /// # Errors
+    /// Not within `limit`.
+    pub async fn wait_for_node_state(
+        &self,
+        index: usize,
+        state: &str,
+        timeout: Duration,
+    ) -> Result<Value> {
+        let description = format!("{} is {state}", self.nodes[index].target.name);
+        until(&description, timeout, || async {
+            let status = self.node_status(index).await?;
+            Ok(if status["state"] == state {
+                PollResult::Ready(status)
+            } else {
+                PollResult::Pending(status["state"].to_string())
+            })
+        })
+        .await
+    }
+
+    /// Waits until every node has acknowledged and serves this version.
+    ///
+    /// # Errors
+    /// Not within `limit`.
+    pub async fn wait_until_all_serve(&self, version: u64, timeout: Duration) -> Result<()> {
+        until(
+            &format!("every node has acknowledged version {version}"),
+            timeout,
+            || async {
+                let nodes = self.api.nodes().await?;
+                let acknowledged: Vec<_> = nodes
+                    .iter()
+                    .filter(|node| node["applied_version"] == version && node["state"] == "active")
+                    .collect();
+                let describe = || {
+                    nodes.iter().map(|node| {
+                        format!(
+                            "{} {} {} {}",
+                            node["name"], node["state"], node["applied_version"], node["refusal"]
+                        )
+                    })
+                };
+                Ok(if acknowledged.len() >= self.nodes.len() {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(describe().collect::<Vec<_>>().join(", "))
+                })
+            },
+        )
+        .await?;
+        for node in &self.nodes {
+            self.wait_until_serves(&node.target, version, timeout)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a node answers requests with this version.
+    ///
+    /// # Errors
+    /// Not within `limit`.
+    pub async fn wait_until_serves(
+        &self,
+        target: &TrafficTarget,
+        version: u64,
+        timeout: Duration,
+    ) -> Result<()> {
+        until(
+            &format!("{} serves version {version}", target.name),
+            timeout,
+            || async {
+                let served = crate::traffic::served_version(target, &self.ledger).await?;
+                Ok(if served == Some(version) {
+                    PollResult::Ready(())
+                } else {
+                    PollResult::Pending(format!("{served:?}"))
+                })
+            },
+        )
+        .await
+    }
+
+    /// The leader's index among the managers, waiting for one whose name is not `other_than`.
+    ///
+    /// # Errors
+    /// None within `limit`.
+    pub async fn wait_for_leader(
+        &self,
+        other_than: Option<&str>,
+        timeout: Duration,
+    ) -> Result<usize> {
+        until("the group has a leader", timeout, || async {
+            let status = self.api.get("/v1/status").await?;
+            let name = status["leader_name"].as_str();
+            let found = name
+                .filter(|name| Some(*name) != other_than)
+                .and_then(|name| {
+                    self.managers
+                        .iter()
+                        .position(|manager| manager.name == name)
+                });
+            Ok(found.map_or_else(
+                || PollResult::Pending(format!("leader_name {name:?}")),
+                PollResult::Ready,
+            ))
+        })
+        .await
+    }
+
+    /// Fails when traffic failed since `before`, with the first of these failures.
+    ///
+    /// # Errors
+    /// As said.
+    pub fn expect_no_failures_since(&self, before: u64) -> Result<()> {
+        let failed = self.ledger.failed_requests();
+        if failed == before {
+            return Ok(());
+        }
+        let first: Vec<String> = self
+            .ledger
+            .failures()
+            .iter()
+            .skip(usize::try_from(before)?)
+            .take(5)
+            .map(|f| format!("{} {} {}: {}", f.at, f.node, f.endpoint, f.reason))
+            .collect();
+        bail!(
+            "{} requests failed:\n  {}",
+            failed - before,
+            first.join("\n  ")
+        )
+    }
+}
+
+/// What to look at and to try, for the demo's user.
+pub fn demo_guide(cluster: &ScenarioCluster, next_version: &std::path::Path) -> String {
+    let manager = cluster.options.bin_dir.join("krakend-cluster-manager");
+    let server = format!(
+        "--server http://{} --token-file {}",
+        cluster.managers[0].http,
+        cluster.managers[0].admin_token_path().display()
+    );
+    let cli = |arguments: &str| format!("{} {arguments} {server}", manager.display());
+    let pid = |process: &Option<crate::process::ChildProcess>| {
+        process
+            .as_ref()
+            .map_or(0, crate::process::ChildProcess::pid)
+    };
+    let managers: Vec<String> = cluster
+        .managers
+        .iter()
+        .map(|it| format!("{} http://{} (pid {})", it.name, it.http, pid(&it.process)))
+        .collect();
+    let nodes: Vec<String> = cluster
+        .nodes
+        .iter()
+        .map(|it| {
+            format!(
+                "{} http://{}/users/1 (pid {})",
+                it.target.name,
+                it.target.address,
+                pid(&it.process)
+            )
+        })
+        .collect();
+    let last = cluster.nodes.last().map_or(0, |node| pid(&node.process));
+    format!(
+        "\n  Dashboard    http://{}/\n  Admin token  {}\n\n  Managers     {}\n  Nodes        {}\n\n  To try, in another terminal:\n    {}\n    {}\n    kill -9 {last}      # a node: unreachable, then down; the others serve on\n    kill -9 {}      # a manager: another one leads, no request fails\n\n  Ctrl-C ends all of it. Files and logs: {}\n",
+        cluster.managers[0].http,
+        cluster.api.token(),
+        managers.join("\n               "),
+        nodes.join("\n               "),
+        cli("status"),
+        cli(&format!(
+            "config publish {} -m \"The second version\" --canary 1 --verify 30s --wait",
+            next_version.display()
+        )),
+        cluster.managers.last().map_or(0, |it| pid(&it.process)),
+        cluster.options.dir.display(),
+    )
+}

@@ -1,0 +1,296 @@
+//! What `--follow` prints while managers die, and what the command line says to programs.
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::http::HttpRequest;
+use jepsen_like_tests::wait::{PollResult, until};
+use serde_json::{Value, json};
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::group;
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::{cli, cli_stdout, command};
+use crate::pool::NodePool;
+
+/// A command that goes on until it is dropped.
+struct FollowProcess {
+    child: Child,
+    file: PathBuf,
+}
+
+impl Drop for FollowProcess {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl FollowProcess {
+    fn start(group: &ManagerGroup, name: &str, arguments: &[&str]) -> Result<Self> {
+        let file = group.dir.path().join(name);
+        let mut command = command(group, arguments)?;
+        command.args(["--follow", "--output", "json"]);
+        command.stdin(Stdio::null()).stderr(Stdio::null());
+        let child = command.stdout(File::create(&file)?).spawn()?;
+        Ok(Self { child, file })
+    }
+
+    /// What it has printed so far, an object a line.
+    fn records(&self) -> Result<Vec<Value>> {
+        let text = std::fs::read_to_string(&self.file)?;
+        let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
+        let lines = complete_lines.lines().map(serde_json::from_str);
+        Ok(lines.collect::<Result<_, _>>()?)
+    }
+}
+
+/// The list of an answer that gives the newest first, oldest first.
+async fn list(group: &ManagerGroup, path: &str, key: &str) -> Result<Vec<Value>> {
+    let response = group
+        .request(1, HttpRequest::get(path))
+        .await?
+        .ok()?
+        .json()?;
+    let mut list = response[key].as_array().context("a list")?.clone();
+    list.reverse();
+    Ok(list)
+}
+
+/// Waits until the follower has told exactly the list, in its order, and that is more than `least`.
+async fn wait_for_same_list(
+    group: &ManagerGroup,
+    follower: &FollowProcess,
+    source: (&str, &str),
+    more_than: usize,
+) -> Result<()> {
+    until(source.0, TIMEOUT, || async {
+        let (printed, all) = (follower.records()?, list(group, source.0, source.1).await?);
+        Ok(match printed == all && all.len() > more_than {
+            true => PollResult::Ready(()),
+            false => {
+                PollResult::Pending(format!("{} of {}: {printed:?}", printed.len(), all.len()))
+            }
+        })
+    })
+    .await
+}
+
+async fn create_tokens(group: &ManagerGroup, first: usize) -> Result<()> {
+    for number in first..first + 15 {
+        let body = json!({ "name": format!("t{number}"), "role": "viewer" });
+        let request = HttpRequest::json("POST", "/v1/tokens", &body);
+        let request = request.header("idempotency-key", number.to_string());
+        // The leader may have been the one that was killed.
+        until("a token", TIMEOUT, || async {
+            let created = group.request(1, request.clone()).await?.ok()?;
+            Ok(PollResult::Ready(created))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followed_events_and_audit_records_come_once_and_in_order_across_a_failover() -> Result<()>
+{
+    const EVENTS: (&str, &str) = ("/v1/events?history=true&limit=1000", "events");
+    const TOKEN_EVENTS: (&str, &str) = (
+        "/v1/events?history=true&limit=1000&kind=token_created,token_revoked",
+        "events",
+    );
+    const AUDIT: (&str, &str) = ("/v1/audit?limit=1000", "records");
+    let mut group = ManagerGroup::start(3).await?;
+    group.wait_until_converged().await?;
+    let events = FollowProcess::start(&group, "events", &["events", "--limit", "1000"])?;
+    let kinds = [
+        "events",
+        "--limit",
+        "1000",
+        "--kind",
+        "token_created,token_revoked",
+    ];
+    let token_events = FollowProcess::start(&group, "made", &kinds)?;
+    let audit = FollowProcess::start(&group, "audit", &["audit", "list", "--limit", "1000"])?;
+    create_tokens(&group, 0).await?;
+    wait_for_same_list(&group, &events, EVENTS, 15).await?;
+    wait_for_same_list(&group, &token_events, TOKEN_EVENTS, 14).await?;
+    wait_for_same_list(&group, &audit, AUDIT, 14).await?;
+    // The first that the command line asks.
+    group.kill(0).await?;
+    create_tokens(&group, 15).await?;
+    wait_for_same_list(&group, &events, EVENTS, 30).await?;
+    wait_for_same_list(&group, &token_events, TOKEN_EVENTS, 29).await?;
+    wait_for_same_list(&group, &audit, AUDIT, 29).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_without_live_statistics_begins_with_its_resume_id() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let mut stream = TcpStream::connect(group.http(0)).await?;
+    let request = format!(
+        "GET /v1/events?live=false&kind=node_down HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {}\r\n\r\n",
+        group.token
+    );
+    stream.write_all(request.as_bytes()).await?;
+    let mut text = String::new();
+    let reading = async {
+        // With live figures these come at once.
+        while !text.contains("\nid: ") && !text.contains("\nevent: ") {
+            let mut buffer = [0; 4096];
+            let length = stream.read(&mut buffer).await?;
+            ensure!(length > 0, "the stream ended: {text}");
+            text.push_str(&String::from_utf8_lossy(&buffer[..length]));
+        }
+        Ok(())
+    };
+    tokio::time::timeout(TIMEOUT, reading).await??;
+    ensure!(!text.contains("\nevent: "), "{text}");
+    let unknown = HttpRequest::get("/v1/events?live=false&kind=node_dwon");
+    group::assert_problem(&group.request(0, unknown).await?, 400, "bad-query")
+}
+
+async fn log(group: &ManagerGroup, path: &str) -> Result<Vec<Value>> {
+    let request = HttpRequest::get(format!("{path}?lines=2000"));
+    let log = group.request(0, request).await?.ok()?.json()?;
+    Ok(log["lines"].as_array().context("lines")?.clone())
+}
+
+/// Waits until the newest lines that it printed are the whole log, which has `wanted`. How many it printed in all, and how many the
+/// log has.
+async fn wait_for_log_tail(
+    group: &ManagerGroup,
+    (path, expected): (&str, &str),
+    followed: &FollowProcess,
+) -> Result<(usize, usize)> {
+    until(&format!("{path} is followed"), TIMEOUT, || async {
+        let (lines, followed) = (log(group, path).await?, followed.records()?);
+        let has_expected = lines.iter().any(|it| {
+            let message = it["message"].as_str().unwrap_or_default();
+            message.contains(expected)
+        });
+        Ok(match has_expected && followed.ends_with(&lines) {
+            true => PollResult::Ready((followed.len(), lines.len())),
+            false => PollResult::Pending(format!("{} told, {} there", followed.len(), lines.len())),
+        })
+    })
+    .await
+}
+
+/// A node that has just joined begins its session anew once it is in gossip; what it is asked in between may be lost.
+async fn wait_until_node_responds(group: &ManagerGroup) -> Result<()> {
+    until("the node answers", TIMEOUT, || async {
+        let output = cli(group, &["log-level", "--node", "node-1"])?;
+        Ok(match output.status.success() {
+            true => PollResult::Ready(()),
+            false => PollResult::Pending(String::from_utf8_lossy(&output.stderr).into_owned()),
+        })
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logs_are_followed_line_by_line_and_on_after_a_restart() -> Result<()> {
+    let mut group = ManagerGroup::start(1).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    let node_log = format!("/v1/nodes/{}/log", pool.id(0));
+    let manager = FollowProcess::start(&group, "log", &["log", "-n", "2000"])?;
+    wait_until_node_responds(&group).await?;
+    let node = FollowProcess::start(
+        &group,
+        "node-log",
+        &["nodes", "log", "node-1", "-n", "2000"],
+    )?;
+
+    // A look changes nothing; the settings' level comes back when it is asked for.
+    let settings = cli_stdout(&group, &["log-level", "--node", "node-1"])?;
+    cli_stdout(&group, &["log-level", "debug", "--node", "node-1"])?;
+    ensure!(cli_stdout(&group, &["log-level", "--node", "node-1"])?.trim() == "debug");
+    cli_stdout(&group, &["log-level", "--reset", "--node", "node-1"])?;
+    ensure!(cli_stdout(&group, &["log-level", "--node", "node-1"])? == settings);
+
+    let (printed, before) =
+        wait_for_log_tail(&group, ("/v1/log", "set the log level of"), &manager).await?;
+    ensure!(printed == before, "{printed} lines instead of {before}");
+    group.kill(0).await?;
+    group.restart(0)?;
+    let (printed, after) = wait_for_log_tail(&group, ("/v1/log", "leads"), &manager).await?;
+    ensure!(
+        printed >= before + after,
+        "{printed} lines, {before} and {after}"
+    );
+    // The node's session has ended and begun again meanwhile.
+    let expected = "an operator set the log level to debug";
+    let (printed, lines) = wait_for_log_tail(&group, (&node_log, expected), &node).await?;
+    ensure!(printed == lines, "{printed} lines instead of {lines}");
+    Ok(())
+}
+
+/// What a program reads of a command that ends with 1.
+fn cli_problem(group: &ManagerGroup, arguments: &[&str]) -> Result<Value> {
+    let output = cli(group, arguments)?;
+    ensure!(output.status.code() == Some(1), "{}", output.status);
+    ensure!(output.stdout.is_empty(), "{arguments:?} answers");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    serde_json::from_slice(&output.stderr).with_context(|| format!("{arguments:?}: {stderr}"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fleet_is_created_and_removed_and_errors_are_printed_as_json() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    cli_stdout(&group, &["fleets", "create", "edge"])?;
+    cli_stdout(&group, &["fleets", "remove", "edge"])?;
+    ensure!(!cli_stdout(&group, &["fleets", "list"])?.contains("edge"));
+    let found = cli_stdout(&group, &["audit", "list", "-q", "EDGE", "-o", "json"])?;
+    let found: Value = serde_json::from_str(&found)?;
+    let actions = found["records"].as_array().context("records")?;
+    let actions: Vec<_> = actions.iter().map(|it| &it["action"]).collect();
+    ensure!(actions == ["remove-fleet", "create-fleet"], "{found}");
+
+    let default_fleet = cli_problem(&group, &["fleets", "remove", "default", "-o", "json"])?;
+    ensure!(default_fleet["status"] == 409, "{default_fleet}");
+    let unknown = cli_problem(&group, &["fleets", "remove", "edge", "-o", "json"])?;
+    let kind = unknown["type"].as_str().unwrap_or_default();
+    ensure!(kind.ends_with(":no-such-fleet"), "{unknown}");
+    let unreachable = ["status", "--server", "http://127.0.0.1:1", "-o", "json"];
+    let unreachable = cli_problem(&group, &unreachable)?;
+    let kind = unreachable["type"].as_str().unwrap_or_default();
+    ensure!(kind.ends_with(":unreachable"), "{unreachable}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fleet_scoped_token_sets_the_log_level_of_its_nodes_but_not_of_managers() -> Result<()> {
+    let group = ManagerGroup::start(1).await?;
+    let pool = NodePool::start(&group, 1).await?;
+    pool.wait_until_joined(TIMEOUT).await?;
+    wait_until_node_responds(&group).await?;
+    let create = [
+        "token", "create", "shop", "--role", "admin", "--fleets", "default",
+    ];
+    let created = cli_stdout(&group, &[&create[..], &["--output", "json"]].concat())?;
+    let created: Value = serde_json::from_str(&created)?;
+    let scoped_token = created["token"].as_str().context("a token")?;
+    let mut node_command = command(&group, &["log-level", "info", "--node", "node-1"])?;
+    ensure!(
+        node_command
+            .env("KRAKEND_CM_TOKEN", scoped_token)
+            .status()?
+            .success()
+    );
+    let trail = cli_stdout(
+        &group,
+        &["audit", "list", "--actor", "shop", "--output", "json"],
+    )?;
+    ensure!(trail.contains("set-log-level"), "{trail}");
+    let mut manager_command = command(&group, &["log-level", "info"])?;
+    let rejected = manager_command
+        .env("KRAKEND_CM_TOKEN", scoped_token)
+        .output()?;
+    let rejected = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    ensure!(rejected.contains("may only change default"), "{rejected}");
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! Nodes that differ from each other.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use super::NodePool;
+use crate::group::ManagerGroup;
+
+impl NodePool {
+    /// `settings` gives each node its lines of `service.yml`, the one on its gateway among them.
+    pub async fn start_with_each_settings(
+        group: &ManagerGroup,
+        count: usize,
+        settings: impl Fn(usize) -> String,
+    ) -> Result<Self> {
+        let mut pool = Self::prepare(group, count, None, "").await?;
+        for index in 0..count {
+            let file = pool.nodes[index].dir.join("service.yml");
+            std::fs::write(&file, std::fs::read_to_string(&file)? + &settings(index))?;
+            pool.join(index).await?;
+        }
+        Ok(pool)
+    }
+
+    /// Stops a node, and starts it with these variables in its environment.
+    pub async fn restart_with_env(
+        &mut self,
+        index: usize,
+        environment: &[(&str, &str)],
+    ) -> Result<()> {
+        self.terminate(index).await?;
+        let binary =
+            super::wrappers::with_environment(environment, &self.nodes[index].dir, &self.binary)?;
+        self.restart_with_binary(index, binary).await
+    }
+
+    /// Starts a node anew as another program, which knows no labels.
+    pub async fn restart_with_binary(&mut self, index: usize, binary: PathBuf) -> Result<()> {
+        let file = self.nodes[index].dir.join("service.yml");
+        let settings = std::fs::read_to_string(&file)?;
+        std::fs::write(&file, settings.split("labels:").next().unwrap_or_default())?;
+        let original = std::mem::replace(&mut self.binary, binary);
+        let started = self.restart(index).await;
+        self.binary = original;
+        started
+    }
+}

@@ -1,0 +1,149 @@
+//! Three nodes that serve a first version, for tests of staged rollouts.
+
+pub mod clients;
+
+use std::process::Output;
+
+use anyhow::{Context, Result, ensure};
+use jepsen_like_tests::{
+    backend::SampleBackend,
+    http::HttpRequest,
+    ports,
+    wait::{PollResult, until},
+};
+use serde_json::{Value, json};
+
+use crate::group::{ManagerGroup, TIMEOUT};
+use crate::operator::command;
+use crate::pool::NodePool;
+
+pub const NODES: usize = 3;
+
+pub struct TestFleet {
+    pub group: ManagerGroup,
+    pub pool: NodePool,
+    pub backend: SampleBackend,
+    /// A manager that lives.
+    pub queried_manager: usize,
+}
+
+impl TestFleet {
+    pub async fn start(managers: usize) -> Result<Self> {
+        Self::start_with_each_settings(managers, |_| "gateway: embedded".into()).await
+    }
+
+    pub async fn start_with_each_settings(
+        managers: usize,
+        gateway: impl Fn(usize) -> String,
+    ) -> Result<Self> {
+        let group = ManagerGroup::start(managers).await?;
+        let settings = |index| {
+            format!(
+                "{}\nlabels:\n  zone: {}\n",
+                gateway(index),
+                ["ams", "ams", "fra"][index]
+            )
+        };
+        let fleet = Self {
+            pool: NodePool::start_with_each_settings(&group, NODES, settings).await?,
+            backend: SampleBackend::start(ports::reserve_many(1)?[0]).await?,
+            group,
+            queried_manager: 0,
+        };
+        let keys = json!({"keys": [{"kty": "oct", "alg": "HS256", "kid": "1", "k": "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"}]});
+        std::fs::write(fleet.group.dir.path().join("keys.json"), keys.to_string())?;
+        fleet.pool.wait_until_joined(TIMEOUT).await?;
+        fleet
+            .pool
+            .publish_document(&fleet.group, &fleet.document("first"))
+            .await?;
+        Ok(fleet)
+    }
+
+    /// `/users/{id}`, `/admin` behind a validator, `/large/{id}` and `POST /upload`.
+    pub fn document(&self, name: &str) -> Value {
+        let validator = json!({
+            "alg": "HS256", "disable_jwk_security": true, "jwk_local_path": self.group.dir.path().join("keys.json"),
+        });
+        json!({
+            "version": 3, "name": name, "host": [self.backend.url()], "timeout": "20s",
+            "endpoints": [
+                {"endpoint": "/users/{id}", "backend": [{"url_pattern": "/users/{id}"}]},
+                {"endpoint": "/admin", "backend": [{"url_pattern": "/users/1"}], "extra_config": {"auth/validator": validator}},
+                {"endpoint": "/large/{id}", "output_encoding": "no-op", "backend": [{"url_pattern": "/large/{id}", "encoding": "no-op"}]},
+                {"endpoint": "/upload", "method": "POST", "backend": [{"url_pattern": "/users/1"}]},
+            ],
+        })
+    }
+
+    /// Runs the command line, whose words are separated by blanks, and expects this exit code. What it printed, on either stream.
+    pub async fn run(&self, line: &str, code: i32) -> Result<String> {
+        let arguments: Vec<_> = line.split(' ').collect();
+        let mut command = tokio::process::Command::from(command(&self.group, &arguments)?);
+        let result = tokio::time::timeout(2 * TIMEOUT, command.kill_on_drop(true).output()).await;
+        let Ok(output) = result else {
+            anyhow::bail!("`{line}` does not end: {}", self.rollout().await?);
+        };
+        let Output {
+            status,
+            stdout,
+            stderr,
+        } = output?;
+        let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+        ensure!(
+            status.code() == Some(code),
+            "`{line}`: {status}, not {code}: {text}"
+        );
+        Ok(text)
+    }
+
+    pub async fn publish(&self, document: &Value, flags: &str, code: i32) -> Result<String> {
+        let file = self.group.dir.path().join("krakend.json");
+        std::fs::write(&file, document.to_string())?;
+        let line = format!("config publish {} {flags}", file.display());
+        self.run(line.trim_end(), code).await
+    }
+
+    pub async fn get(&self, path: &str) -> Result<Value> {
+        self.group
+            .request(self.queried_manager, HttpRequest::get(path))
+            .await?
+            .ok()?
+            .json()
+    }
+
+    /// The latest one, in short.
+    pub async fn rollout(&self) -> Result<Value> {
+        Ok(self.get("/v1/fleets").await?["fleets"][0]["rollout"].take())
+    }
+
+    pub async fn wait_for_phase(&self, phase: &str) -> Result<Value> {
+        until(&format!("the rollout is {phase}"), TIMEOUT, || async {
+            let rollout = self.rollout().await?;
+            Ok(match rollout["phase"] == phase {
+                true => PollResult::Ready(rollout),
+                false => PollResult::Pending(rollout.to_string()),
+            })
+        })
+        .await
+    }
+
+    /// As the nodes themselves say it, the lowest first.
+    pub async fn serving_versions(&self) -> Result<Vec<u64>> {
+        let mut versions = Vec::new();
+        for index in 0..NODES {
+            let status = self.pool.status(index).await?;
+            versions.push(status["applied"]["number"].as_u64().context("a version")?);
+        }
+        versions.sort_unstable();
+        Ok(versions)
+    }
+
+    /// Kinds and messages of the alarms about rollouts.
+    pub async fn rollout_alarms(&self) -> Result<Vec<String>> {
+        let status = self.get("/v1/status").await?;
+        let all = status["alarms"].as_array().context("alarms")?.iter();
+        let all = all.map(|it| format!("{} {}", it["kind"], it["message"]).replace('"', ""));
+        Ok(all.filter(|it| it.starts_with("rollout-")).collect())
+    }
+}

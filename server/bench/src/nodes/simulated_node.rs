@@ -1,0 +1,272 @@
+//! One simulated node: its identity, its sessions, and what it counts.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use krakend_domain::{EndpointSample, LatencySketch, MINUTE_MS, StatisticsSample};
+use krakend_proto::encode_sample;
+use krakend_proto::join::{JoinToken, ManagerConnection, connect, enrolment_tls};
+use krakend_proto::node::manager_message::Message as InboundMessage;
+use krakend_proto::node::node_message::Message as OutboundMessage;
+use krakend_proto::node::{self as wire, NodeMessage};
+use krakend_proto::tls::{TlsMaterial, TrustedTime, client_config};
+use rand::{Rng, RngCore};
+use rcgen::{CertificateParams, KeyPair};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use uuid::Uuid;
+
+use super::gossip_pool::GossipMembership;
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_PERIOD_MS: u64 = 10_000;
+/// Kept samples that go out together, as `krakend-node` sends them: up to 32 KiB, and one is some 4 KB.
+const BACKLOG_BATCH_SIZE: u64 = 8;
+
+/// What a node has after it enrolled.
+pub struct NodeIdentity {
+    pub tls_config: Arc<rustls::ClientConfig>,
+    store_id: [u8; 16],
+    pub id: Uuid,
+    gossip_keys: Option<wire::KeyRing>,
+}
+
+/// A node that has enrolled.
+#[derive(Clone)]
+pub struct SimulatedNode {
+    pub number: usize,
+    pub identity: Arc<NodeIdentity>,
+    pub managers: Arc<[SocketAddr]>,
+    /// Whom it asks first.
+    pub leader: usize,
+    /// Minutes of statistics that it has kept, and tells first.
+    pub backlog_minutes: u64,
+    /// The same of all nodes together.
+    pub total_backlog: Arc<AtomicU64>,
+}
+
+/// What a node counts within a session.
+struct SampleGenerator {
+    stream: [u8; 16],
+    seq: u64,
+}
+
+pub async fn enrol(token: &JoinToken, address: &str) -> Result<NodeIdentity> {
+    let mut connection = connect(address, enrolment_tls(token.ca_sha256)?).await?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+    let request = CertificateParams::default().serialize_request(&key)?;
+    let request = wire::EnrollRequest {
+        join_secret_proof: Default::default(),
+        token_id: token.id.as_bytes().to_vec().into(),
+        token_secret: token.secret.to_vec().into(),
+        csr_pem: request.pem()?,
+        wanted_node_id: Bytes::new(),
+        nonce: Default::default(),
+    };
+    let response = connection.client.enroll(request).await?.into_inner();
+    let material = TlsMaterial {
+        roots_pem: response.ca_pem,
+        chain_pem: response.certificate_pem,
+        key_pem: key.serialize_pem().into(),
+    };
+    let mut store_id = [0; 16];
+    rand::rng().fill_bytes(&mut store_id);
+    Ok(NodeIdentity {
+        id: Uuid::from_slice(&response.node_id)?,
+        gossip_keys: response.gossip_keys,
+        tls_config: client_config(&material, TrustedTime::unknown())?,
+        store_id,
+    })
+}
+
+pub fn hello(number: usize, identity: &NodeIdentity, gossip_address: &str) -> OutboundMessage {
+    OutboundMessage::Hello(wire::Hello {
+        store_id: identity.store_id.to_vec().into(),
+        name: format!("sim-{number:04}"),
+        gateway_address: "127.0.0.1:8080".into(),
+        gossip_address: gossip_address.into(),
+        gateway_kind: "embedded".into(),
+        gateway_version: "0".into(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        applied: None,
+        ready: true,
+        ..wire::Hello::default()
+    })
+}
+
+impl SimulatedNode {
+    /// Its life: finds the leader, stays with it, comes back when it is lost.
+    pub async fn run(mut self, mut membership: Option<GossipMembership>) {
+        let mut manager = self.leader;
+        loop {
+            let address = self.managers[manager % self.managers.len()].to_string();
+            if let Ok(connection) = connect(&address, self.identity.tls_config.clone()).await {
+                let _ = self.session(connection, membership.as_mut()).await;
+            }
+            manager += 1;
+            let pause_ms = 200 + (self.number as u64 * 7) % 800;
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    async fn session(
+        &mut self,
+        mut connection: ManagerConnection,
+        mut membership: Option<&mut GossipMembership>,
+    ) -> Result<()> {
+        // Heartbeats wait behind what was kept.
+        let (sender, outgoing) = mpsc::channel(1_000);
+        let send = |message| {
+            let message = NodeMessage {
+                message: Some(message),
+            };
+            sender
+                .try_send(message)
+                .context("the manager takes nothing")
+        };
+        let mut gossip_address = String::new();
+        if let (Some(membership), Some(ring)) = (&mut membership, &self.identity.gossip_keys) {
+            membership.join(ring).await?;
+            gossip_address = membership.address();
+        }
+        send(hello(self.number, &self.identity, &gossip_address))?;
+        let incoming = connection.client.session(ReceiverStream::new(outgoing));
+        let mut incoming = incoming.await?.into_inner();
+        let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
+        let mut heartbeats = self.number as u64 % 10;
+        let mut generator = SampleGenerator::new();
+        let mut is_welcomed = false;
+        loop {
+            tokio::select! {
+                message = incoming.message() => {
+                    match message?.and_then(|message| message.message) {
+                        Some(InboundMessage::Welcome(_)) => {
+                            is_welcomed = true;
+                            if self.backlog_minutes > 0 {
+                                send(generator.backlog_batch(self.backlog_minutes))?;
+                            }
+                        }
+                        Some(InboundMessage::StatisticsAcknowledged(_)) if self.backlog_minutes > 0 => {
+                            let acknowledged = self.backlog_minutes.min(BACKLOG_BATCH_SIZE);
+                            self.backlog_minutes -= acknowledged;
+                            self.total_backlog.fetch_sub(acknowledged, Ordering::Relaxed);
+                            if self.backlog_minutes > 0 {
+                                send(generator.backlog_batch(self.backlog_minutes))?;
+                            }
+                        }
+                        Some(InboundMessage::Desired(order)) if order.number > 0 => {
+                            send(download_and_acknowledge(&mut connection, order).await?)?;
+                        }
+                        Some(InboundMessage::GossipKeys(ring)) => {
+                            if let Some(membership) = &mut membership {
+                                membership.set_keys(&ring)?;
+                            }
+                        }
+                        Some(InboundMessage::Redirect(_) | InboundMessage::Refused(_) | InboundMessage::Farewell(_)) | None => return Ok(()),
+                        Some(_) => {}
+                    }
+                }
+                _ = heartbeat.tick() => {
+                    if !is_welcomed {
+                        continue;
+                    }
+                    send(OutboundMessage::Heartbeat(wire::Heartbeat { ready: true, ..Default::default() }))?;
+                    heartbeats += 1;
+                    if self.backlog_minutes == 0 && heartbeats.is_multiple_of(SAMPLE_PERIOD_MS / 1000) {
+                        send(generator.latest_batch())?;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Downloads the version, and acknowledges it as a gateway that takes no time would.
+async fn download_and_acknowledge(
+    connection: &mut ManagerConnection,
+    order: wire::Desired,
+) -> Result<OutboundMessage> {
+    let digest = order.digest.clone();
+    let chunks = connection.client.download(wire::DownloadRequest { digest });
+    let (mut chunks, mut bytes) = (chunks.await?.into_inner(), 0);
+    while let Some(chunk) = chunks.message().await? {
+        bytes += chunk.data.len() as u64;
+    }
+    ensure!(bytes == order.size_bytes, "the document is not whole");
+    Ok(OutboundMessage::Acknowledgement(wire::Acknowledgement {
+        epoch: order.epoch,
+        generation: order.generation,
+        number: order.number,
+        digest: order.digest,
+        rendered_digest: order.body_sha256,
+        refusal: String::new(),
+    }))
+}
+
+impl SampleGenerator {
+    fn new() -> Self {
+        let mut stream = [0; 16];
+        rand::rng().fill_bytes(&mut stream);
+        Self { stream, seq: 0 }
+    }
+
+    /// The last ten seconds; never across a minute's edge, as a node cuts them.
+    fn latest_batch(&mut self) -> OutboundMessage {
+        let end_ms = now_ms() / SAMPLE_PERIOD_MS * SAMPLE_PERIOD_MS;
+        let sample = self.sample(end_ms - SAMPLE_PERIOD_MS, SAMPLE_PERIOD_MS);
+        self.batch(vec![sample])
+    }
+
+    /// The first of so many minutes until now.
+    fn backlog_batch(&mut self, minutes: u64) -> OutboundMessage {
+        let begin_ms = (now_ms() / MINUTE_MS - minutes) * MINUTE_MS;
+        let samples = (0..minutes.min(BACKLOG_BATCH_SIZE))
+            .map(|minute| self.sample(begin_ms + minute * MINUTE_MS, MINUTE_MS));
+        let samples = samples.collect();
+        self.batch(samples)
+    }
+
+    fn batch(&self, samples: Vec<Bytes>) -> OutboundMessage {
+        OutboundMessage::Statistics(wire::StatisticsBatch {
+            stream: self.stream.to_vec().into(),
+            samples,
+        })
+    }
+
+    /// What a gateway with five endpoints counts.
+    fn sample(&mut self, start_ms: u64, length_ms: u64) -> Bytes {
+        self.seq += 1;
+        let endpoints = (0..5).map(|endpoint| {
+            let mut latency = LatencySketch::default();
+            // Between 1 and 50 ms, most of them short.
+            (1..50).for_each(|_| latency.add(50_f64.powf(rand::rng().random())));
+            EndpointSample {
+                endpoint: format!("/endpoint/{endpoint}"),
+                method: "GET".into(),
+                status: vec![(200, 49)],
+                latency,
+            }
+        });
+        let sample = StatisticsSample {
+            seq: self.seq,
+            start_ms,
+            end_ms: start_ms + length_ms,
+            endpoints: endpoints.collect(),
+            backends: Vec::new(),
+            connections: 10,
+            memory_bytes: rand::rng().random_range(50 << 20..60 << 20),
+            cpu_ms: length_ms / 20,
+            restarts: 0,
+        };
+        encode_sample(&sample).into()
+    }
+}
+
+fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| since.as_millis() as u64)
+}
