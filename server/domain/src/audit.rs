@@ -1,3 +1,5 @@
+//! The records of the audit trail, and the hash chain that makes tampering detectable.
+
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
@@ -5,50 +7,50 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Digest, FleetName, Millis, TokenId, TokenRole};
 
-/// One write in the append-only trail. What was refused changed nothing and is not in it.
+/// One write in the append-only audit trail. Rejected commands change nothing and are not recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// Log index of the entry that did it.
+    /// Log index of the entry that made the change.
     pub index: u64,
     pub time_ms: Millis,
-    /// Stable and kebab-case: `publish`, `create-token`.
+    /// The action's stable kebab-case name, such as `publish` or `create-token`.
     pub action: String,
-    /// What it was done to, for people.
+    /// Human-readable name of the object that the action affected.
     pub subject: String,
     pub fleet: Option<FleetName>,
     pub actor: AuditActor,
     pub idempotency_key: Option<String>,
-    /// The subject in one line, without secrets.
+    /// A one-line description of the subject before the write, without secrets.
     pub before: Option<String>,
     pub after: Option<String>,
-    /// SHA-256 of the hash before this one and of all the rest.
+    /// SHA-256 over the previous record's hash and this record's other fields.
     pub hash: Digest,
 }
 
-/// Who did it, and from where.
+/// The identity and origin of the caller that made an audited write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditActor {
-    /// `None` where a manager did it by itself.
+    /// The caller's API token, or `None` if a manager acted on its own.
     pub token_id: Option<TokenId>,
-    /// The token's name, or the manager's.
+    /// The name of the token, or of the manager if there is no token.
     pub name: String,
     pub role: Option<TokenRole>,
     /// IP address of the caller.
     pub address: Option<String>,
     pub via: AuditChannel,
-    /// `POST /v1/fleets/default/versions`; empty where nobody asked.
+    /// The HTTP method and path, such as `POST /v1/fleets/default/versions`. Empty if no request caused the write.
     pub request: String,
-    /// What was asked for where the command alone does not say it: a publication that is a rollback.
+    /// Overrides the action name when the command alone does not show the intent, as for a publication that is a rollback.
     pub action: Option<String>,
 }
 
-/// The way by which a write came.
+/// The channel through which an audited write arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditChannel {
-    /// A browser's session.
+    /// A browser session.
     Web,
     Api,
-    /// No request: the group's own doing, or an operator's at a manager that did not run.
+    /// No HTTP request: an automatic action of the group, or an operator's offline command on a stopped manager.
     Manager,
 }
 
@@ -62,16 +64,16 @@ impl AuditChannel {
     }
 }
 
-/// What came before the oldest record that is kept.
+/// Summarises the pruned audit records, so that the hash chain can be verified from the oldest retained one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditAnchor {
-    /// Records that are not kept any more.
+    /// The number of records that have been pruned.
     pub dropped: u64,
-    /// Hash of the last of them; zeros where there is none.
+    /// Hash of the last pruned record, or all zeros if none was pruned.
     pub hash: Digest,
 }
 
-/// Where the chain does not hold.
+/// An audit record's stored hash differs from the hash computed along the chain.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the record at log index {index} breaks the chain: its hash is {says}, expected {computed}"
@@ -83,15 +85,16 @@ pub struct AuditChainError {
 }
 
 impl AuditRecord {
-    /// Newest records that are kept.
+    /// Maximum number of retained records. The oldest are pruned first.
     pub const MAX_RECORDS: usize = 100_000;
-    /// Longest of each text that a caller gives, in bytes.
+    /// Maximum length of each caller-supplied text, in bytes.
     pub const MAX_TEXT_BYTES: usize = 256;
 
-    /// SHA-256 over netstrings (`length:text,`) of the hash before it in hexadecimal and the record's fields as the API
-    /// shows them, times in milliseconds; what is absent is `-` alone. So that anybody can compute it from an export.
+    /// Computes the record's hash: SHA-256 over netstrings (`length:text,`) of the previous hash in hexadecimal, followed by the
+    /// record's fields as the API shows them, with times in milliseconds. An absent field is a single `-`. This format lets third
+    /// parties verify the chain from an export.
     pub fn chain_hash(&self, previous: &Digest) -> Digest {
-        // Gathered first: many small updates cost the hash more than its blocks.
+        // Buffer the input first, because many small hasher updates cost more than hashing the blocks.
         let mut chain = String::with_capacity(512);
         let mut append = |text: Option<&str>| match text {
             Some(text) => {
@@ -128,7 +131,7 @@ fn role_name(role_name: TokenRole) -> &'static str {
     }
 }
 
-/// Cuts what a caller gave, so that one write cannot fill the trail.
+/// Replaces control characters in caller-supplied text and truncates it, so that one write cannot bloat the audit trail.
 pub(crate) fn sanitize_text(text: &str) -> String {
     let is_printable = |byte: u8| byte.is_ascii() && !byte.is_ascii_control();
     if text.len() <= AuditRecord::MAX_TEXT_BYTES && text.bytes().all(is_printable) {

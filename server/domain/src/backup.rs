@@ -1,15 +1,17 @@
+//! The results of scheduled backups, as the leader reports them and the state stores them.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{ManagerId, Millis};
 
-/// What came of a backup that a leader was to write.
+/// The result of the leader's attempt to write a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupReport {
     Saved {
         manager_id: ManagerId,
         /// Name of the file in that manager's backup directory.
         file: String,
-        /// The last log entry in it.
+        /// Index of the last log entry that the backup includes.
         index: u64,
         bytes: u64,
     },
@@ -19,12 +21,13 @@ pub enum BackupReport {
     },
 }
 
-/// How scheduled backups go. In the state, so that every manager can tell and a new leader goes on.
+/// The status of scheduled backups. It is replicated, so that every manager can report it and a new leader can continue the
+/// schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// The newest one that was written.
+    /// The most recent successful backup.
     pub last: Option<SavedBackup>,
-    /// Set while attempts fail.
+    /// Set from the first failed attempt until the next successful one.
     pub failing: Option<FailedBackup>,
 }
 
@@ -38,11 +41,11 @@ pub struct SavedBackup {
     pub at_ms: Millis,
 }
 
-/// Backups that are not written.
+/// A run of consecutive failed backup attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedBackup {
     pub manager_id: ManagerId,
-    /// Of the newest attempt.
+    /// The error of the most recent attempt.
     pub reason: String,
     pub since_ms: Millis,
     pub last_ms: Millis,

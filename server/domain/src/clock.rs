@@ -1,4 +1,5 @@
-//! What time it is for the state, and whether a leader's clock may say so. Pure: readings come in, verdicts go out.
+//! Derives the state's time from log timestamps, and decides whether a leader's clock can be trusted. All functions are pure:
+//! callers pass in the clock readings.
 
 use std::collections::BTreeMap;
 
@@ -7,51 +8,52 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Command, ManagerId, Millis};
 
-/// A stamp further ahead of the state's time than this is not believed before an operator confirms it.
+/// A timestamp that is further ahead of the state's time than this is not accepted until an operator confirms it.
 pub const MAX_JUMP_MS: u64 = 3_600_000;
-/// A leader whose clock is further from the median of a quorum than this stamps nothing.
+/// A leader whose clock differs from a quorum's median by more than this does not timestamp any entries.
 pub const MAX_OFFSET_MS: u64 = 5_000;
 
-/// The state's clock besides the time itself.
+/// The stored clock problems: an unconfirmed jump, and skewed managers. The time itself is in `ClusterMeta`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockRecord {
     pub hold: Option<ClockHold>,
-    /// Managers whose clocks are wrong, and how far ahead of the median they were when that was noticed.
+    /// The managers whose clocks are skewed, each with its lead over the median in milliseconds when the skew was detected.
     pub skewed: OrdMap<ManagerId, i64>,
 }
 
-/// A stamp that jumped ahead and waits for an operator. Until then lease, licence and reap decisions are taken at the
-/// time before it.
+/// A forward clock jump that awaits an operator's decision. Until then, lease, licence and reap decisions use the time before the
+/// jump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockHold {
     /// The state's time before the jump.
     pub from_ms: Millis,
-    /// The stamp that jumped.
+    /// The timestamp that jumped ahead.
     pub to_ms: Millis,
-    /// Log index of the entry with that stamp.
+    /// Log index of the entry that carried the jump.
     pub index: u64,
-    /// Who led, as far as the state knew.
+    /// The leader at the time of the jump, if the state knew it.
     pub by: Option<ManagerId>,
-    /// Taken off later stamps that are as far ahead, so that time goes on at its pace.
+    /// The size of the jump. It is subtracted from later timestamps that are equally far ahead, so that time advances at the
+    /// normal rate.
     pub ahead_ms: u64,
 }
 
-/// Where a stamp moves the time.
+/// The result of applying an entry's timestamp to the state's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockAdvance {
     pub now: Millis,
-    /// The stamp was not believed: it is so far ahead.
+    /// Set if the timestamp was rejected as a jump: how far ahead of the state's time it was.
     pub jumped_ms: Option<u64>,
 }
 
-/// The time after an entry stamped `stamp`. It never goes back and never jumps.
+/// Returns the state's time after an entry with this timestamp. The time never goes back and never jumps.
 pub fn advance_time(now: Millis, hold: Option<&ClockHold>, timestamp: Millis) -> ClockAdvance {
     let accept = |time: Millis| ClockAdvance {
         now: now.max(time),
         jumped_ms: None,
     };
     let is_plausible = |time: Millis| time.saturating_sub(now) <= MAX_JUMP_MS;
-    // A group's first stamp has nothing to be compared with.
+    // A group's first timestamp is always accepted, because there is nothing to compare it with.
     if now == 0 || is_plausible(timestamp) {
         return accept(timestamp);
     }
@@ -67,12 +69,12 @@ pub fn advance_time(now: Millis, hold: Option<&ClockHold>, timestamp: Millis) ->
     }
 }
 
-/// What the others' clocks say of this manager's.
+/// The result of comparing this manager's clock with those of the other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockVerdict {
-    /// Fewer than a quorum were read, so nothing can be said.
+    /// Fewer than a quorum of clocks were read, so the skew is unknown.
     Unknown,
-    /// As far from the median as this, in milliseconds; positive: this clock is ahead.
+    /// The clock is within the tolerance. `ahead_ms` is its offset from the median, positive if it is ahead.
     InSync {
         ahead_ms: i64,
     },
@@ -81,9 +83,9 @@ pub enum ClockVerdict {
     },
 }
 
-/// Compares this voter's clock with the median of those that were read. `others` are their clocks minus ours, in
-/// milliseconds. With an even number the nearer of the two in the middle counts: of two clocks that disagree nobody
-/// knows which is wrong, and a group of two must not stop for it.
+/// Compares this voter's clock with the median of all readings. `others` holds the other voters' clocks minus ours, in
+/// milliseconds. With an even number of readings, the nearer of the two middle values is used: when two clocks disagree it is
+/// impossible to know which is wrong, and that must not stop a group of two.
 pub fn check_clock_skew(others: &[i64], voters: usize) -> ClockVerdict {
     if others.len() + 1 < voters / 2 + 1 {
         return ClockVerdict::Unknown;
@@ -96,7 +98,7 @@ pub fn check_clock_skew(others: &[i64], voters: usize) -> ClockVerdict {
     }
 }
 
-/// How far a clock is ahead of the median of all, itself included.
+/// Returns how far `own` is ahead of the median of all readings, including `own`.
 fn ahead_of_median(own: i64, others: &[i64]) -> i64 {
     let mut all = others.to_vec();
     all.push(own);
@@ -111,8 +113,9 @@ fn ahead_of_median(own: i64, others: &[i64]) -> i64 {
     }
 }
 
-/// What the leader has to write down about the voters' clocks: who is off now, and who no longer is, or is no voter any more.
-/// `readings` are the clocks of all voters that were read, the leader's own included, on any common scale.
+/// Returns the clock reports that the leader must propose: for voters whose clocks have become skewed, and for skewed managers
+/// that are back in sync or no longer vote. `readings` holds all voter clocks that were read, including the leader's, on any
+/// common scale.
 pub fn plan_clock_reports(
     readings: &BTreeMap<ManagerId, i64>,
     voters: &[ManagerId],
@@ -133,7 +136,7 @@ pub fn plan_clock_reports(
         let others: Vec<i64> = others.map(|(_, reading)| *reading).collect();
         let ahead_ms = ahead_of_median(*own, &others);
         let is_skewed = ahead_ms.unsigned_abs() > MAX_OFFSET_MS;
-        // A clock at the limit is not told again and again.
+        // Hysteresis, so that a clock near the limit is not reported repeatedly.
         let is_in_sync = ahead_ms.unsigned_abs() <= MAX_OFFSET_MS / 2;
         let ahead_ms = match known_skews.contains_key(id) {
             false if is_skewed => Some(ahead_ms),
@@ -149,7 +152,7 @@ pub fn plan_clock_reports(
     reports
 }
 
-/// A length of time for people, in its largest unit.
+/// Formats a duration for display, in the largest unit that fits at least twice.
 pub fn format_duration(ms: u64) -> String {
     const UNITS: [(u64, &str); 4] = [
         (86_400_000, "days"),
@@ -225,9 +228,9 @@ mod tests {
         assert_eq!(check_clock_skew(&[-5_001, -6_000], 3), skewed(5_001));
         assert_eq!(check_clock_skew(&[-5_000, -6_000], 3), in_sync(5_000));
         assert_eq!(check_clock_skew(&[90_000, 90_001], 3), skewed(-90_000));
-        // One of the others is wrong, not this one.
+        // Another voter's clock is skewed, not this voter's.
         assert_eq!(check_clock_skew(&[3, i64::MAX / 2], 3), in_sync(-3));
-        // Of two nobody knows which is wrong.
+        // With only two readings, it is impossible to know which clock is wrong.
         assert_eq!(check_clock_skew(&[90_000], 2), in_sync(0));
         assert_eq!(check_clock_skew(&[90_000], 3), in_sync(0));
         assert_eq!(

@@ -16,31 +16,31 @@ use crate::{
 
 pub use payloads::{ManagerRecord, NodeRegistration, RolloutRetry, VersionPublication};
 
-/// What a Raft log entry carries. The leader stamps it; nobody reads a clock afterwards.
+/// The payload of a Raft log entry. The leader timestamps it, so that applying it never reads a clock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// The leader's clock when it proposed.
+    /// The leader's wall-clock time when it proposed the entry.
     pub time_ms: Millis,
     pub command: Command,
 }
 
-/// Of this there is nothing, so it cannot be read.
+/// An uninhabited type, which makes [`Command::Reserved`] impossible to construct or decode.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum UnreleasedCommand {}
 
 /// Every way in which the cluster's state can change. Append variants at the end: the position is the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// First command of a group. Applying it to a group that has begun changes nothing.
+    /// The first command of a group. It has no effect on a group that is already bootstrapped.
     Bootstrap {
         group_id: Uuid,
         first_token: TokenRecord,
     },
-    /// Lets time pass: retention, seats held for a while, licence dates.
+    /// Advances the state's time, which drives retention, seat reservations and licence expiry.
     Tick,
-    /// A manager tells its names and addresses after each start.
+    /// Records a manager's name and addresses. Proposed after each start of that manager.
     RegisterManager(ManagerRecord),
-    /// The first thing that a new leader writes.
+    /// The first command that a new leader proposes.
     LeaderElected {
         manager_id: ManagerId,
         term: u64,
@@ -51,14 +51,14 @@ pub enum Command {
         secret_sha256: Digest,
         node_id: NodeId,
     },
-    /// A node's session begins: takes a seat, and renews the lease.
+    /// Registers a node at the start of its session: assigns a seat and renews the lease.
     RegisterNode(NodeRegistration),
     /// Renews the lease of a node that holds a seat.
     RenewLease {
         node_id: NodeId,
         until_ms: Millis,
     },
-    /// Moves a node in its life cycle, when it still is where the planner saw it.
+    /// Changes a node's life-cycle state, if the node is still in the state that the planner saw.
     SetNodeState {
         node_id: NodeId,
         from: NodeState,
@@ -66,21 +66,21 @@ pub enum Command {
         to: NodeState,
         reason: String,
     },
-    /// A clean stop by the operator (`hold_seat`), or a removal for good.
+    /// Removes a node, either after a clean stop by the operator (`hold_seat`) or permanently.
     LeaveNode {
         node_id: NodeId,
         hold_seat: bool,
     },
-    /// What a node did with an order.
+    /// Records that a node applied or refused the version that it was ordered to serve.
     AcknowledgeVersion {
         node_id: NodeId,
         epoch: u64,
         generation: u64,
         number: u64,
         digest: Digest,
-        /// Digest of the file as the gateway got it.
+        /// Digest of the rendered file that the gateway received.
         rendered: Digest,
-        /// The gateway's own words when it refused.
+        /// The gateway's error message, if it refused the version.
         refusal: Option<String>,
     },
     Publish(VersionPublication),
@@ -94,7 +94,7 @@ pub enum Command {
         by: String,
     },
     CreateJoinToken(JoinTokenRecord),
-    /// A node's samples, each exactly once by stream and sequence.
+    /// Records a node's samples, deduplicated by stream and sequence number.
     RecordStatistics {
         node_id: NodeId,
         stream: SampleStreamId,
@@ -103,7 +103,7 @@ pub enum Command {
     /// Runs `command` unless the same key has run it within the last 24 hours of log time.
     Idempotent {
         key: String,
-        /// Digest of what was asked, so that another request under the same key is noticed.
+        /// Digest of the request, used to detect a different request under the same key.
         request: Digest,
         command: Box<Command>,
     },
@@ -112,111 +112,111 @@ pub enum Command {
         token_id: TokenId,
         secret_sha256: Digest,
     },
-    /// A fleet that has no version yet.
+    /// Creates a fleet without any version.
     CreateFleet {
         name: FleetName,
         by: String,
     },
-    /// Tells that the membership was changed; Raft's own entry has done it.
+    /// Records a membership change that Raft's own membership entry has already made.
     ChangeManager {
         id: ManagerId,
         name: String,
         change: ManagerChange,
-        /// Who, or why where nobody asked.
+        /// The caller's name, or the reason if the change was automatic.
         by: String,
     },
-    /// Ends a group and goes on as another, after a restore or the recovery of a lost quorum. Only ever applied to
-    /// a data directory that no manager uses, never proposed.
+    /// Continues the state under a new group id, after a restore or the recovery of a lost quorum. Never proposed: it is only
+    /// applied offline, to a data directory that is not in use.
     BeginEpoch(NewEpoch),
-    /// A leader tells what came of a scheduled backup.
+    /// Records the result of a scheduled backup.
     ReportBackup(BackupReport),
-    /// An operator says that a jump of the clock was right: the time becomes this entry's stamp.
+    /// An operator confirms a clock jump: the state's time becomes this entry's timestamp.
     ConfirmClock {
         by: String,
     },
-    /// An operator sets the time to this entry's stamp, also back.
+    /// An operator sets the state's time to this entry's timestamp, even if that is earlier.
     ResetClock {
         by: String,
     },
-    /// The leader noticed that a manager's clock is off, or right again (`None`).
+    /// Records that a manager's clock is skewed, or back in sync (`None`).
     ReportClock {
         manager_id: ManagerId,
         /// Milliseconds ahead of the voters' median.
         ahead_ms: Option<i64>,
     },
-    /// A piece of a body that is too large for one entry.
+    /// Stores one chunk of a body that is too large for a single log entry.
     UploadChunk(UploadChunk),
-    /// Publishes the body whose pieces are staged; the publication's own is empty.
+    /// Publishes the body that was uploaded in chunks. `publication.body` is empty.
     PublishUpload {
         upload: Uuid,
         publication: VersionPublication,
     },
-    /// Forgets pieces that will not be published.
+    /// Discards the chunks of an upload that will not be published.
     DropUpload {
         upload: Uuid,
     },
-    /// From now on commands and formats of this level may be used; there is no way back.
+    /// Enables the commands and formats of this feature level. This is irreversible.
     RaiseFeatureLevel {
         level: u32,
         by: String,
     },
-    /// Changes nothing. Every manager takes the hash of its state at this entry, and the leader compares them.
+    /// Changes nothing. Every manager hashes its state at this entry, and the leader compares them.
     CheckState,
-    /// From now on this group secret signs, seals and certifies. Proposed only while every voter holds it.
+    /// Switches signing, sealing and certificate issuance to this group secret. Proposed only when every voter has the secret.
     UseSecret {
         id: SecretId,
         by: String,
     },
-    /// What a node's certificate stands on, and when it ends.
+    /// Records which group secret's CA signed a node's certificate, and when it expires.
     RecordCertificate {
         node_id: NodeId,
         certificate: NodeCertificate,
     },
-    /// What a manager found when it verified the installed licence with its own key.
+    /// Records the result of a manager verifying the installed licence with its own key.
     ReportLicense {
         manager_id: ManagerId,
-        /// SHA-256 of the token that it verified.
+        /// SHA-256 of the licence token that the manager verified.
         license: Digest,
-        /// Why it does not verify there.
+        /// The verification error, if any.
         problem: Option<String>,
     },
-    /// Keeps the place of a command that no release wrote.
+    /// Reserves the wire position of a command that no release ever wrote.
     Reserved(UnreleasedCommand),
-    /// A node has a session, but gossip does not reach it, or does again.
+    /// Records that gossip cannot reach a node that has a session, or reaches it again.
     ReportGossip {
         node_id: NodeId,
         blocked: bool,
     },
-    /// Another gossip key: all accept it, nobody signs with it yet.
+    /// Adds a gossip key, which all members accept but none signs with yet.
     InstallGossipKey(GossipKeyRecord),
-    /// From now on this key signs; `None` is the initial one.
+    /// Makes this the gossip signing key. `None` is the initial key.
     UseGossipKey {
         id: Option<GossipKeyId>,
         by: String,
     },
-    /// Nobody accepts this key any more; `None` is the initial one.
+    /// Removes a gossip key, so that members stop accepting it. `None` is the initial key.
     RemoveGossipKey {
         id: Option<GossipKeyId>,
         by: String,
     },
-    /// A node holds this revision of the gossip key ring.
+    /// Records that a node has this revision of the gossip key ring.
     AcknowledgeKeyring {
         node_id: NodeId,
         revision: u64,
     },
-    /// The room that windows of statistics have, as the leader's settings say.
+    /// Sets the size limit for statistics windows, from the leader's settings.
     SetStatisticsLimit {
         max_bytes: u64,
         by: String,
     },
-    /// Minutes of statistics before this, and these late ones, were passed on to another system.
+    /// Records that the statistics of the minutes before `until_ms` and in `late` were exported.
     ReportExport {
         until_ms: Millis,
         late: Vec<Millis>,
-        /// Log index of the state that was passed on.
+        /// Log index of the state from which the export was read.
         exported_index: u64,
     },
-    /// Where a node's own figures can be read.
+    /// Records the address of a node's own metrics endpoint.
     SetMetricsAddress {
         node_id: NodeId,
         address: String,
@@ -226,92 +226,92 @@ pub enum Command {
         actor: AuditActor,
         command: Box<Command>,
     },
-    /// Changes nothing but the audit trail: what a manager did that is not in the state.
+    /// Adds an audit record for a manager's action that does not otherwise change the state.
     RecordAction {
         action: String,
         subject: String,
         after: Option<String>,
     },
-    /// An API token that may not do all that its role may.
+    /// Creates an API token whose role is restricted by a scope.
     CreateScopedToken {
         record: TokenRecord,
         scope: TokenScope,
     },
-    /// A node shall take no new traffic, or take it again. It keeps its seat.
+    /// Drains a node so that it takes no new traffic, or undrains it. The node keeps its seat.
     DrainNode {
         node_id: NodeId,
         draining: bool,
         by: String,
     },
-    /// What came of a restart of a node's gateway that somebody asked for.
+    /// Records the result of a requested restart of a node's gateway.
     ReportRestart {
         node_id: NodeId,
         by: String,
-        /// Why it was not restarted; what served before serves on.
+        /// The error, if the restart failed. The previous gateway then keeps serving.
         problem: Option<String>,
     },
-    /// A gateway's file is not what its node wrote, or is so again.
+    /// Records that a gateway's file differs from what its node wrote, or matches again (`None`).
     ReportDrift {
         node_id: NodeId,
         drift: Option<FileDrift>,
     },
-    /// Drops the documents of a fleet's old versions: all but the newest `keep`, and but those that a node needs.
+    /// Drops the documents of a fleet's versions, except the newest `keep` and those still needed.
     PruneVersions {
         fleet: FleetName,
         keep: u32,
     },
-    /// Ends a fleet that has no nodes, with its versions and join tokens.
+    /// Removes a fleet that has no nodes, along with its versions and join tokens.
     RemoveFleet {
         name: FleetName,
         by: String,
     },
-    /// A node's goodbye: a clean stop (`hold_seat`), or a leave for good. It names the lease that the node gives back by its
-    /// end: who has got another one since has come back, and is not sent away by it.
+    /// A node leaves, either for a clean stop (`hold_seat`) or permanently. `until_ms` identifies the returned lease, so a
+    /// delayed command cannot remove a node that has registered again.
     ReturnLease {
         node_id: NodeId,
         until_ms: Millis,
         hold_seat: bool,
     },
-    /// Makes a fleet if there is none of this name, and says which gateway its nodes run: until it has some, documents are judged by
-    /// that.
+    /// Creates the fleet if it does not exist, and declares which gateway its nodes run. Until the fleet has nodes, documents are
+    /// validated for that gateway.
     DeclareFleet {
         name: FleetName,
         gateway: GatewayKind,
         by: String,
     },
-    /// A trouble has begun, with this description, or it has ended.
+    /// Records that an incident has begun, described by `message`, or has ended (`None`).
     ReportIncident {
         incident: ClusterIncident,
         message: Option<String>,
     },
-    /// A publication whose author says how it is to be rolled out. With `upload` its body is in staged pieces.
+    /// Publishes a version with rollout options. If `upload` is set, its chunks hold the body.
     PublishWith {
         publication: VersionPublication,
         upload: Option<Uuid>,
         options: Box<RolloutOptions>,
-        /// Of a bundle; they are stored already.
+        /// For a bundle, the digests of its files, which must already be stored.
         files: Option<Vec<Digest>>,
     },
-    /// `None` removes it.
+    /// Sets a fleet's rollout policy, or removes it (`None`).
     SetPolicy {
         fleet: FleetName,
         policy: Option<RolloutPolicy>,
         by: String,
     },
-    /// `None` ends the freeze.
+    /// Freezes a fleet, or unfreezes it if `reason` is `None`.
     SetFreeze {
         fleet: FleetName,
         reason: Option<String>,
         by: String,
     },
-    /// Changes a fleet's nodes to this gateway, or restarts their gateways.
+    /// Starts a rollout that switches a fleet to `gateway`, or restarts its gateways (`None`).
     BeginRollout {
         fleet: FleetName,
         gateway: Option<GatewayKind>,
         options: Box<RolloutOptions>,
         by: String,
     },
-    /// What a person or a pipeline wants of a rollout.
+    /// Applies an operator's or a pipeline's action, such as pause or abort, to a rollout.
     SteerRollout {
         fleet: FleetName,
         id: u64,
@@ -319,7 +319,7 @@ pub enum Command {
         by: String,
         attended: bool,
     },
-    /// The planner's next step, if the rollout is still at this revision.
+    /// Applies the planner's next step, if the rollout is still at this revision.
     AdvanceRollout {
         fleet: FleetName,
         id: u64,
@@ -330,7 +330,7 @@ pub enum Command {
         node_id: NodeId,
         labels: NodeLabels,
     },
-    /// A file for a bundle, compressed. With `upload` it is in staged pieces.
+    /// Stores a compressed bundle file. If `upload` is set, its chunks hold the body.
     StoreFile {
         fleet: FleetName,
         sha256: Digest,
@@ -365,7 +365,7 @@ pub enum Command {
         settings: JudgeSettings,
         by: String,
     },
-    /// `None` removes it.
+    /// Sets one of a fleet's external checks, or removes it (`None`).
     SetExternalCheck {
         fleet: FleetName,
         name: String,
@@ -376,7 +376,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// The feature level from which on every voter can apply it. A leader proposes it only from then on.
+    /// The lowest feature level at which every voter can apply this command. A leader does not propose the command below that
+    /// level.
     pub fn needs_level(&self) -> u32 {
         match self {
             Self::SetNodeProfile { .. }
@@ -425,12 +426,12 @@ impl Command {
             | Self::ReturnLease { .. } => RELEASED_LEVEL,
             Self::Audited { command, .. } => command.needs_level().max(RELEASED_LEVEL),
             Self::Idempotent { command, .. } => command.needs_level(),
-            // What a group writes while it forms. Raising is how it gets to all the rest.
+            // Commands that a group needs while it forms, including the one that raises its level.
             _ => 1,
         }
     }
 
-    /// Whether it is the operator's word on the clock, which no jump rule holds up.
+    /// Whether an operator sets the time with this command, which exempts it from jump detection.
     pub(crate) fn sets_clock(&self) -> bool {
         match self {
             Self::ConfirmClock { .. } | Self::ResetClock { .. } | Self::BeginEpoch(_) => true,
@@ -441,7 +442,7 @@ impl Command {
         }
     }
 
-    /// What it publishes, in whichever form.
+    /// Returns the publication, if this is any of the publishing commands.
     pub fn publication(&self) -> Option<&VersionPublication> {
         match self.without_judge_options() {
             Self::Publish(publication)
@@ -451,7 +452,7 @@ impl Command {
         }
     }
 
-    /// As [`Self::plain`], and without the judge's options.
+    /// Like [`Self::unwrapped`], but also strips the `WithJudgeOptions` wrapper.
     pub fn without_judge_options(&self) -> &Self {
         match self.unwrapped() {
             Self::WithJudgeOptions { command, .. } => command.unwrapped(),
@@ -470,7 +471,7 @@ impl Command {
         }
     }
 
-    /// What is to be done, without what is around it.
+    /// Returns the inner command, without its `Idempotent` and `Audited` wrappers.
     pub fn unwrapped(&self) -> &Self {
         match self {
             Self::Idempotent { command, .. } | Self::Audited { command, .. } => command.unwrapped(),

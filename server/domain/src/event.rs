@@ -1,9 +1,11 @@
+//! The events that applying a command emits for operators.
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{FleetName, Millis};
 
-/// Something that happened to the cluster, as operators read it.
+/// One entry of the cluster's event history, which is shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterEvent {
     pub index: u64,
@@ -12,15 +14,15 @@ pub struct ClusterEvent {
     pub time_ms: Millis,
     pub kind: EventKind,
     pub fleet: Option<FleetName>,
-    /// Node or manager.
+    /// Id of the node or manager that the event concerns.
     pub subject_id: Option<Uuid>,
     pub subject_name: Option<String>,
     pub version: Option<u64>,
-    /// One line for people.
+    /// A human-readable, one-line description.
     pub message: String,
 }
 
-/// What happened. Append at the end: the position is the stored format.
+/// The type of a cluster event. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EventKind {
     GroupFormed,

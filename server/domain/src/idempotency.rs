@@ -1,8 +1,10 @@
+//! The stored results that are replayed when a request is retried with the same idempotency key.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{CommandError, CommandOutput, Digest, Millis};
 
-/// The first answer to an idempotency key.
+/// The result of the first command that was applied under an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyRecord {
     pub request: Digest,
@@ -12,8 +14,8 @@ pub struct IdempotencyRecord {
 }
 
 impl IdempotencyRecord {
-    /// How long a key is remembered, in log time.
+    /// How long an idempotency key is retained, in log time.
     pub const RETENTION_MS: u64 = 24 * 3_600_000;
-    /// How many keys are remembered; the oldest goes first.
+    /// Maximum number of retained keys. The oldest is evicted first.
     pub const MAX_RECORDS: usize = 100_000;
 }

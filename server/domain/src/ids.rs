@@ -1,15 +1,18 @@
+//! Identifiers of nodes, managers, tokens and fleets, and SHA-256 digests.
+
 use std::{fmt, str::FromStr};
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Id of a node: UUID v4, given by the leader at enrolment. Bare in state and API, `krakend_<uuid>` on screens and in logs.
+/// Id of a node: a UUID v4 that the leader assigns at enrolment. The state and the API use the bare UUID; screens and logs show
+/// `krakend_<uuid>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub Uuid);
 
 impl NodeId {
-    /// The form for logs and screens, as in the documents of 2017.
+    /// Formats the id as `krakend_<uuid>` for logs and screens, as in the documents of 2017.
     pub fn to_prefixed_string(&self) -> String {
         format!("krakend_{}", self.0)
     }
@@ -24,15 +27,15 @@ impl fmt::Display for NodeId {
 /// Id of a manager: UUID v4, made at its first start, independent of its address.
 pub type ManagerId = Uuid;
 
-/// Id of an API or join token: the part that may be shown.
+/// Id of an API token or join token. Unlike the token itself, the id is not secret.
 pub type TokenId = Uuid;
 
-/// Name of a fleet: 1 to 63 lower-case letters, digits and hyphens, beginning with a letter. It is part of the keys that
-/// the state's maps compare and copy with each change, so names of usual length stand in it and nowhere else.
+/// Name of a fleet: 1 to 63 lower-case letters, digits and hyphens, beginning with a letter. Names of typical length are stored
+/// inline, without a heap allocation, because they are part of map keys that are compared and cloned on every change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FleetName(CompactString);
 
-/// A name that cannot be a fleet's.
+/// The string is not a valid fleet name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a valid fleet name: use 1 to 63 lower-case letters, digits and hyphens, beginning with a letter"
@@ -40,12 +43,12 @@ pub struct FleetName(CompactString);
 pub struct FleetNameError(String);
 
 impl FleetName {
-    /// The fleet that exists from the first day.
+    /// The `default` fleet, which is created at bootstrap and always exists.
     pub fn default_fleet() -> Self {
         Self("default".into())
     }
 
-    /// Before all names, for ranges.
+    /// A sentinel that sorts before every valid name, for use as the lower bound of a range.
     pub(crate) fn lowest() -> Self {
         Self("".into())
     }
@@ -77,11 +80,11 @@ impl fmt::Display for FleetName {
     }
 }
 
-/// A SHA-256. Written as 64 lower-case hexadecimal digits, or as many of them as the format's precision says.
+/// A SHA-256 digest. Displayed as 64 lower-case hexadecimal digits, or truncated to the format's precision (`{:.12}`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Digest(pub [u8; 32]);
 
-/// A text that is no digest.
+/// The string is not a valid hexadecimal digest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a SHA-256 digest: expected 64 hexadecimal digits")]
 pub struct DigestError;
@@ -97,7 +100,7 @@ impl fmt::Display for Digest {
             }
             text
         };
-        // Hexadecimal digits are UTF-8.
+        // Cannot fail, because hexadecimal digits are valid UTF-8.
         let text = std::str::from_utf8(&text).unwrap_or_default();
         let len = f.precision().unwrap_or(text.len()).min(text.len());
         f.write_str(&text[..len])

@@ -1,4 +1,4 @@
-//! Alarms and silent managers as events: when one begins and when it ends.
+//! Turns incidents (alarms and unreachable managers) into debounced start and end events.
 
 use std::collections::BTreeMap;
 
@@ -6,43 +6,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterState, Command, FleetName, ManagerId, Millis};
 
-/// The feature level that brought these events.
+/// The feature level that introduced incident events.
 pub const INCIDENT_LEVEL: u32 = 11;
-/// More at a time get no events; they are alarms all the same.
+/// Maximum number of open incidents. Further ones emit no events, but still appear as alarms.
 pub(crate) const MAX_INCIDENTS: usize = 1_000;
 
-/// Something that is wrong for a while. Append at the end: the position is the stored format.
+/// An ongoing problem whose start and end are reported as events. Append variants at the end: the position is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ClusterIncident {
-    /// All alarms of one kind in one fleet. Their texts change with every figure, so those cannot tell them apart.
+    /// All alarms of one kind in one fleet. Their messages contain changing numbers, and so cannot identify individual alarms.
     Alarm {
         kind: String,
         fleet: Option<FleetName>,
     },
-    /// The leader does not reach this manager.
+    /// The leader cannot reach this manager.
     UnreachableManager(ManagerId),
 }
 
 impl ClusterIncident {
-    /// How long it must be present, or absent, before that is an event.
+    /// How long the incident must be present, or absent, before an event is emitted.
     fn debounce_ms(&self, is_present: bool) -> Millis {
         match (self, is_present) {
             (Self::Alarm { .. }, true) => 0,
-            // A new leader hears the other managers' alarms within ten seconds.
+            // A new leader needs up to ten seconds to receive the other managers' alarms.
             (Self::Alarm { .. }, false) => 15_000,
-            // A restart is quicker.
+            // Longer than a normal restart of a manager, which should emit no event.
             (Self::UnreachableManager(_), true) => 5_000,
             (Self::UnreachableManager(_), false) => 1_000,
         }
     }
 }
 
-/// One leader's memory: since when a trouble has been present (`true`) or absent, unlike in the state.
+/// The leader's local debounce state. For each incident whose observed status differs from the replicated state, it records since
+/// when the incident has been present (`true`) or absent.
 #[derive(Debug, Default)]
 pub struct IncidentTracker(BTreeMap<(ClusterIncident, bool), Millis>);
 
 impl IncidentTracker {
-    /// What to propose. `present` has each trouble's description; `now` is of any steady clock.
+    /// Returns the reports that the leader should propose. `present` maps each current incident to its description, and `now` may
+    /// come from any monotonic clock.
     pub fn plan(
         &mut self,
         state: &ClusterState,

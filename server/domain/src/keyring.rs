@@ -1,4 +1,4 @@
-//! The gossip key ring. State knows keys by name, by salt, and by the group secret that they derive from.
+//! The gossip key ring. The state stores only each key's id, its salt, and the id of the group secret that it is derived from.
 
 use std::{fmt, str::FromStr};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DigestError, Millis, SecretId};
 
-/// Name of an installed gossip key: the first bytes of its salt's digest.
+/// Id of an installed gossip key: the first bytes of its salt's digest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GossipKeyId(pub [u8; 8]);
 
@@ -30,47 +30,47 @@ impl FromStr for GossipKeyId {
     }
 }
 
-/// A key of the ring. The key itself is HKDF of group secret and salt, so that whoever reads a snapshot or a backup
-/// has none.
+/// Describes one gossip key. The key itself is derived with HKDF from the group secret and the salt, so snapshots and backups do
+/// not reveal it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipKeyRecord {
     pub id: GossipKeyId,
-    /// The group secret that it derives from.
+    /// The group secret that the key is derived from.
     pub secret: SecretId,
     pub salt: [u8; 32],
-    /// Packets under it are encrypted beside being authenticated.
+    /// Whether packets under this key are encrypted as well as authenticated.
     pub encrypts: bool,
     pub installed_ms: Millis,
     pub by: String,
-    /// Whoever has acknowledged this revision of the ring holds the key.
+    /// The ring revision that installed the key. A node that has acknowledged this revision has the key.
     pub revision: u64,
 }
 
-/// Which keys authenticate gossip. `None` in place of an id is the initial key, which derives from the group secret
-/// alone and was there before any command.
+/// The keys that authenticate gossip. `None` in place of a key id means the initial key, which is derived from the group secret
+/// alone and needs no command to install it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipKeyring {
-    /// Grows with each change.
+    /// Incremented on every change to the ring.
     pub revision: u64,
-    /// The one that signs.
+    /// The key that signs outgoing packets.
     pub in_use: Option<GossipKeyId>,
-    /// The revision since which it signs.
+    /// The revision at which `in_use` became the signing key.
     pub in_use_revision: u64,
-    /// Oldest first.
+    /// The installed keys, oldest first.
     pub keys: Vec<GossipKeyRecord>,
     /// The initial key is no longer accepted.
     pub initial_removed: bool,
 }
 
 impl GossipKeyring {
-    /// Installed keys at most; a packet's key is searched among all.
+    /// Maximum number of installed keys. Finding the key of a received packet searches all of them.
     pub const MAX_KEYS: usize = 4;
 
     pub fn key(&self, id: GossipKeyId) -> Option<&GossipKeyRecord> {
         self.keys.iter().find(|key| key.id == id)
     }
 
-    /// The name that people see.
+    /// Returns a key's display name: its id, or `initial`.
     pub fn key_name(id: Option<GossipKeyId>) -> String {
         id.map_or("initial".into(), |id| id.to_string())
     }

@@ -1,7 +1,7 @@
-//! The decisions of the cluster manager, and nothing else: no clock, no randomness, no files, no network.
+//! The cluster manager's state machine and planners. The crate is deterministic: it uses no clock, randomness, files or network.
 //!
-//! A [`Command`] goes in through the Raft log, [`ClusterState::apply`] changes the state in the same way on
-//! every manager, and [`Event`]s come out. Whatever needs the time reads it from the [`LogEntry`].
+//! A [`Command`] arrives through the Raft log, [`ClusterState::apply`] changes the state in the same way on every manager, and
+//! [`ClusterEvent`]s are emitted. Code that needs the time reads it from the [`LogEntry`].
 
 mod audit;
 mod backup;
@@ -112,10 +112,10 @@ pub use topic::{TopicChanges, WatchTopic};
 pub use upload::{PendingUpload, UploadChunk};
 pub use version::VersionRecord;
 
-/// Highest feature level that this program supports: the newest commands and formats that it can apply.
+/// The highest feature level that this binary supports, which determines the newest commands and formats that it can apply.
 pub const FEATURE_LEVEL: u32 = 12;
 
-/// Feature level of the first release, which every program supports.
+/// The feature level of the first release, which every binary supports.
 pub const RELEASED_LEVEL: u32 = 10;
 
 /// UTC time in milliseconds since 1970.

@@ -1,30 +1,34 @@
+//! Licence claims, and the state and limits that follow from them at a given time.
+
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{Digest, ManagerId, Millis};
 
-/// Nodes that run without any licence, so that a small cluster works out of the box. The one place where it is written.
+/// The number of nodes that may run without a licence, so that a small cluster works out of the box. This is the only definition
+/// of that limit.
 pub const FREE_MAX_NODES: u32 = 3;
-/// Name of the built-in level.
+/// Name of the built-in licence level that applies without a licence.
 pub const FREE_LEVEL: &str = "free";
 
 const DAY_MS: u64 = 86_400_000;
 const DEFAULT_GRACE_DAYS: u32 = 14;
-/// Days before the end at which it is told, each once. From the first on a licence counts as expiring.
+/// The numbers of days before expiry at which a notice is emitted, once each. From the first threshold on, the licence counts as
+/// expiring.
 pub const NOTICE_DAYS: [u32; 4] = [90, 30, 15, 7];
 
-/// What a licence says. Times in UTC milliseconds.
+/// The signed claims of a licence. Times are in UTC milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseClaims {
     pub subscriber: String,
     pub level: String,
     pub max_nodes: u32,
-    /// Names for people. They limit nothing, only the number of nodes does: what works without a licence must not be taken from
-    /// those who buy one.
+    /// Feature names, for display only. Only the number of nodes is enforced, because a feature that works without a licence must
+    /// not be taken away from paying customers.
     pub features: Vec<String>,
     pub not_before_ms: Millis,
     pub expires_ms: Millis,
-    /// Days after expiry in which everything goes on; 14 unless the licence says otherwise.
+    /// Days after expiry during which the licence still applies in full. Defaults to 14.
     pub grace_days: Option<u32>,
 }
 
@@ -38,25 +42,25 @@ pub struct LicenseRecord {
     pub installed_ms: Millis,
 }
 
-/// What the group has said of its licence, and what its managers found when they verified it.
+/// Tracks which expiry notice was last emitted, and each manager's verification of the licence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseTracking {
-    /// The last of [`NOTICE_DAYS`] that was told; `None` while the licence is not expiring.
+    /// The last [`NOTICE_DAYS`] threshold for which a notice was emitted. `None` while the licence is not expiring.
     pub notified_days: Option<u32>,
     pub checks: OrdMap<ManagerId, LicenseCheck>,
 }
 
-/// What one manager found when it verified the installed licence with its own key.
+/// The result of one manager verifying the installed licence with its own key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseCheck {
-    /// SHA-256 of the token that it verified.
+    /// SHA-256 of the licence token that the manager verified.
     pub license: Digest,
     pub at_ms: Millis,
-    /// Why it does not verify there.
+    /// The verification error, if any.
     pub problem: Option<String>,
 }
 
-/// Where a licence stands at a time.
+/// The validity of the licence at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LicenseState {
     Valid,
@@ -65,7 +69,7 @@ pub enum LicenseState {
     Free,
 }
 
-/// What holds for the cluster at a time.
+/// The limits in force for the cluster, from the licence or the free version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LicenseLimits {
     pub level: String,
@@ -73,7 +77,7 @@ pub struct LicenseLimits {
     pub features: Vec<String>,
 }
 
-/// A licence's state, limits and dates at a time.
+/// A licence's state, limits and dates, evaluated at a given time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LicenseStatus {
     pub state: LicenseState,
@@ -81,7 +85,7 @@ pub struct LicenseStatus {
     pub grace_ends_ms: Option<Millis>,
     /// Whole days to expiry, negative after it.
     pub days_left: Option<i64>,
-    /// The last of [`NOTICE_DAYS`] that was reached; only while expiring.
+    /// The last [`NOTICE_DAYS`] threshold that was reached. Set only while the licence is expiring.
     pub notice_days: Option<u32>,
 }
 
@@ -103,7 +107,7 @@ impl LicenseClaims {
 }
 
 impl LicenseStatus {
-    /// Reads `claims` at `now`. Before its first day a licence gives nothing.
+    /// Evaluates `claims` at `now`. Before a licence becomes valid, the free limits apply.
     pub fn at(claims: Option<&LicenseClaims>, now: Millis) -> Self {
         let Some(claims) = claims else {
             return Self {
@@ -143,7 +147,7 @@ impl LicenseStatus {
         }
     }
 
-    /// One line with the dates, for people.
+    /// Returns a human-readable, one-line description of the status and its dates.
     pub fn describe(&self, claims: Option<&LicenseClaims>) -> String {
         let free = "licence free: the built-in limits hold";
         let Some(claims) = claims else {
@@ -165,7 +169,7 @@ impl LicenseStatus {
     }
 }
 
-/// The smallest number of [`NOTICE_DAYS`] that are left at most.
+/// Returns the smallest [`NOTICE_DAYS`] threshold that the time to expiry has reached.
 fn reached_notice_days(claims: &LicenseClaims, now: Millis) -> Option<u32> {
     let remaining_ms = claims.expires_ms.saturating_sub(now);
     let reached = NOTICE_DAYS.into_iter().rev();
@@ -173,7 +177,7 @@ fn reached_notice_days(claims: &LicenseClaims, now: Millis) -> Option<u32> {
     reached.next()
 }
 
-/// `2027-01-31`, in UTC (Howard Hinnant's `civil_from_days`).
+/// Formats a time as a UTC date such as `2027-01-31`, using Howard Hinnant's `civil_from_days`.
 pub fn format_date(time_ms: Millis) -> String {
     let days = time_ms / DAY_MS + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);

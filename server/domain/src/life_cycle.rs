@@ -1,17 +1,20 @@
+//! Plans each node's life-cycle transitions (active, unreachable, down, removed) from the leader's view of sessions and gossip.
+
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{ClusterState, Command, Millis, NodeId, NodeRecord, NodeState};
 
-/// How long a node may be silent before each step.
+/// The timeouts for the transitions of a node's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LifeCycleSettings {
-    /// Silence after which a node counts as unreachable that gossip never saw, or that this leader never heard of.
+    /// How long a node may be silent before it is marked unreachable, if gossip does not know it or this leader has never had
+    /// contact with it.
     pub silent_ms: u64,
-    /// `unreachable` to `down`.
+    /// How long a node stays `unreachable` before it is marked `down`.
     pub grace_ms: u64,
-    /// `down` to `removed`.
+    /// How long a node stays `down` before it is `removed`.
     pub reap_ms: u64,
-    /// A session without gossip for so long is told as blocked UDP.
+    /// How long a node may have a session but no gossip before its UDP is reported as blocked.
     pub blocked_ms: u64,
 }
 
@@ -26,15 +29,15 @@ impl Default for LifeCycleSettings {
     }
 }
 
-/// What gossip says of a node.
+/// A node's liveness according to gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GossipLiveness {
     Alive,
     Suspect,
     Down,
-    /// Said goodbye.
+    /// The node announced that it is leaving.
     Left,
-    /// Said that its lease has ended: it serves on, outside of the cluster.
+    /// The node announced that its lease has expired. It keeps serving, outside the cluster.
     Withdrawn,
     Unknown,
 }
@@ -45,25 +48,25 @@ impl GossipLiveness {
     }
 }
 
-/// What the leader sees of a node at this moment.
+/// The leader's current evidence about whether a node is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLiveness {
-    /// It has a session with this leader.
+    /// Whether the node has a session with this leader.
     pub has_session: bool,
     pub gossip: GossipLiveness,
-    /// Since the last sign of life that this leader saw, counted from its election at the earliest.
+    /// Time since this leader's last contact with the node, or since its election if that is more recent.
     pub silent_ms: u64,
-    /// Whether this leader ever had a sign of life from it.
+    /// Whether this leader has ever had contact with the node.
     pub ever_seen: bool,
-    /// It said goodbye in gossip after its last sign of life.
+    /// Whether the node announced in gossip that it is leaving, and has shown no activity since.
     pub left: bool,
-    /// With that goodbye it has given its seat back.
+    /// Whether the node also gave up its seat when it left.
     pub left_permanently: bool,
-    /// It has answered a question that this leader asked after it had become unreachable.
+    /// Whether the node responded to a probe that this leader sent after the node became unreachable.
     pub responded: bool,
-    /// How long it has had a session that gossip knows nothing of.
+    /// How long the node has had a session without being visible in gossip.
     pub blocked_ms: u64,
-    /// How often it became unreachable lately, see [`FlapHistory`].
+    /// How often the node became unreachable recently; see [`FlapHistory`].
     pub flaps: u32,
 }
 
@@ -110,13 +113,14 @@ impl FlapHistory {
     }
 }
 
-/// Flaps that are written as they come. After these each doubles the silence that is waited for before the next, so
-/// that a link which comes and goes does not fill log and event trail; who comes back is active at once all the same.
+/// The number of flaps that are recorded without delay. Each further flap doubles how long the node must be silent to be marked
+/// unreachable again, so that an unstable link does not flood the log and the event history. A node that returns still becomes
+/// active immediately.
 const UNDAMPED_FLAPS: u32 = 2;
 const MAX_FLAP_DELAY_MS: u64 = 60_000;
 
-/// The silence after which a node that flaps is called unreachable: 0 for the first, then 2, 4, 8 s and so on, up to a
-/// minute or half the grace time.
+/// How long a flapping node must be silent to be marked unreachable: 0 for the first flaps, then 2, 4, 8 s and so on, capped at
+/// one minute and at half the grace period.
 fn flap_delay_ms(flaps: u32, settings: &LifeCycleSettings) -> u64 {
     let Some(excess) = flaps.checked_sub(UNDAMPED_FLAPS) else {
         return 0;
@@ -146,14 +150,14 @@ pub fn plan_life_cycle(
         steps.into_iter().flatten()
     };
     let steps = state.nodes().flat_map(step);
-    // Nobody is reaped on the word of a clock that jumped.
+    // Do not remove nodes on the basis of an unconfirmed clock jump.
     let is_clock_held = state.clock_hold().is_some();
     steps
         .filter(|step| !is_clock_held || !is_removal(step))
         .collect()
 }
 
-/// An ephemeral node does not come back, so it is removed where another one would be down.
+/// Turns a transition to `down` into a removal if the node is ephemeral, because such a node never returns.
 fn skip_down_if_ephemeral(state: &ClusterState, mut step: Command) -> Command {
     if let Command::SetNodeState { node_id, to, .. } = &mut step
         && *to == NodeState::Down
@@ -203,8 +207,8 @@ fn next_transition(
         NodeState::Active if !alive && is_unreachable(liveness, settings) => {
             step(NodeState::Unreachable, unreachable_reason(liveness))
         }
-        // What gossip believes may be older than the silence: of a suspect it waits for a sign of life itself, and a leader that
-        // was cut off or stood still holds somebody for alive who died meanwhile.
+        // Gossip alone does not reactivate a node, because its view may be stale. A suspect has not proved that it is alive, and
+        // a leader that was partitioned or paused may still list a node as alive that has died since.
         NodeState::Unreachable if liveness.has_session || liveness.responded => {
             step(NodeState::Active, "it answers again".into())
         }
@@ -225,7 +229,8 @@ fn next_transition(
     }
 }
 
-/// A new leader waits for those who still look for it, whatever gossip says: some have a session and no gossip.
+/// Whether a node has been silent long enough to be marked unreachable. A new leader gives nodes time to reconnect regardless of
+/// gossip, because some nodes have a session but no gossip.
 fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool {
     let flap_delay_ms = flap_delay_ms(liveness.flaps, settings);
     let is_down_in_gossip = matches!(
@@ -239,7 +244,8 @@ fn is_unreachable(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool 
     liveness.silent_ms >= threshold_ms
 }
 
-/// A sign of life begins the grace time anew. What came before this leader stands in the state.
+/// Whether a node has been silent long enough to be marked down. Any contact restarts the grace period. For the time before this
+/// leader's election, the caller relies on the timestamp in the state.
 fn is_silent_past_grace(liveness: NodeLiveness, settings: &LifeCycleSettings) -> bool {
     let threshold_ms = match liveness.ever_seen {
         true => settings.grace_ms,
@@ -248,7 +254,8 @@ fn is_silent_past_grace(liveness: NodeLiveness, settings: &LifeCycleSettings) ->
     liveness.silent_ms >= threshold_ms
 }
 
-/// Nobody hears of a removed node again, so what it may still do is said here.
+/// Returns the reason for a reaped node's removal event. This is the last report about the node, so it includes how long the
+/// node's lease remains valid.
 fn reap_reason(node: &NodeRecord, now: Millis) -> String {
     const HOUR_MS: Millis = 3_600_000;
     let text = "down for the whole reap time";
@@ -274,7 +281,7 @@ fn unreachable_reason(liveness: NodeLiveness) -> String {
     }
 }
 
-/// Whether gossip reaches a node that has a session.
+/// Returns a report if gossip to a node with a session has become blocked or unblocked.
 fn next_gossip_report(
     node: &NodeRecord,
     liveness: NodeLiveness,
@@ -283,7 +290,7 @@ fn next_gossip_report(
 ) -> Option<Command> {
     let blocked = match was_blocked {
         false => node.state == NodeState::Active && liveness.blocked_ms >= settings.blocked_ms,
-        // A leader that has not seen it yet leaves the note as it is.
+        // A leader that has not seen the node in gossip yet leaves it marked as blocked.
         true => {
             !(liveness.gossip.is_alive()
                 || matches!(node.state, NodeState::Down | NodeState::Removed))

@@ -1,44 +1,47 @@
+//! The history of group ids and epochs that a state passes through when it is restored or recovered.
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{ManagerId, Millis};
 
-/// Why a state goes on as another group.
+/// The reason why a state continues under a new group id and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochCause {
-    /// It was read from a backup.
+    /// The state was restored from a backup.
     Restored,
-    /// One manager was made a group of its own after the quorum was lost for good.
+    /// A surviving manager became a single-member group after the quorum was permanently lost.
     Recovered,
 }
 
-/// The first command of a group that goes on with another group's state.
+/// The first command of a new group that inherits another group's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewEpoch {
-    /// Id of the group that goes on; never used before.
+    /// Id of the new group. It must never have been used before.
     pub group_id: Uuid,
-    /// Higher than the former one, and than any that nodes may have obeyed.
+    /// The new epoch. It must exceed the previous epoch and any epoch from which nodes may have accepted orders.
     pub epoch: u64,
     pub cause: EpochCause,
-    /// The only manager of the group so far, when the state knows it.
+    /// The new group's only manager. Its record is retained if the state has one.
     pub manager_id: ManagerId,
-    /// Where the state comes from, one line for people.
+    /// A human-readable, one-line description of where the state came from.
     pub message: String,
 }
 
-/// A group whose state goes on under another id. Its members are refused by name.
+/// An earlier group whose state continues under a new id. Its members are recognised by the old id and rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerGroup {
     pub group_id: Uuid,
     /// The epoch that ended.
     pub epoch: u64,
-    /// The next group begins right after this log index; what the state has of this one ends here or long before.
+    /// The next group begins right after this log index. The last entry that the state includes from this group may be much
+    /// earlier.
     pub index: u64,
     pub ended_ms: Millis,
     pub cause: EpochCause,
 }
 
 impl FormerGroup {
-    /// So many are kept, the newest.
+    /// Maximum number of former groups that are retained. The oldest is evicted first.
     pub const MAX_RECORDS: usize = 64;
 }

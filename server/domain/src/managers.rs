@@ -1,4 +1,4 @@
-//! What the leader does about the group's own members.
+//! Plans the leader's automatic changes to the Raft membership: promotions, address updates and removals.
 
 use std::collections::BTreeSet;
 
@@ -6,29 +6,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::ManagerId;
 
-/// So long after a manager has died it may still count as reachable, and who has just come to its address does not yet: none of
-/// the two is judged by the other before that.
+/// How long a manager must be silent before another one at the same address counts as its replacement. Until then, a dead manager
+/// may still appear reachable while its successor does not yet, so the wrong one could be removed.
 const REPLACED_AFTER_MS: u64 = 3_000;
 
-/// A change of the group's membership, as the event trail names it. Append at the end: the position is the format.
+/// A change of the group's membership, as recorded in events. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerChange {
     Promoted,
     Removed,
-    /// It is reached elsewhere than before.
+    /// The manager's address changed.
     Moved,
-    /// It was made the leader by an operator.
+    /// An operator transferred leadership to the manager.
     MadeLeader,
 }
 
-/// When the leader acts by itself. Anchors: Consul's and Vault's autopilot.
+/// Thresholds for automatic membership changes, modelled on Consul's and Vault's autopilot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AutopilotSettings {
-    /// A learner becomes a voter after having been caught up and reachable for so long.
+    /// How long a learner must be caught up and reachable before it is promoted to voter.
     pub promote_after_ms: u64,
-    /// A voter that was silent for so long is removed; `None`: never.
+    /// How long a voter must be silent before it is removed. `None` disables this removal.
     pub dead_after_ms: Option<u64>,
-    /// The automatic removal keeps at least so many voters.
+    /// Automatic removal leaves at least this many voters.
     pub min_voters: usize,
 }
 
@@ -42,31 +42,31 @@ impl Default for AutopilotSettings {
     }
 }
 
-/// One member as the leader sees it.
+/// The leader's view of one member of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagerObservation {
     pub id: ManagerId,
     pub voter: bool,
-    /// Where the membership says that it is.
+    /// The manager's address according to the Raft membership.
     pub raft_address: String,
-    /// Where it says itself that it is, when that differs.
+    /// Whether the manager advertises addresses that differ from those in the membership.
     pub moved: bool,
     pub reachable: bool,
-    /// Reachable and caught up without a break for so long; 0 while it is not.
+    /// How long the manager has been continuously reachable and caught up, or 0 if it is not.
     pub stable_ms: u64,
-    /// Since it was last reached by this leader, counted from when that one first saw it as a member.
+    /// Time since this leader last reached the manager, or else since it first saw the manager as a member.
     pub silent_ms: u64,
 }
 
 /// The group as the leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupObservation {
-    /// A change of voters was begun and not finished, and none is under way.
+    /// Whether an interrupted change left the group in joint consensus, with no change in progress.
     pub joint: bool,
     pub managers: Vec<ManagerObservation>,
 }
 
-/// One change of the membership. One is done at a time.
+/// One change of the Raft membership. Only one is made at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipStep {
     /// Leaves the joint membership that an earlier leader began.
@@ -138,7 +138,7 @@ fn removal_reason(
     if manager.reachable {
         return None;
     }
-    // Who answers at an address has proved its id there, so the other one is gone.
+    // A manager that responds at an address has authenticated its id there, so any other member with that address is gone.
     let successor = observed.managers.iter().find(|other| {
         other.id != manager.id
             && other.raft_address == manager.raft_address
@@ -167,7 +167,7 @@ fn removal_reason(
     Some(format!("silent for {} s", manager.silent_ms / 1000))
 }
 
-/// Whether the voters that remain have a majority that answers. A learner's removal is always safe.
+/// Whether a majority of the remaining voters would be reachable. Removing a learner is always safe.
 pub fn is_removal_safe(id: ManagerId, observed: &GroupObservation) -> bool {
     let voters: Vec<_> = observed.managers.iter().filter(|it| it.voter).collect();
     if !voters.iter().any(|it| it.id == id) {

@@ -1,10 +1,12 @@
+//! The stored records that describe a node: its life-cycle state, seat, addresses and applied version.
+
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{Digest, FleetName, Millis, NodeId, SampleStreamId};
 
-/// Life cycle of a node. Only the leader moves it.
+/// A node's life-cycle state. Only the leader changes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NodeState {
     Active,
@@ -13,7 +15,7 @@ pub enum NodeState {
     Removed,
 }
 
-/// What serves the traffic on a node.
+/// The gateway implementation that serves a node's traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GatewayKind {
     Krakend,
@@ -21,7 +23,7 @@ pub enum GatewayKind {
 }
 
 impl GatewayKind {
-    /// For people.
+    /// The gateway's human-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Krakend => "KrakenD",
@@ -36,23 +38,23 @@ impl GatewayKind {
         }
     }
 
-    /// Whether it counts which calls of backends ran out of time: KrakenD's own figures tell of errors alone.
+    /// Whether this gateway counts backend timeouts. KrakenD's own metrics report only errors.
     pub fn counts_timeouts(self) -> bool {
         self == Self::Embedded
     }
 }
 
-/// One unit of the licence's node limit, as one node sees it.
+/// Whether a node occupies a seat, which is one unit of the licence's node limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeatStatus {
     Held,
-    /// Kept for this id after a clean stop, so that a reboot does not lose it.
+    /// Reserved for this node id after a clean stop, so that the node does not lose its seat in a reboot.
     HeldUntil(Millis),
     Free,
 }
 
 impl SeatStatus {
-    /// Whether it counts against the limit at `now`.
+    /// Whether the seat counts against the node limit at `now`.
     pub fn is_taken(self, now: Millis) -> bool {
         match self {
             SeatStatus::Held => true,
@@ -62,19 +64,19 @@ impl SeatStatus {
     }
 }
 
-/// What a node last said it serves.
+/// The version that a node last reported as applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedVersion {
     pub epoch: u64,
     pub generation: u64,
     pub number: u64,
     pub digest: Digest,
-    /// Digest of the file as the gateway got it.
+    /// Digest of the rendered file that the gateway received.
     pub rendered: Digest,
     pub at_ms: Millis,
 }
 
-/// A gateway's refusal of a version, in its own words.
+/// A gateway's refusal of a version, with the gateway's error message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRefusal {
     pub number: u64,
@@ -82,32 +84,33 @@ pub struct VersionRefusal {
     pub at_ms: Millis,
 }
 
-/// What is wrong with a node's ways to the group.
+/// Records that gossip cannot reach a node that has a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipBlockage {
-    /// Since when gossip does not reach it although it has a session.
+    /// The time at which the blockage was reported.
     pub gossip_blocked_since_ms: Millis,
 }
 
-/// A node serves or gossips from another address than it did.
+/// The most recent change of a node's gateway or gossip address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAddressChange {
-    /// Where it was before.
+    /// The node's previous gateway address.
     pub gateway_address: String,
     pub gossip_address: String,
     pub at_ms: Millis,
-    /// How often it came back to where it had been shortly before: two processes that use one id in turn do.
+    /// How many times in a row the node quickly returned to its previous address. This happens when two processes alternately use
+    /// one node id.
     pub return_count: u32,
 }
 
-/// A node that was removed, for whoever reads its figures.
+/// The identity of a removed node, retained to label its statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerNode {
     pub id: NodeId,
     pub name: String,
     pub fleet: FleetName,
     pub removed_ms: Millis,
-    /// Empty where nobody knows any more.
+    /// The reason for the removal, or empty if it is unknown.
     pub reason: String,
 }
 
@@ -130,23 +133,25 @@ pub struct NodeRecord {
     pub lease_until_ms: Millis,
     pub applied: Option<AppliedVersion>,
     pub refusal: Option<VersionRefusal>,
-    /// Per sample stream the highest sequence in the state; newest stream last, at most [`NodeRecord::MAX_STREAMS`].
+    /// The highest recorded sequence number of each sample stream, newest stream last. Holds at most [`NodeRecord::MAX_STREAMS`]
+    /// entries.
     pub streams: Vector<(SampleStreamId, u64)>,
-    /// End of the newest sample.
+    /// End time of the node's newest recorded sample.
     pub reported_until_ms: Option<Millis>,
 }
 
 impl NodeRecord {
-    /// A stream is one run of the node program. A node resends older ones only until they are acknowledged, oldest first.
+    /// Maximum number of sample streams tracked per node. A stream is one run of the node process. A node resends older streams,
+    /// oldest first, only until they are acknowledged.
     pub const MAX_STREAMS: usize = 64;
 
-    /// Whether it serves this version by that order (epoch, generation) or a later one.
+    /// Whether the node serves this version under `order` (epoch, generation) or a later order.
     pub fn serves(&self, number: u64, order: (u64, u64)) -> bool {
         let applied = self.applied.as_ref();
         applied.is_some_and(|it| it.number == number && (it.epoch, it.generation) >= order)
     }
 
-    /// Its gateway's refusal of this version. What it said of another one is no answer to this.
+    /// Returns the gateway's refusal of version `number`, ignoring a refusal of any other version.
     pub fn refusal_of(&self, number: u64) -> Option<&VersionRefusal> {
         self.refusal.as_ref().filter(|it| it.number == number)
     }

@@ -1,25 +1,25 @@
-//! What operators do with single nodes.
+//! The records for operating individual nodes: draining, and drift of the gateway file.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Digest, Millis};
 
-/// Whether a node shall take traffic: the newest word on it.
+/// The latest instruction to drain or undrain a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOrder {
-    /// Log index of that word. A node obeys no older one, compared after the epoch.
+    /// Log index of the instruction. A node ignores older ones, comparing the epoch first and then this index.
     pub index: u64,
     pub draining: Option<ActiveDrain>,
 }
 
-/// A node that shall take no new traffic.
+/// Records when and by whom a node was drained. A drained node takes no new traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveDrain {
     pub since_ms: Millis,
     pub by: String,
 }
 
-/// A gateway's file that is not what its node wrote.
+/// A gateway configuration file that differs from what its node wrote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileDrift {
     pub found_ms: Millis,
@@ -27,14 +27,14 @@ pub struct FileDrift {
     pub file: String,
     /// SHA-256 of the file as it was written.
     pub expected: Digest,
-    /// SHA-256 of the file as it is; `None` when it is gone or cannot be read.
+    /// SHA-256 of the file's current content, or `None` if the file is missing or unreadable.
     pub found: Option<Digest>,
-    /// One line for people.
+    /// A human-readable, one-line description.
     pub reason: String,
 }
 
 impl FileDrift {
-    /// Whether it tells the same, whenever it was found.
+    /// Whether both describe the same drift, regardless of when it was detected.
     pub fn is_same(&self, other: &Self) -> bool {
         let identity = |it: &Self| (it.file.clone(), it.expected, it.found);
         identity(self) == identity(other)

@@ -1,4 +1,4 @@
-//! What a node announces about its program and environment, beyond its registration.
+//! The profile in which a node describes its binary and environment, in addition to its registration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 /// The feature level from which profiles are stored, and versions may need a capability that only profiles can show.
 pub const PROFILE_LEVEL: u32 = 12;
 
-/// Of one node's profile.
+/// Maximum number of ejected hosts in one node's profile.
 pub const MAX_EJECTED_HOSTS: usize = 64;
 
 /// A node's capabilities, overrides and ejected backend hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProfile {
-    /// [`Capability::name`]s. They are stored as text, because a newer node may announce names that this program does not know.
+    /// The [`NodeCapability::name`] of each capability. They are stored as text, because a newer node may announce names that
+    /// this binary does not know.
     pub capabilities: BTreeSet<String>,
     /// The `KRAKEND_*` variables that override root keys of every version on this node, and `FC_ENABLE` if it is set.
     pub overrides: BTreeMap<String, String>,
@@ -27,28 +28,28 @@ pub struct NodeProfile {
 pub struct EjectedHost {
     pub host: String,
     pub reason: String,
-    /// By the node's clock.
+    /// The time of the ejection, by the node's clock.
     pub since_ms: crate::Millis,
 }
 
-/// Something that a version can need of a node, and that nodes of release 0.1 lack.
+/// A node feature that a version may require, and that nodes of release 0.1 lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeCapability {
-    /// Reads syntax version 4, and translates documents for its KrakenD.
+    /// The node reads syntax version 4, and translates documents for its KrakenD.
     Syntax4,
-    /// Renders a bundle's template with its own environment.
+    /// The node renders a bundle's template with its own environment.
     Templates,
-    /// Its embedded gateway has `backend/graphql`.
+    /// The embedded gateway supports `backend/graphql`.
     GraphQl,
-    /// Its embedded gateway has Martian's `header.Id`.
+    /// The embedded gateway supports Martian's `header.Id`.
     MartianHeaderId,
-    /// Its embedded gateway has wildcard routes and the catch-all.
+    /// The embedded gateway supports wildcard routes and the catch-all.
     Wildcards,
-    /// Its embedded gateway relays WebSockets.
+    /// The embedded gateway relays WebSockets.
     WebSockets,
-    /// Its embedded gateway has `modifier/response-headers`.
+    /// The embedded gateway supports `modifier/response-headers`.
     ResponseHeaders,
-    /// Its embedded gateway has `krakend-node/failover`.
+    /// The embedded gateway supports `krakend-node/failover`.
     Failover,
 }
 
@@ -78,7 +79,7 @@ impl NodeCapability {
         }
     }
 
-    /// The feature, as the object of "the version uses …".
+    /// Describes the feature in words that complete the sentence "the version uses …".
     pub fn description(self) -> &'static str {
         match self {
             Self::Syntax4 => "syntax version 4",
@@ -92,7 +93,8 @@ impl NodeCapability {
         }
     }
 
-    /// Whether only the embedded gateway needs it; with a real KrakenD, the node has no part in the feature.
+    /// Whether the capability matters only for the embedded gateway. A real KrakenD provides such a feature without the node's
+    /// help.
     pub fn is_embedded_only(self) -> bool {
         !matches!(self, Self::Syntax4 | Self::Templates)
     }

@@ -1,3 +1,5 @@
+//! The results of applying a command: its output or error, its events and the records that it changed.
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -6,27 +8,27 @@ use crate::{
     SampleStreamId, TokenId,
 };
 
-/// What applying one log entry did.
+/// The result and the effects of applying one log entry.
 #[derive(Clone, Debug)]
 pub struct ApplyOutcome {
     pub result: Result<CommandOutput, CommandError>,
     pub events: Vec<ClusterEvent>,
-    /// Records that differ from before, to be written behind.
+    /// Keys of the changed records, which the write-behind store must persist.
     pub changed: Vec<RecordKey>,
 }
 
-/// The answer to a command that was carried out.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandOutput {
-    /// Done; there is nothing more to say.
+    /// The command succeeded and has no return value.
     Done,
-    /// Nothing to do: the state was already so.
+    /// The command had no effect, because the state was already as requested.
     Unchanged,
     Enrolled {
         fleet: FleetName,
     },
     Registered {
-        /// Newly admitted or back from `down` or `removed`, as opposed to a session that moved.
+        /// Whether the node is new or has returned from `down` or `removed`, as opposed to merely reconnecting.
         fresh: bool,
         lease_until_ms: Millis,
         epoch: u64,
@@ -41,17 +43,17 @@ pub enum CommandOutput {
         stream: SampleStreamId,
         through_seq: u64,
     },
-    /// The first answer to this idempotency key, and the index that gave it.
+    /// The stored result of the first command with this idempotency key, and that command's log index.
     Replayed {
         index: u64,
         result: Box<Result<CommandOutput, CommandError>>,
     },
-    /// An API or join token. Its text derives from the id, so that a retry can give it again.
+    /// An API token or join token was created. The token string is derived from the id, so that a retry can return it again.
     TokenCreated {
         id: TokenId,
         expires_ms: Option<Millis>,
     },
-    /// Where the licence stood when it was installed.
+    /// A licence was installed. Carries the data needed to report its status at that time.
     LicenseInstalled {
         claims: Box<LicenseClaims>,
         at_ms: Millis,
@@ -61,19 +63,19 @@ pub enum CommandOutput {
         from_ms: Millis,
         to_ms: Millis,
     },
-    /// Published, and on its way in a staged rollout.
+    /// A version was published, and its staged rollout has started.
     RollingOut {
         number: u64,
         digest: Digest,
         rollout: u64,
     },
-    /// The rollout that was begun or steered.
+    /// Identifies the rollout that the command started or acted on.
     Rollout {
         id: u64,
     },
 }
 
-/// An answer that the caller can act on. The state is as before.
+/// A rejection of a command that the caller can act on. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
     #[error("the group is already initialised")]
@@ -144,7 +146,7 @@ pub enum CommandError {
     GossipKeyInUse,
     #[error("some running nodes do not hold the gossip key yet ({total} in all): {}. Try again in a few seconds, or remove a node that is stuck", nodes.join(", "))]
     GossipKeyNotDistributed {
-        /// The first of them, by name.
+        /// The names of the first few nodes that lack the key.
         nodes: Vec<String>,
         total: u32,
     },
@@ -152,7 +154,7 @@ pub enum CommandError {
         "the fleet has {}: {}. Move nodes with a join token of another fleet, or remove them with `krakend-cluster-manager nodes remove`", crate::plural(.total, "node"), nodes.join(", ")
     )]
     FleetInUse {
-        /// The first of them, by name.
+        /// The names of the fleet's first few nodes.
         nodes: Vec<String>,
         total: u32,
     },
@@ -172,7 +174,7 @@ pub enum CommandError {
     FailedContent {
         version: u64,
         reason: String,
-        /// The command line.
+        /// The CLI command that retries the failed rollout.
         retry: String,
     },
     #[error(

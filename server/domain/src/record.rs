@@ -1,3 +1,5 @@
+//! The keys and the encoding of the records in which the state is persisted.
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -15,68 +17,68 @@ pub enum RecordKey {
     License,
     Token(TokenId),
     JoinToken(TokenId),
-    /// A node's minute of statistics, of a group that forms.
+    /// One minute of a node's statistics, in the format used below the first release's feature level.
     Window(WindowKey),
     Event(u64, u32),
     Idempotency(String),
-    /// Oldest-first order of idempotency keys.
+    /// An entry of the index that orders idempotency keys by age.
     IdempotencyAge(Millis, u64),
-    /// The groups that this state has been.
+    /// The former groups that this state belonged to.
     Lineage,
-    /// How scheduled backups go.
+    /// The status of scheduled backups.
     Backup,
     Clock,
-    /// Where each topic changed last.
+    /// The log index of each topic's last change.
     Changes,
     StagedBody(Uuid),
     StagedChunk(Uuid, u32),
-    /// Which secret the group uses.
+    /// The id of the group secret in use.
     Secret,
     /// A node's certificate.
     Certificate(NodeId),
-    /// What was told of the licence, and who verified it.
+    /// The last licence expiry notice, and the managers' verification results.
     LicenseNotes,
-    /// What is wrong with a node's ways to the group.
+    /// Marks a node that has a session but that gossip cannot reach.
     NodeNote(NodeId),
-    /// Which keys authenticate gossip.
+    /// The gossip key ring.
     Keyring,
-    /// The revision of the key ring that a node holds.
+    /// The key ring revision that a node has acknowledged.
     KeyringHeld(NodeId),
     /// A window of statistics.
     Series(SeriesKey),
-    /// How far windows have been folded, and how much room they have.
+    /// The rollup progress and the size limit of the statistics windows.
     SeriesMeta,
-    /// Where a node's own figures can be read.
+    /// The address of a node's own metrics endpoint.
     MetricsAddress(NodeId),
-    /// A write, by log index.
+    /// An audit record, by log index.
     Audit(u64),
-    /// What the oldest kept write follows from.
+    /// The hash that the oldest retained audit record is chained to.
     AuditAnchor,
-    /// What a token may not.
+    /// The restrictions of an API token.
     TokenScope(TokenId),
-    /// Whether a node shall take traffic.
+    /// The latest instruction to drain or undrain a node.
     Drain(NodeId),
-    /// A gateway's file that is not what its node wrote.
+    /// A gateway file that differs from what its node wrote.
     Drift(NodeId),
-    /// Ids that were members of the group.
+    /// The ids of managers that were removed from the group.
     RemovedManagers,
-    /// Where a node was before it moved.
+    /// A node's previous addresses.
     NodeMove(NodeId),
-    /// Who a removed node was.
+    /// The name and fleet of a removed node.
     FormerNode(NodeId),
-    /// Which gateway a fleet is meant for, from feature level 11 on.
+    /// The gateway kind declared for a fleet, from feature level 11 on.
     FleetGateway(FleetName),
     Troubles,
-    /// How a fleet's rollouts go.
+    /// A fleet's rollout policy.
     Policy(FleetName),
     Freeze(FleetName),
-    /// What each node of a fleet is to serve, once it has had a staged rollout.
+    /// The orders of a fleet's nodes, stored once the fleet has had a staged rollout.
     Orders(FleetName),
     Rollout(FleetName, u64),
     Labels(NodeId),
-    /// A content that bundles name.
+    /// The content of a bundle file, by digest.
     File(FleetName, Digest),
-    /// Which of them a version names.
+    /// The list of bundle files that a version references.
     Bundle(FleetName, u64),
     /// A node's capabilities and overrides, from feature level 12 on.
     NodeProfile(NodeId),
@@ -107,11 +109,11 @@ pub enum RecordDecodeError {
     },
 }
 
-/// Format of the values below. A value is this byte, then postcard.
+/// The format version of record values. A value consists of this byte followed by postcard data.
 const FORMAT_VERSION: u8 = 1;
 
 impl RecordKey {
-    /// Bytes whose order groups records of a kind.
+    /// Encodes the key so that records of the same kind sort next to each other.
     pub fn to_bytes(&self) -> Vec<u8> {
         // Serialising these keys cannot fail: no maps, no unsized sequences.
         postcard::to_stdvec(self).unwrap_or_default()
@@ -127,7 +129,7 @@ impl RecordKey {
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = vec![FORMAT_VERSION];
-    // Serialising into memory cannot fail for these types; an empty value would be refused when read.
+    // Serialising these types into memory cannot fail. If it did, decoding would reject the empty value.
     if let Ok(bytes) = postcard::to_stdvec(value) {
         out.extend(bytes);
     }

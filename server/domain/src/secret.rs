@@ -1,4 +1,4 @@
-//! Which of the group's secrets is in use, and how far a change of it is. State knows secrets by name only.
+//! Tracks which group secret is in use, and plans the steps of a rotation. The state stores only the ids of secrets.
 
 use std::{fmt, str::FromStr};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DigestError, ManagerId, Millis};
 
-/// Name of a group secret: 8 bytes that derive from it and tell nothing of it.
+/// Id of a group secret: 8 bytes that are derived from the secret but reveal nothing about it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SecretId(pub [u8; 8]);
 
@@ -26,7 +26,7 @@ impl FromStr for SecretId {
     type Err = DigestError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        // Eight bytes are the beginning of a digest with nothing behind it.
+        // Pad the id with zeros to reuse the digest parser.
         let digest: crate::Digest = format!("{text}{}", "0".repeat(48)).parse()?;
         let mut id = [0; 8];
         id.copy_from_slice(&digest.0[..8]);
@@ -34,21 +34,22 @@ impl FromStr for SecretId {
     }
 }
 
-/// Which secret the group uses: it signs, seals and certifies. The others that managers hold are accepted.
+/// Identifies the group secret used for signing, sealing and issuing certificates. Other secrets that the managers have are still
+/// accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretRecord {
-    /// `None` before the group has said: then it is the oldest that a manager holds.
+    /// `None` until the group records a choice. Until then, each manager uses its oldest secret.
     pub in_use: Option<SecretId>,
     pub since_ms: Millis,
     pub by: String,
-    /// Used before, the last one first. No newer authority may ever vouch for one of these.
+    /// Previously used secrets, most recent first. A newer CA must never cross-sign the CA of one of these.
     pub former: Vec<SecretId>,
 }
 
 impl SecretRecord {
     const MAX_FORMER: usize = 8;
 
-    /// The record after a change to `id`.
+    /// Returns the record after a rotation to the secret `id`.
     pub(crate) fn rotated_to(&self, id: SecretId, since_ms: Millis, by: &str) -> Self {
         let used = self.in_use.iter().chain(&self.former);
         let former = used.copied().filter(|it| *it != id);
@@ -61,21 +62,21 @@ impl SecretRecord {
     }
 }
 
-/// The certificate that a node has.
+/// The issuer and expiry of a node's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCertificate {
-    /// The secret whose authority signed it.
+    /// The group secret whose CA signed the certificate.
     pub secret: SecretId,
     pub not_after_ms: Millis,
 }
 
-/// What a manager is known to hold.
+/// The group secrets that one manager is known to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagerSecrets {
     pub id: ManagerId,
     pub name: String,
     pub voter: bool,
-    /// Newest first; `None` while it has not said.
+    /// The ids of the secrets, newest first, or `None` if the manager has not reported them.
     pub secrets: Option<Vec<SecretId>>,
 }
 
@@ -87,43 +88,43 @@ impl ManagerSecrets {
     }
 }
 
-/// Voters that are not known to hold a secret. While there is one, the group must not begin to use it.
+/// Returns the voters that are not known to have a secret. The group must not switch to the secret until there are none.
 pub fn voters_without(id: SecretId, managers: &[ManagerSecrets]) -> Vec<&ManagerSecrets> {
     let voters = managers.iter().filter(|manager| manager.voter);
     voters.filter(|manager| manager.lacks(id)).collect()
 }
 
-/// Who still needs a secret that is not in use.
+/// Counts the nodes, join tokens and gossip keys that still depend on a secret that is no longer in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SecretDependents {
-    /// Nodes with a certificate of its authority, or with one that nobody knows.
+    /// Nodes whose certificate was signed by this secret's CA, or whose certificate is unknown.
     pub nodes: usize,
-    /// Join tokens that pin its authority and can be used.
+    /// Usable join tokens that pin this secret's CA.
     pub join_tokens: usize,
-    /// Gossip keys of the ring that derive from it.
+    /// Installed gossip keys that are derived from this secret.
     pub gossip_keys: usize,
 }
 
-/// What an operator does next about the group's secrets.
+/// The operator's next step in rotating the group secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretRotationStep {
-    /// Everybody holds one secret, and it is in use.
+    /// Nothing to do: every manager has only the secret that is in use.
     Nothing,
-    /// Put the new one into the files of these managers, too.
+    /// Add the new secret to the secret files of these managers.
     Add { id: SecretId, to: Vec<String> },
-    /// Everybody holds it: begin to use it.
+    /// Every voter has the new secret, so switch to it.
     Rotate { id: SecretId },
-    /// The old one is still needed.
+    /// Wait, because the old secret is still needed.
     Wait {
         id: SecretId,
         dependents: SecretDependents,
     },
-    /// Nobody needs the old one: take it out of the files of these managers.
+    /// The old secret is no longer needed, so remove it from the secret files of these managers.
     Remove { id: SecretId, from: Vec<String> },
 }
 
-/// The next step of a rotation. `newest` is the first in the answering manager's file; `dependents` counts who needs
-/// a secret.
+/// Returns the next step of a rotation. `newest` is the first secret in the responding manager's file, and `dependents` counts
+/// the remaining users of a secret.
 pub fn next_secret_step(
     in_use: SecretId,
     newest: SecretId,
@@ -173,31 +174,31 @@ pub fn next_secret_step(
     }
 }
 
-/// A certificate's life.
+/// The lifetime of a node certificate, which determines when it is renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateLifetime {
     pub lifetime_ms: Millis,
 }
 
 impl CertificateLifetime {
-    /// 30 days.
+    /// The default lifetime of 30 days.
     pub const DEFAULT_MS: Millis = 30 * 86_400_000;
 
-    /// After the end a node may still exchange its certificate for a new one, and do nothing else with it: a machine
-    /// that was off comes back by itself.
+    /// How long after expiry a certificate is still accepted, for renewal only. This lets a machine that was switched off rejoin
+    /// without an operator.
     pub const GRACE_MS: Millis = 90 * 86_400_000;
 
-    /// Whether a third of its life or less is left: time for the next.
+    /// Whether the certificate should be renewed, because at most a third of its lifetime remains.
     pub fn is_renewal_due(&self, not_after_ms: Millis, now: Millis) -> bool {
         now.saturating_add(self.lifetime_ms / 3) >= not_after_ms
     }
 
-    /// Whether something has kept it from being renewed: half of the last third is over.
+    /// Whether renewal appears to be failing, because at most a sixth of the lifetime remains.
     pub fn is_renewal_overdue(&self, not_after_ms: Millis, now: Millis) -> bool {
         now.saturating_add(self.lifetime_ms / 6) >= not_after_ms
     }
 
-    /// Whether a certificate that ran out may still be exchanged.
+    /// Whether an expired certificate may still be exchanged for a new one.
     pub fn may_renew(not_after_ms: Millis, now: Millis) -> bool {
         now < not_after_ms.saturating_add(Self::GRACE_MS)
     }

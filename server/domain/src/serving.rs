@@ -5,23 +5,23 @@ use serde::{Deserialize, Serialize};
 /// The feature level from which the history is stored, and a fleet falls back from a version that no node accepts.
 pub const SERVING_LEVEL: u32 = 12;
 
-/// Append at the end: the position is the stored format.
+/// How far a version got towards being served by its fleet. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VersionStatus {
-    /// Its staged rollout has not completed, so at most some nodes had it.
+    /// The version's staged rollout has not completed, so at most some nodes have had it.
     Staged,
-    /// It was sent to all nodes at once, and none has answered.
+    /// The version was sent to all nodes at once, and none has responded yet.
     Ordered,
-    /// The fleet serves it, or did until a newer version came.
+    /// The fleet serves the version, or did until a newer one replaced it.
     Served,
-    /// It was sent to all nodes at once, some refused it, and none applied it.
+    /// The version was sent to all nodes at once. Some refused it, and none applied it.
     Refused,
-    /// The fleet served it, and went back.
+    /// The fleet served the version and then rolled it back.
     RolledBack,
 }
 
 impl VersionStatus {
-    /// Whether it was the fleet's serving version, and nothing is known against it.
+    /// Whether the version became the fleet's serving version and was neither refused nor rolled back.
     pub fn is_accepted(self) -> bool {
         matches!(self, Self::Ordered | Self::Served)
     }
@@ -31,8 +31,8 @@ impl VersionStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionHistory {
     pub status: VersionStatus,
-    /// The serving version when it was published; 0 for none.
+    /// The version that was serving when this one was published, or 0 if there was none.
     pub replaces: u64,
-    /// Whether it was published as a way back to an earlier version's content.
+    /// Whether the version was published as a rollback to an earlier version's content.
     pub is_rollback: bool,
 }

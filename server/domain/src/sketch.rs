@@ -1,11 +1,15 @@
+//! Mergeable latency distributions for estimating quantiles.
+
 use serde::{Deserialize, Serialize};
 use sketches_ddsketch::{Config, DDSketch};
 
-/// Latencies in milliseconds that can be merged over nodes and windows (DDSketch, arXiv:1908.10693): quantiles within 1 %.
+/// A distribution of latencies in milliseconds that can be merged across nodes and windows (DDSketch, arXiv:1908.10693).
+/// Quantiles are accurate to within 1 %.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct LatencySketch(DDSketch);
 
-/// A sketch that is kept and seldom looked at: its bytes, which are an eighth of its bins. Stored and sent it is the same.
+/// A rarely read sketch in encoded form, which needs an eighth of the memory of its bins. It serialises exactly like the decoded
+/// sketch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "LatencySketch", into = "LatencySketch")]
 pub struct EncodedSketch(Box<[u8]>);
@@ -14,7 +18,7 @@ impl From<LatencySketch> for EncodedSketch {
     fn from(sketch: LatencySketch) -> Self {
         // Serialising into memory cannot fail for this type.
         let bytes = postcard::to_stdvec(&sketch).unwrap_or_default();
-        // Copied: the vector has grown, and would keep the room for that.
+        // Copy into an exact-size allocation, because the vector has spare capacity from growing.
         Self(bytes.as_slice().into())
     }
 }
@@ -54,7 +58,8 @@ impl LatencySketch {
         self.0.add(milliseconds);
     }
 
-    /// Adds the other's values. A sketch of another resolution (a newer node's) is left out: its counters still count.
+    /// Adds the values of `other`. A sketch with a different resolution, such as one from a newer node, is ignored; the counters
+    /// of its sample are still recorded.
     pub fn merge(&mut self, other: &LatencySketch) {
         let _ = self.0.merge(&other.0);
     }

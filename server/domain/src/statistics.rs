@@ -1,3 +1,5 @@
+//! The statistics samples that nodes report, and the legacy per-node windows that aggregate them.
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -5,54 +7,55 @@ use uuid::Uuid;
 
 use crate::{EncodedSketch, FleetName, LatencySketch, Millis, NodeId};
 
-/// Length of a window.
+/// The length of a one-minute statistics window.
 pub const WINDOW_MS: u64 = 60_000;
 const MAX_SERIES_PER_WINDOW: usize = 2_000;
 
-/// One run of the node program: sequences count from 1 within it, so a node that lost its memory doubles nothing.
+/// Identifies one run of the node process. Sequence numbers start at 1 in each stream, so samples are still counted exactly once
+/// after a node loses its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SampleStreamId(pub Uuid);
 
-/// What a node counted between two instants of its clock, never across a window's edge.
+/// The statistics that a node collected over one interval of its own clock. A sample never spans a window boundary.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StatisticsSample {
-    /// From 1, without holes, within its stream.
+    /// The sequence number within the stream. It starts at 1 and has no gaps.
     pub seq: u64,
     pub start_ms: Millis,
     pub end_ms: Millis,
     pub endpoints: Vec<EndpointSample>,
     pub backends: Vec<BackendSample>,
-    /// Open at the end.
+    /// The number of connections open at the end of the interval.
     pub connections: u64,
     pub memory_bytes: u64,
     /// CPU time spent in the interval by node and gateway.
     pub cpu_ms: u64,
-    /// Gateway restarts in the interval that nobody ordered.
+    /// The number of unplanned gateway restarts in the interval.
     pub restarts: u32,
 }
 
-/// Requests of one endpoint and method.
+/// Request statistics for one endpoint and method.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EndpointSample {
     pub endpoint: String,
     pub method: String,
-    /// Requests by status code, and bytes beside them, see [`EndpointSample::BYTES_SENT`].
+    /// Request counts by status code. Also carries the response bytes, under [`EndpointSample::BYTES_SENT`].
     pub status: Vec<(u16, u64)>,
     pub latency: LatencySketch,
 }
 
 impl EndpointSample {
-    /// Counts bytes of answers' bodies where a status code stands: no answer has such a status.
+    /// A pseudo status code whose count is the number of response body bytes. No real response has this status.
     pub const BYTES_SENT: u16 = 1_000;
 
-    /// Requests by status code, without what stands beside them.
+    /// Request counts by status code, excluding pseudo codes such as [`Self::BYTES_SENT`].
     pub fn statuses(&self) -> impl Iterator<Item = (u16, u64)> + '_ {
         let all = self.status.iter().copied();
         all.filter(|(code, _)| *code < Self::BYTES_SENT)
     }
 }
 
-/// Calls to one backend.
+/// Call statistics for one backend.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BackendSample {
     pub host: String,
@@ -63,35 +66,35 @@ pub struct BackendSample {
     pub latency: LatencySketch,
 }
 
-/// Key of a node's window.
+/// Identifies a legacy statistics window by fleet, start time and node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WindowKey {
     pub fleet: FleetName,
-    /// A multiple of [`WINDOW_MS`].
+    /// The window's start time, a multiple of [`WINDOW_MS`].
     pub start_ms: Millis,
     pub node_id: NodeId,
 }
 
-/// What one node did in one window, as groups that form store it.
+/// One node's statistics for one minute, in the format used below the first release's feature level.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LegacyNodeWindow {
-    /// By endpoint and method.
+    /// Totals by endpoint and method.
     pub endpoints: BTreeMap<(String, String), EndpointTotals>,
-    /// By host and URL pattern.
+    /// Totals by backend host and URL pattern.
     pub backends: BTreeMap<(String, String), BackendTotals>,
-    /// Time that samples cover.
+    /// The total duration of the samples in this window.
     pub covered_ms: u64,
     pub restarts: u32,
 }
 
-/// Sums of one endpoint.
+/// The aggregated statistics of one endpoint in a window.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct EndpointTotals {
     pub status: BTreeMap<u16, u64>,
     pub latency: LatencySketch,
 }
 
-/// Sums of one backend.
+/// The aggregated statistics of one backend in a window.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BackendTotals {
     pub calls: u64,
@@ -100,13 +103,13 @@ pub struct BackendTotals {
     pub latency: LatencySketch,
 }
 
-/// The newest samples of a node in short, for live figures.
+/// The totals of one of a node's recent samples, for live statistics.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SampleSummary {
     pub start_ms: Millis,
     pub end_ms: Millis,
     pub requests: u64,
-    /// Answers of 500 and above.
+    /// The number of responses with status 500 or above.
     pub errors: u64,
     pub latency: EncodedSketch,
     pub memory_bytes: u64,
@@ -120,7 +123,7 @@ impl StatisticsSample {
         self.start_ms - self.start_ms % WINDOW_MS
     }
 
-    /// The sample in short.
+    /// Sums the sample over all its endpoints.
     pub fn summary(&self) -> SampleSummary {
         let mut latency = LatencySketch::default();
         let (mut requests, mut errors) = (0, 0);
@@ -147,7 +150,7 @@ impl StatisticsSample {
 }
 
 impl LegacyNodeWindow {
-    /// Adds a sample. Series beyond the bound are summed as `(other)`, so that the totals stay true.
+    /// Adds a sample. Series beyond the limit are merged into `(other)`, so that the totals stay correct.
     pub fn add(&mut self, sample: &StatisticsSample) {
         for endpoint in &sample.endpoints {
             let key = (endpoint.endpoint.clone(), endpoint.method.clone());

@@ -1,8 +1,10 @@
+//! The stored records of API tokens and join tokens, with their roles and scopes.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Digest, FleetName, Millis, TokenId};
 
-/// What the bearer of a token may do; each role includes the ones before it.
+/// The permission level of an API token. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TokenRole {
     Viewer,
@@ -10,7 +12,7 @@ pub enum TokenRole {
     Admin,
 }
 
-/// An API token. Only its SHA-256 is kept.
+/// An API token. Only its SHA-256 is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
     pub id: TokenId,
@@ -18,18 +20,19 @@ pub struct TokenRecord {
     pub role: TokenRole,
     pub sha256: Digest,
     pub created_by: String,
-    /// `None`: until revoked.
+    /// The expiry time, or `None` if the token is valid until revoked.
     pub expires_ms: Option<Millis>,
 }
 
-/// What narrows a token's role. A record of its own, because the stored form of [`TokenRecord`] cannot grow.
+/// Restrictions on a token in addition to its role. This is a separate record, because the stored format of [`TokenRecord`]
+/// cannot gain fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenScope {
-    /// It changes these fleets and what belongs to them, and nothing else; empty: no such bound. Reading is not bound.
+    /// If not empty, the token may modify only these fleets and their resources. Reads are not restricted.
     pub fleets: Vec<FleetName>,
-    /// Requests that one manager takes from it in a second.
+    /// The token's rate limit on each manager, in requests per second.
     pub requests_per_s: Option<u32>,
-    /// Requests that one manager works on for it at a time.
+    /// Maximum number of concurrent requests with this token on each manager.
     pub concurrent: Option<u32>,
 }
 
@@ -49,17 +52,18 @@ impl std::fmt::Display for TokenScope {
     }
 }
 
-/// What a join token lets its bearer become.
+/// Whether a join token enrols a node or a manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum JoinRole {
     #[default]
     Node,
-    /// It hands out the group secret.
+    /// Enrols a manager, which receives the group secret.
     Manager,
 }
 
-/// A token with which nodes obtain their certificate, or a new manager the group secret. Only its secret's SHA-256 is kept.
+/// A token with which nodes obtain their certificate, or a new manager obtains the group secret. Only the SHA-256 of its secret
+/// is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTokenRecord {
     pub id: TokenId,
@@ -73,7 +77,7 @@ pub struct JoinTokenRecord {
 }
 
 impl JoinTokenRecord {
-    /// Whether it still lets somebody in.
+    /// Whether the token is unexpired and has uses left.
     pub fn is_usable(&self, now: Millis) -> bool {
         self.uses < self.max_uses && now < self.expires_ms
     }

@@ -1,13 +1,15 @@
+//! The topics that blocking reads and event streams watch for changes.
+
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::RecordKey;
 
-/// What a reader can wait for. Append at the end: the position is the stored format.
+/// A part of the state that a reader can watch for changes. Append variants at the end: the position is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum WatchTopic {
     Managers,
-    /// What is shown of nodes; not the bookkeeping of their statistics.
+    /// The node data that clients see, excluding the bookkeeping for statistics.
     Nodes,
     Fleets,
     Versions,
@@ -33,7 +35,7 @@ impl WatchTopic {
         Self::Audit,
     ];
 
-    /// The topic that a record belongs to; `None` for bookkeeping that nobody reads.
+    /// The topic that a record belongs to, or `None` for internal records that cannot be watched.
     pub(crate) fn for_record(key: &RecordKey) -> Option<Self> {
         match key {
             RecordKey::Manager(_) | RecordKey::Secret | RecordKey::Keyring => Some(Self::Managers),
@@ -86,12 +88,12 @@ impl WatchTopic {
     }
 }
 
-/// Where each topic changed last, and which events are gone.
+/// Tracks the last change of each topic, and how far events have been pruned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicChanges {
     /// Log index of each topic's last change.
     pub(crate) modified: OrdMap<WatchTopic, u64>,
-    /// Events up to this log index may be gone, always all of an index together.
+    /// Events up to this log index may have been pruned. The events of one entry are always pruned together.
     pub(crate) events_pruned_through: u64,
 }
 

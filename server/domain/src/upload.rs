@@ -1,40 +1,42 @@
+//! Uploads, which carry a body that is too large for one log entry as a series of chunks.
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::Millis;
 
-/// A piece of a body that is too large for one entry.
+/// One chunk of a body that is too large for a single log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadChunk {
-    /// Made for one request, so that no other one can take its pieces away.
+    /// Id of the upload. It is unique to one request, so that no other request can consume or drop its chunks.
     pub upload: Uuid,
-    /// From 0.
+    /// Zero-based index of this chunk.
     pub part: u32,
-    /// Pieces of the whole body.
+    /// Total number of chunks in the upload.
     pub parts: u32,
-    /// At most [`Chunk::MAX_BYTES`].
+    /// The chunk's data, at most [`UploadChunk::MAX_BYTES`] long.
     pub bytes: Bytes,
 }
 
 impl UploadChunk {
     pub const MAX_BYTES: usize = 256 * 1024;
-    /// Pieces of one body; a document of 16 MiB that does not compress needs some more than 64.
+    /// Maximum number of chunks per upload. An incompressible 16 MiB document needs slightly more than 64.
     pub const MAX_PARTS: u32 = 72;
 }
 
-/// A body whose pieces arrive; it is published by an entry of its own, or forgotten.
+/// An upload whose chunks are still arriving. A separate entry publishes it, or else it is discarded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingUpload {
     pub since_ms: Millis,
     pub parts: u32,
-    /// Bytes that have arrived.
+    /// The number of bytes received so far.
     pub bytes: u64,
 }
 
 impl PendingUpload {
-    /// An upload takes seconds; one that is older than this was given up.
+    /// An upload normally takes seconds, so one that is older than this counts as abandoned.
     pub const TIMEOUT_MS: Millis = 600_000;
-    /// Over all uploads.
+    /// Maximum combined size of all pending uploads.
     pub const MAX_TOTAL_BYTES: u64 = 64 * 1024 * 1024;
 }

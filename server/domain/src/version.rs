@@ -1,3 +1,5 @@
+//! The stored record of a published configuration version.
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -7,11 +9,11 @@ use crate::{Digest, FleetName, Millis};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
     pub fleet: FleetName,
-    /// From 1, without holes where they were published.
+    /// The version number. Publications are numbered consecutively from 1.
     pub number: u64,
     pub digest: Digest,
     pub parent: Option<Digest>,
-    /// The order that made it the desired one.
+    /// The generation that was assigned when the version was published.
     pub generation: u64,
     pub author: String,
     pub message: String,
@@ -19,12 +21,12 @@ pub struct VersionRecord {
     pub size_bytes: u64,
     /// The document as published, compressed with zstd.
     ///
-    /// Empty when it was dropped; no document is empty.
+    /// Empty if the document has been pruned; a real document is never empty.
     pub body: Bytes,
 }
 
 impl VersionRecord {
-    /// Whether the document is still there.
+    /// Whether the version still has its document, which pruning drops.
     pub fn has_document(&self) -> bool {
         !self.body.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Holds the invariants that `server/ARCHITECTURE.md` writes as absences.
+//! Enforces the layering and the forbidden dependencies that `server/ARCHITECTURE.md` describes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ fn sources(folder: &str) -> Vec<(PathBuf, String)> {
     files.into_iter().map(read).collect()
 }
 
-/// Folder and names of the dependencies of each crate, dev-dependencies left out.
+/// Maps each crate's folder to the names of its dependencies, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<&'static str, Vec<String>> {
     const CRATES: [&str; 26] = [
         "server/domain",
@@ -269,7 +269,7 @@ fn the_managers_modules_have_no_import_cycle() {
             .filter(|it| *it != "mod")
             .map(|it| it.to_string_lossy())
             .collect();
-        // Tests may put a whole manager together.
+        // Tests are exempt, because they may assemble a whole manager.
         if parts.iter().any(|it| it == "tests") {
             continue;
         }
@@ -283,7 +283,7 @@ fn the_managers_modules_have_no_import_cycle() {
             .extend(others.map(Into::into));
     }
     assert!(imports["app"].contains("http") && imports["http"].contains("nodes"));
-    // Takes away whatever imports nothing that is left.
+    // Repeatedly remove the modules that import none of the remaining ones. If a round removes nothing, there is a cycle.
     while !imports.is_empty() {
         let remaining: BTreeSet<_> = imports.keys().cloned().collect();
         imports.retain(|_, names| {

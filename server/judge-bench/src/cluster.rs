@@ -33,7 +33,7 @@ pub struct SimulatedCluster<'s> {
 }
 
 impl<'s> SimulatedCluster<'s> {
-    /// With the scenario's policy, a first version and no nodes.
+    /// Creates a cluster with the scenario's policy, a first version and no nodes.
     pub fn new(scenario: &'s RolloutScenario) -> Self {
         let mut cluster = Self {
             scenario,
@@ -132,7 +132,7 @@ impl<'s> SimulatedCluster<'s> {
         });
     }
 
-    /// Acknowledges the node's order if it is a new one, and returns its version then.
+    /// If the node has a new order, acknowledges it and returns its version.
     pub fn follow_order(&mut self, node_id: NodeId) -> Option<u64> {
         let node = self.state.node(node_id)?;
         let order = self.state.order(node);
@@ -151,7 +151,7 @@ impl<'s> SimulatedCluster<'s> {
         Some(order.version)
     }
 
-    /// As from a real node, a sample names no generation if the node switched during it.
+    /// Reports a sample. As with a real node, the sample carries no valid generation if the node switched during it.
     pub fn report(&mut self, node_id: NodeId, stream: SampleStreamId, sample: StatisticsSample) {
         let applied = self.state.node(node_id).and_then(|it| it.applied.as_ref());
         let applied_before = applied.filter(|it| it.at_ms < sample.start_ms);

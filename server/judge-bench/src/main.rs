@@ -1,4 +1,4 @@
-//! The program behind `cargo xtask bench judge`.
+//! The binary behind `cargo xtask bench judge`.
 
 use std::process::ExitCode;
 

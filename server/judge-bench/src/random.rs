@@ -13,7 +13,7 @@ impl SeededRng {
         Self(SmallRng::seed_from_u64(seed << 8 | u64::from(stream)))
     }
 
-    /// Uniform in `0..1`.
+    /// A uniformly distributed value in `0..1`.
     pub fn unit(&mut self) -> f64 {
         self.0.random()
     }
@@ -37,7 +37,7 @@ impl SeededRng {
         if self.chance(probability) { value } else { 0.0 }
     }
 
-    /// Both bounds are included.
+    /// A uniformly distributed integer in `low..=high`.
     pub fn between(&mut self, low: usize, high: usize) -> usize {
         self.0.random_range(low..=high)
     }
@@ -55,7 +55,7 @@ impl SeededRng {
         Poisson::new(mean).map_or(0, |it| self.0.sample::<f64, _>(it) as u64)
     }
 
-    /// The index of one weight, in proportion to its size.
+    /// Picks an index with a probability proportional to its weight.
     pub fn weighted(&mut self, weights: &[f64]) -> usize {
         let mut rest = self.unit() * weights.iter().sum::<f64>();
         let is_hit = |weight: &f64| {

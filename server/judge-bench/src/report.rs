@@ -17,7 +17,7 @@ pub struct JudgeBenchReport {
     pub harmless_not_judged: OutcomeRate,
     /// Severely bad versions that were completed or not judged.
     pub misses: OutcomeRate,
-    /// The same for the bad versions below that bar, for which there is no goal.
+    /// Mildly bad versions that were completed or not judged. There is no goal for this rate.
     pub mild_misses: OutcomeRate,
     pub median_time_to_rollback_s: Option<f64>,
     pub median_harmless_duration_s: Option<f64>,
@@ -58,7 +58,7 @@ impl JudgeBenchReport {
         }
     }
 
-    /// At most 1 % false rollbacks and 2 % misses.
+    /// Whether there are at most 1 % false rollbacks and 2 % misses.
     pub fn meets_goals(&self) -> bool {
         self.false_rollbacks.percent <= 1.0 && self.misses.percent <= 2.0
     }

@@ -4,7 +4,7 @@ use krakend_domain::{BatchSizes, CanarySelector, GatewayKind, NodeAmount, Rollou
 
 use crate::random::SeededRng;
 
-/// One rollout's circumstances.
+/// The fleet, traffic and disturbances of one simulated rollout.
 #[derive(Clone, Debug)]
 pub struct RolloutScenario {
     pub seed: u64,
@@ -14,7 +14,7 @@ pub struct RolloutScenario {
     pub has_zone_labels: bool,
     pub endpoints: Vec<EndpointModel>,
     pub noise: BackendNoise,
-    /// Requests a second of one client with an expired token on one connection; 0 for none.
+    /// Requests per second from one client with an expired token on a single connection, or 0 if there is no such client.
     pub sticky_client_rate: f64,
     pub maintenance: NodeMaintenance,
     pub history_s: u64,
@@ -25,7 +25,7 @@ pub struct RolloutScenario {
 #[derive(Clone, Copy, Debug)]
 pub struct NodePlan {
     pub zone: usize,
-    /// Requests a second; 0 on a standby.
+    /// Requests per second, or 0 on a standby node.
     pub rate: f64,
 }
 
@@ -35,7 +35,7 @@ pub struct ZoneModel {
     pub error_factor: f64,
 }
 
-/// Shares are of the endpoint's requests.
+/// The behaviour of a simulated endpoint. Status shares are fractions of its requests.
 #[derive(Clone, Debug)]
 pub struct EndpointModel {
     pub path: String,
@@ -43,11 +43,11 @@ pub struct EndpointModel {
     pub error_share: f64,
     pub not_found_share: f64,
     pub unauthorized_share: f64,
-    /// From clients that have used up a quota. A KrakenD forgets that when it restarts.
+    /// The share of requests from clients that have used up their quota. A KrakenD resets quotas when it restarts.
     pub limited_share: f64,
     pub median_ms: f64,
     pub latency_sigma: f64,
-    /// Pareto's shape for a heavy tail.
+    /// The Pareto shape parameter, if the latency has a heavy tail.
     pub tail_shape: Option<f64>,
     pub cache: Option<CacheModel>,
     pub is_changed: bool,
@@ -60,16 +60,16 @@ pub struct CacheModel {
     pub fill_s: f64,
 }
 
-/// How backends vary, whatever the version. All zero for steady ones.
+/// How backends vary, regardless of the version. All fields are zero for steady backends.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackendNoise {
-    /// Of the error rate over time, for all nodes alike.
+    /// The log-normal sigma of the error rate over time, common to all nodes.
     pub shared_sigma: f64,
-    /// Of the error rate of one node in one sample.
+    /// The log-normal sigma of one node's error rate in one sample.
     pub local_sigma: f64,
-    /// Of 10 to 120 seconds, for all nodes.
+    /// The rate of incidents, which last 10 to 120 seconds and affect all nodes.
     pub incidents_per_hour: f64,
-    /// Of 10 to 20 seconds, for each node alone.
+    /// The rate of blips on each node, which last 10 to 20 seconds and affect only that node.
     pub blips_per_hour: f64,
 }
 
@@ -77,11 +77,11 @@ pub struct BackendNoise {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeMaintenance {
     None,
-    /// Each node is stopped cleanly and started again, from so long after the publication.
+    /// Each node is restarted cleanly, beginning `after_s` seconds after the publication.
     Restarts {
         after_s: u64,
     },
-    /// Pods are replaced, until as many as the fleet has are new. Some of those on the old version are killed.
+    /// Pods are replaced until the whole fleet is new. Some pods on the old version are killed instead of stopped.
     PodChurn {
         interval_s: u64,
     },
@@ -91,11 +91,11 @@ pub enum NodeMaintenance {
 #[derive(Clone, Copy, Debug)]
 pub struct VersionFault {
     pub kind: FaultKind,
-    /// `None`: all of them.
+    /// The index of the affected endpoint, or `None` for all endpoints.
     pub endpoint: Option<usize>,
-    /// Of the requests that would otherwise succeed.
+    /// The affected share of the requests that would otherwise succeed.
     pub share: f64,
-    /// After a node's switch.
+    /// The time from a node's switch to the onset of the fault.
     pub delay_s: u64,
 }
 
@@ -103,7 +103,7 @@ pub struct VersionFault {
 pub enum FaultKind {
     ServerErrors,
     ClientErrors,
-    /// Responses take longer, by so many times the endpoint's p99 plus 100 ms.
+    /// Responses are delayed by this multiple of the endpoint's p99, plus 100 ms.
     Slow(f64),
     LostValidator,
     /// One of two backends fails, and the response is a partial 200.
@@ -129,7 +129,7 @@ impl RolloutScenario {
         let nodes = draw_nodes(random, zones.len());
         let mut endpoints = draw_endpoints(random);
         let fault = is_bad.then(|| draw_fault(random, &mut endpoints));
-        // Such as the timeout, which all endpoints inherit.
+        // A root setting, such as the timeout, is inherited by all endpoints.
         let changes_root = random.chance(0.25) || fault.is_some_and(|it| it.endpoint.is_none());
         for endpoint in &mut endpoints {
             endpoint.is_changed |= changes_root;

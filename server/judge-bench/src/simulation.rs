@@ -8,20 +8,20 @@ use crate::random::SeededRng;
 use crate::scenario::{NodeMaintenance, RolloutScenario};
 use crate::traffic::{FaultDamage, SAMPLE_MS, SimulatedGateway, TrafficGenerator};
 
-/// How long a completed rollout is followed, of the hour for which it is watched.
+/// How much of the one-hour watch period after completion is simulated.
 const WATCH_MS: u64 = 600_000;
-/// A rollout that stands still for so long counts as stuck.
+/// A rollout that makes no progress for this long counts as stuck.
 const STUCK_TIMEOUT_MS: u64 = 900_000;
-/// A pause is needless unless requests failed in an incident at most so long before.
+/// A pause is needless unless an incident made requests fail at most this long before.
 const MAX_OUTAGE_AGE_MS: u64 = 30_000;
-/// The rollouts that the goals are about affect at least so many requests in the first window.
+/// A fault counts towards the goals only if it affects at least this many requests in the first window.
 const MIN_AFFECTED_REQUESTS: f64 = 20.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RolloutEnding {
     Completed,
     RolledBack,
-    /// It waits for traffic, a baseline or a backend.
+    /// The rollout is still waiting for traffic, a baseline or a backend.
     NotJudged,
 }
 
@@ -33,9 +33,9 @@ pub struct ScenarioOutcome {
     pub has_needless_pause: bool,
     /// Whether the fault affects 20 requests or more in the first window, and at least doubles its endpoints' failures.
     pub is_severe: bool,
-    /// From the first switch, or from a fault's late onset, to the decision to go back.
+    /// The time from the first switch, or from a fault's late onset, to the decision to roll back.
     pub rollback_after_ms: Option<u64>,
-    /// From the publication to its completion.
+    /// The time from the publication to the rollout's completion.
     pub duration_ms: Option<u64>,
 }
 
@@ -52,10 +52,10 @@ struct RolloutSimulation<'s> {
     random: SeededRng,
     nodes: Vec<SimulatedNode>,
     last_id: u128,
-    /// Nodes that were restarted or replaced.
+    /// The number of nodes that have been restarted or replaced.
     maintained: usize,
     first_switch_ms: Option<Millis>,
-    /// Of the first window's samples with an active fault, and their number.
+    /// The damage summed over the first window's samples with an active fault, and the number of those samples.
     damage: FaultDamage,
     damaged_samples: u64,
 }
@@ -104,7 +104,7 @@ impl RolloutSimulation<'_> {
         }
     }
 
-    /// Leader and nodes do everything that takes no time.
+    /// Runs the leader and the nodes until nothing more happens without advancing the clock.
     fn settle(&mut self) {
         loop {
             for node in &mut self.nodes {
@@ -157,7 +157,7 @@ impl RolloutSimulation<'_> {
             let index = (self.maintained + self.scenario.seed as usize % count) % count;
             self.maintained += 1;
             let (id, old) = (self.nodes[index].id, self.nodes[index].gateway.clone());
-            // A killed canary counts as crashed by design, so that is no question for the judge.
+            // Only old nodes are killed. A killed canary counts as crashed by design, so it would not test the judge.
             if is_pod && old.switched_ms.is_none() && self.random.chance(0.2) {
                 self.cluster.kill(id);
             } else {
@@ -220,7 +220,7 @@ impl RolloutSimulation<'_> {
         }
     }
 
-    /// Scales the damage to the planned window, so that it does not depend on when the judge ends that.
+    /// Scales the damage to the planned window, so that the result does not depend on when the judge ends the window.
     fn is_severe(&self, delay_ms: u64) -> bool {
         let window_ms = self.rollout().rules.verify_ms;
         let measured_ms = (self.damaged_samples * SAMPLE_MS).max(1) as f64;

@@ -15,40 +15,40 @@ const TIMEOUT_MS: f64 = 3_000.0;
 /// The sticky client reconnects to another node about every 20 minutes.
 const RECONNECT_CHANCE: f64 = SAMPLE_S / 1_200.0;
 
-/// A node's state that its traffic depends on.
+/// The part of a node's state that its traffic depends on.
 #[derive(Clone, Debug)]
 pub struct SimulatedGateway {
     pub plan: NodePlan,
-    /// When it switched to the new version, while it serves that.
+    /// When the node switched to the new version, or `None` while it serves the old one.
     pub switched_ms: Option<Millis>,
-    /// When its caches and quotas were last emptied.
+    /// When the gateway's caches and quotas were last reset.
     pub reset_ms: Option<Millis>,
     pub sequence: u64,
     pub blip: Option<BackendIncident>,
 }
 
-/// A time of errors or slowness that no version causes.
+/// A period of errors or slowness that is not caused by a version.
 #[derive(Clone, Copy, Debug)]
 pub struct BackendIncident {
     until_ms: Millis,
-    /// `None`: all of them.
+    /// The index of the affected endpoint, or `None` for all endpoints.
     endpoint: Option<usize>,
     error_share: f64,
     latency_factor: f64,
 }
 
-/// The expected numbers of requests that a fault spoils, and of those that fail in the same way without it.
+/// The expected number of requests that a fault affects, and of those that fail in the same way without the fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FaultDamage {
     pub affected: f64,
     pub usual: f64,
 }
 
-/// The clients and backends of one scenario.
+/// Simulates the clients and backends of one scenario.
 pub struct TrafficGenerator<'s> {
     scenario: &'s RolloutScenario,
     random: SeededRng,
-    /// For each endpoint, a standard normal process with a memory of about a minute.
+    /// For each endpoint, a standard normal process with a correlation time of about a minute.
     backend_variations: Vec<f64>,
     incident: Option<BackendIncident>,
     /// When an incident last made requests fail.
@@ -56,7 +56,7 @@ pub struct TrafficGenerator<'s> {
     sticky_node: usize,
 }
 
-/// The probabilities of one endpoint on one node in one sample.
+/// The response probabilities of one endpoint on one node in one sample.
 struct ResponseOdds {
     unauthorized: f64,
     limited: f64,
@@ -86,7 +86,7 @@ impl<'s> TrafficGenerator<'s> {
         }
     }
 
-    /// Moves what all nodes share to the sample that begins now.
+    /// Advances the state that all nodes share to the sample that begins at `start_ms`.
     pub fn advance(&mut self, start_ms: Millis) {
         const AUTOCORRELATION: f64 = 0.85;
         let (random, scenario) = (&mut self.random, self.scenario);
@@ -106,7 +106,7 @@ impl<'s> TrafficGenerator<'s> {
         }
     }
 
-    /// The node has closed its connections.
+    /// Simulates `node` closing its connections. If the sticky client was connected to it, the client picks a random node.
     pub fn reconnect(&mut self, node: usize) {
         if node == self.sticky_node {
             self.sticky_node = self.random.between(0, self.scenario.nodes.len() - 1);
@@ -218,7 +218,7 @@ impl SimulatedGateway {
         }
     }
 
-    /// A KrakenD takes each version as a new process.
+    /// Switches the version. A KrakenD starts a new process for each version, which resets its caches and quotas.
     pub fn switch(&mut self, kind: GatewayKind, is_new: bool, now: Millis) {
         self.switched_ms = is_new.then_some(now);
         if kind == GatewayKind::Krakend {

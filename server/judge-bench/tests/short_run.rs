@@ -2,7 +2,8 @@
 
 use krakend_judge_bench::{JudgeBenchOptions, measure};
 
-/// The goals are 1 % and 2 %, which so few rollouts cannot show. A judge with one baseline is wrong about a third of the harmless ones.
+/// This run is too short to verify the goals of 1 % and 2 %, but catches large regressions: a judge with a single baseline
+/// misjudges about a third of the harmless versions.
 #[test]
 fn few_harmless_versions_go_back_and_few_bad_ones_complete() {
     let report = measure(JudgeBenchOptions {

@@ -17,11 +17,11 @@ pub struct ManagerRecord {
     pub version: String,
 }
 
-/// What a node says of itself when its session begins.
+/// The details that a node reports about itself when its session begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRegistration {
     pub node_id: NodeId,
-    /// Made with the node's data directory; tells two machines with one id apart.
+    /// Generated when the node's data directory is created. Distinguishes two machines that use the same node id.
     pub store_id: Uuid,
     pub fleet: FleetName,
     pub name: String,
@@ -30,7 +30,7 @@ pub struct NodeRegistration {
     pub gateway: GatewayKind,
     pub gateway_version: String,
     pub version: String,
-    /// End of the lease that this registration gives.
+    /// Expiry time of the lease that this registration grants.
     pub lease_until_ms: Millis,
 }
 
@@ -50,14 +50,14 @@ pub struct VersionPublication {
     pub message: String,
 }
 
-/// A failed rollout's next attempt, with other options than the first.
+/// A request to retry a failed rollout with different options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRetry {
     pub fleet: FleetName,
     pub id: u64,
     /// Overrides the options of the failed rollout.
     pub options: RolloutOptions,
-    /// The finding that stopped it must not do so again.
+    /// Whether to accept the finding that stopped the rollout, so that it does not stop the retry.
     pub accept: bool,
     pub by: String,
 }

@@ -1,6 +1,6 @@
-//! What an operator would be angry to find hidden behind "all nodes answer": requests that fail or are refused since a version,
-//! traffic that stays away, gateways that restart by themselves, nodes that serve and tell nothing. Decided from the minutes of the
-//! statistics and from the versions, and from nothing else.
+//! Detects problems that node liveness alone would hide: requests that fail or are rejected since a version, a drop in traffic,
+//! gateways that restart unexpectedly, and nodes that serve but report no statistics. The only inputs are the per-minute
+//! statistics and the versions.
 
 mod recent_counts;
 mod removed_endpoints;
@@ -19,25 +19,25 @@ use removed_endpoints::ServedEndpoints;
 pub use removed_endpoints::{EndpointReader, EndpointSet};
 use version_timeline::{TOTAL, VersionTimeline};
 
-/// How many minutes back failing requests and restarts are looked for.
+/// How many recent minutes are searched for failing requests and restarts.
 const LOOKBACK_MINUTES: u64 = 10;
-/// A node that has been active for so long without any statistics is silent.
+/// An active node that reports no statistics for this long counts as silent.
 const SILENCE_TIMEOUT_MS: u64 = 3 * MINUTE_MS;
-/// A run of bad minutes is followed back so far.
+/// How many minutes back the start of a run of bad minutes is searched for.
 const MAX_ONSET_MINUTES: u64 = 60;
-/// Endpoints, backends and nodes that are told of one fleet, the worst first.
+/// Maximum number of endpoints, of backends and of nodes reported per fleet, worst first.
 const MAX_FINDINGS_PER_KIND: usize = 3;
 
-/// From where on something is told. `None` and 0: never.
+/// Thresholds at which a problem is reported. `None` or 0 disables a check.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct HealthLimits {
-    /// Share of a fleet's requests that are answered 500 and above, 0 to 1.
+    /// Share (0 to 1) of a fleet's requests that get status 500 or above.
     pub fleet_error_rate: Option<f64>,
-    /// The same of one endpoint, of one node, and of the calls to one backend: each is small, so chance plays more.
+    /// The failure share for a single endpoint, node or backend. These have fewer requests, so their share varies more by chance.
     pub individual_error_rate: Option<f64>,
-    /// Fewer failures than these are chance.
+    /// Fewer failures than this are treated as noise.
     pub min_errors: u64,
-    /// Restarts of one gateway in ten minutes that nobody ordered.
+    /// Number of unexpected restarts of one gateway within ten minutes.
     pub restarts: u64,
 }
 
@@ -62,7 +62,7 @@ impl HealthLimits {
     }
 }
 
-/// What is wrong.
+/// The kind of problem that a health check found, with its measurements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthSymptom {
     /// Requests to the whole fleet fail; the endpoint with the most failures is named.
@@ -77,7 +77,7 @@ pub enum HealthSymptom {
         requests: u64,
         failed: u64,
     },
-    /// Calls to one backend (host, URL pattern) fail, though the gateway may answer without it.
+    /// Calls to one backend (host, URL pattern) fail, although the gateway may respond without that backend.
     Backend {
         name: (String, String),
         requests: u64,
@@ -91,49 +91,49 @@ pub enum HealthSymptom {
     },
     /// The gateway of a node has restarted by itself.
     Restarts { id: NodeId, restarts: u64 },
-    /// Active nodes that have told no statistics.
+    /// Active nodes that report no statistics.
     Silent { nodes: Vec<NodeId> },
-    /// Clients ask for endpoints that a version took away; the one that they ask for most is named.
+    /// Clients request endpoints that a version removed. `worst` is the most requested one.
     RemovedEndpoints {
         requests: u64,
         missed: u64,
         worst: (String, String),
     },
-    /// Requests to the whole fleet, or to one endpoint, are answered with 4xx since a version, and were not before.
+    /// Since a version, requests to the whole fleet or to one endpoint get 4xx responses that they did not get before.
     Rejected {
         fleet_wide: bool,
-        /// That one, or the fleet's worst.
+        /// The affected endpoint, or the worst one if the whole fleet is affected.
         endpoint: Option<(String, String)>,
         requests: u64,
         rejected: u64,
     },
-    /// Steady traffic fell to a fraction with a version: requests a minute before, and at present.
+    /// Steady traffic dropped sharply with a version. Both values are requests per minute.
     TrafficDrop { before: u64, current: u64 },
 }
 
-/// One thing that is wrong.
+/// A problem found in one fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthFinding {
     pub fleet: FleetName,
-    /// Since when it has been so without a break, an hour back at most.
+    /// Since when the problem has lasted without interruption, looking back at most an hour.
     pub since_ms: Millis,
-    /// The version with which it began, where it began with one.
+    /// The version that introduced the problem, if there is one.
     pub version: Option<u64>,
     pub symptom: HealthSymptom,
 }
 
-/// What [`examine`] found.
+/// The result of [`check_health`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthReport {
-    /// All that is wrong, fleet by fleet, the gravest of each first.
+    /// All findings, grouped by fleet, with each fleet's most severe first.
     pub findings: Vec<HealthFinding>,
-    /// The version that each fleet would go back to.
+    /// The version that each fleet would roll back to.
     pub rollback_targets: BTreeMap<FleetName, u64>,
-    /// Fleets whose newest version is known to serve well: there is no need to go back.
+    /// Fleets whose newest version is known to be healthy, so that they need no rollback.
     pub healthy_fleets: BTreeSet<FleetName>,
 }
 
-/// Looks at every fleet.
+/// Checks the health of every fleet.
 pub fn check_health(
     state: &ClusterState,
     limits: &HealthLimits,
@@ -156,7 +156,7 @@ pub fn check_health(
             Some(timeline) => timeline.rollback_target,
             None => check.rollback_target(&[], &[]),
         };
-        // While the newest version is not the serving one, there is no other way back.
+        // While the newest version is not the serving version, the serving version is the only rollback target.
         let serving = state.serving_version(&fleet.name);
         let target = if serving == fleet.newest {
             target
@@ -177,19 +177,19 @@ pub fn check_health(
     report
 }
 
-/// One fleet at one time.
+/// The inputs for checking one fleet at one point in time.
 struct FleetHealthCheck<'a> {
     state: &'a ClusterState,
     limits: &'a HealthLimits,
     endpoints: &'a EndpointReader<'a>,
     fleet: &'a FleetName,
-    /// The one that is open.
+    /// Start of the current, incomplete minute.
     minute: Millis,
     now: Millis,
 }
 
 impl FleetHealthCheck<'_> {
-    /// Starts of the minutes that are looked at, the newest first.
+    /// Start times of the minutes in the lookback period, newest first.
     fn minutes(&self) -> impl Iterator<Item = Millis> {
         let minute = self.minute;
         (0..LOOKBACK_MINUTES).map_while(move |age| minute.checked_sub(age * MINUTE_MS))
@@ -209,7 +209,7 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// Whether the newest version serves well everywhere, and no trouble that a version began is left.
+    /// Whether the newest version is healthy on all nodes, and no finding is attributed to any version.
     fn is_healthy(
         &self,
         timeline: Option<&VersionTimeline<'_>>,
@@ -226,7 +226,7 @@ impl FleetHealthCheck<'_> {
             && findings.iter().all(|it| it.version.is_none())
     }
 
-    /// What became of the requests.
+    /// Adds the findings about rejected and failed requests.
     fn check_requests(&self, timeline: Option<&VersionTimeline<'_>>, out: &mut Vec<HealthFinding>) {
         let windows = self.minutes().filter_map(|start| {
             let key = SeriesKey::for_fleet(WindowTier::FleetMinute, start, self.fleet);
@@ -238,7 +238,7 @@ impl FleetHealthCheck<'_> {
         self.check_failures(timeline, &served, &windows, out);
     }
 
-    /// Requests that are refused since a version, or stay away.
+    /// Adds findings for requests that are rejected since a version, and for a drop in traffic.
     fn check_rejections(
         &self,
         timeline: Option<&VersionTimeline<'_>>,
@@ -279,7 +279,8 @@ impl FleetHealthCheck<'_> {
             .collect();
         rejected.sort_by_key(|(_, _, count)| std::cmp::Reverse(count.rejected));
         rejected.truncate(MAX_FINDINGS_PER_KIND);
-        // Where endpoints are gone, the fleet's refusals are theirs. A node that was started anew has forgotten their names.
+        // Attribute the fleet's 4xx to removed endpoints if those explain at least half. They may not, because a restarted node
+        // has forgotten their names.
         let is_due_to_removal = missed * 2 >= timeline.recent.get(TOTAL).rejected;
         let fleet_wide = timeline
             .rejected_since(TOTAL)
@@ -337,7 +338,7 @@ impl FleetHealthCheck<'_> {
             bad.retain(|(name, count)| {
                 let is_ignored = match kind {
                     SeriesKind::Backend => timeline.is_some_and(|it| it.is_backend_unused(*name)),
-                    // No request without a route succeeds, so their share counts only for the fleet and the node.
+                    // Requests without a route never succeed, so their failures count only towards the fleet and the node.
                     _ => name.0 == NO_ROUTE || !served.contains(*name),
                 };
                 self.limits.is_exceeded(*count, limit) && !is_ignored
@@ -370,7 +371,7 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// Start of the first of the minutes that have been bad in a row.
+    /// Start of the current run of consecutive bad minutes.
     fn onset_ms(
         &self,
         kind: SeriesKind,
@@ -393,7 +394,7 @@ impl FleetHealthCheck<'_> {
             });
             match bad {
                 true => onset_ms = start,
-                // The open minute, and the one before for late samples, may have nothing yet.
+                // The current minute may still be empty, and so may the previous one if samples are late.
                 false if age < 2 && count.total == 0 => {}
                 false => break,
             }
@@ -401,7 +402,7 @@ impl FleetHealthCheck<'_> {
         onset_ms
     }
 
-    /// Nodes that fail where others do not, and gateways that restart.
+    /// Adds findings for nodes that fail while others do not, and for gateways that restart.
     fn node_findings(&self, out: &mut Vec<HealthFinding>) {
         let node_findings = self.state.nodes();
         let active =
@@ -437,7 +438,7 @@ impl FleetHealthCheck<'_> {
                 restarting.push((node.id, restarts, first));
             }
         }
-        // What all of them do is told of the fleet.
+        // If all nodes fail, the fleet's finding covers them.
         if failing.len() < active_count {
             failing.sort_by_key(|(_, count)| std::cmp::Reverse(count.failed));
             for (id, count) in failing.into_iter().take(MAX_FINDINGS_PER_KIND) {

@@ -1,4 +1,5 @@
-//! The newest requests of each series: two minutes of what is busy, and as many more of what is not as it takes to judge.
+//! Sums the most recent requests of each series: two minutes for a busy series, and for a quiet one as many minutes as it takes
+//! to have enough requests.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -6,14 +7,14 @@ use std::ops::AddAssign;
 use crate::EndpointSample;
 use crate::series::{MINUTE_MS, PackedSeries, PackedWindow, SeriesKind};
 
-/// With so many requests nobody looks further back than these two minutes, of which one is open.
+/// Once a series has this many requests, no further minutes are added beyond the current and the previous one.
 const ENOUGH_REQUESTS: u64 = 100;
 
-/// Requests or calls, and how many of them failed.
+/// The number of requests or backend calls, and how many of them failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestCounts {
     pub total: u64,
-    /// Answered with 4xx: by the client's fault, or by that of the configuration.
+    /// Responses with status 4xx, caused by the client or by the configuration.
     pub rejected: u64,
     pub failed: u64,
 }
@@ -26,7 +27,7 @@ impl RequestCounts {
                 SeriesKind::Backend if id == PackedSeries::CALLS => out.total += count,
                 SeriesKind::Backend if id == PackedSeries::ERRORS => out.failed += count,
                 SeriesKind::Backend => {}
-                // Bytes stand beside the status codes.
+                // Byte counters are stored next to the status codes, and are skipped.
                 _ if id >= u64::from(EndpointSample::BYTES_SENT) => {}
                 _ => {
                     out.total += count;
@@ -54,12 +55,12 @@ impl AddAssign for RequestCounts {
     }
 }
 
-/// Whether a window so far back still counts for a series that has so many requests.
+/// Whether a window of age `age_ms` is still added to a series that has reached `count`.
 pub(super) fn is_in_lookback(age_ms: u64, count: RequestCounts) -> bool {
     age_ms <= MINUTE_MS || count.total < ENOUGH_REQUESTS
 }
 
-/// Sums by series.
+/// Recent request counts, in total and per series.
 #[derive(Default)]
 pub(super) struct RecentCounts<'a> {
     pub total: RequestCounts,
@@ -67,7 +68,7 @@ pub(super) struct RecentCounts<'a> {
 }
 
 impl<'a> RecentCounts<'a> {
-    /// Adds a window; the newest come first.
+    /// Adds a window. Windows must be added newest first.
     pub fn add(&mut self, age_ms: u64, window: &'a PackedWindow) {
         for series in window.series() {
             let sum = match series.kind {

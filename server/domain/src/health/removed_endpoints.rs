@@ -1,4 +1,5 @@
-//! Requests for endpoints that an earlier version had. Nodes count them under the endpoint that would have answered.
+//! Detects requests for endpoints that a version has removed. Nodes count such requests under the endpoint that would have served
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,16 +10,16 @@ use crate::{Millis, VersionRecord};
 
 /// A version's endpoints: methods by path.
 pub type EndpointSet = BTreeMap<String, BTreeSet<String>>;
-/// Reads them from a version's document; `None` where they cannot be read.
+/// Reads the endpoints from a version's document. Returns `None` if the document cannot be read.
 pub type EndpointReader<'a> = dyn Fn(&VersionRecord) -> Option<Arc<EndpointSet>> + 'a;
 
-/// How many versions back an endpoint is looked for.
+/// How many recent versions are searched for a removed endpoint.
 const MAX_VERSIONS: usize = 12;
 
-/// What the fleet's nodes serve at present.
+/// The endpoints of each version that the fleet's nodes currently serve.
 pub(super) struct ServedEndpoints(Vec<Arc<EndpointSet>>);
 
-/// What is asked for in vain since one version.
+/// Counts the requests for the endpoints that one version removed.
 #[derive(Default)]
 struct MissedRequests<'a> {
     total: u64,
@@ -27,10 +28,10 @@ struct MissedRequests<'a> {
 }
 
 impl ServedEndpoints {
-    /// Also where nobody can tell.
+    /// Whether a served version has the endpoint. Also true if the endpoints are unknown.
     pub fn contains(&self, (path, method): (&str, &str)) -> bool {
         let contains = |it: &Arc<EndpointSet>| it.get(path).is_some_and(|it| it.contains(method));
-        // `(no route)` and `(other)` are no endpoints.
+        // `(no route)` and `(other)` are not real endpoints.
         self.0.is_empty() || path.starts_with('(') || self.0.iter().any(contains)
     }
 }
@@ -68,7 +69,8 @@ impl FleetHealthCheck<'_> {
         ServedEndpoints(all.unwrap_or_default())
     }
 
-    /// By the version that took the endpoints away. `windows`: the newest minutes.
+    /// Returns publication time, number and symptom for each version that removed endpoints which are still requested. `windows`
+    /// holds the most recent minutes.
     pub(super) fn removed_endpoint_findings(
         &self,
         served: &ServedEndpoints,
@@ -95,7 +97,7 @@ impl FleetHealthCheck<'_> {
                     .is_some_and(|it| it.is_some_and(|it| it.number == version.number))
             };
             let published = align_down(version.published_ms, MINUTE_MS);
-            // The minute of the publication has requests from before it.
+            // The minute of the publication also contains earlier requests, so prefer the minutes after it.
             let full_minutes = MissedRequests::since(published + MINUTE_MS, windows, &is_missed);
             let missed = match full_minutes.requests {
                 0 => MissedRequests::since(published, windows, &is_missed),
@@ -115,8 +117,8 @@ impl FleetHealthCheck<'_> {
         findings.collect()
     }
 
-    /// An endpoint may have been taken away on purpose, and some clients never learn: few requests are told for an hour, more of
-    /// them for a day, and what many ask for until they get it.
+    /// An endpoint may have been removed on purpose, and some clients are never updated. So a small share of requests is reported
+    /// for an hour, a larger share for a day, and a high share for as long as it lasts.
     fn should_report(&self, missed: u64, total: u64, since_ms: Millis) -> bool {
         let Some(limit) = self.limits.fleet_error_rate.filter(|limit| *limit > 0.0) else {
             return false;
@@ -130,7 +132,7 @@ impl FleetHealthCheck<'_> {
                 || (share >= limit && age_ms < 24 * HOUR_MS))
     }
 
-    /// The first version without an endpoint that the one before had.
+    /// The version that removed the endpoint: it lacks the endpoint, and its predecessor has it.
     fn removed_by(&self, (path, method): (&str, &str)) -> Option<&VersionRecord> {
         let mut first_without = None;
         for version in self.state.versions(self.fleet).take(MAX_VERSIONS) {

@@ -1,15 +1,17 @@
+//! Tests of the health findings about failing requests, restarts and silent nodes.
+
 mod versions;
 
 use super::*;
 use crate::series::tests::{TestCluster, backend, endpoint, id, sample};
 use crate::{EndpointSample, StatisticsSample};
 
-/// What is found where nobody can read documents.
+/// The findings when the versions' documents cannot be read.
 fn findings(group: &TestCluster, limits: &HealthLimits) -> Vec<HealthFinding> {
     check_health(&group.state, limits, &|_| None, group.now).findings
 }
 
-/// What is found now, without the fleet, which is always the same.
+/// The symptoms of the current findings under the default limits.
 fn symptoms(group: &TestCluster) -> Vec<HealthSymptom> {
     findings(group, &HealthLimits::default())
         .into_iter()
@@ -21,7 +23,7 @@ fn responses(path: &str, good: u64, failed: u64) -> EndpointSample {
     endpoint(path, &[(200, good), (503, failed)], &[5.0])
 }
 
-/// Both nodes answer so for some minutes.
+/// Both nodes report `minutes` minutes of traffic, each with `failed` errors on `/a`.
 fn run_traffic(group: &mut TestCluster, minutes: u64, failed: u64) {
     for _ in 0..minutes {
         for node in 1..=2 {

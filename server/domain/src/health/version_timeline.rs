@@ -1,5 +1,6 @@
-//! How a fleet's versions served: with which of them a trouble began, and which one to go back to. A version is judged by its first
-//! minutes against the last of the one that served well before it: what goes wrong hours later has other reasons.
+//! Assesses how each of a fleet's versions served, to find the version that introduced a problem and the one to roll back to. A
+//! version's first minutes are compared with the last minutes of the previous healthy version, because problems that start hours
+//! later have other causes.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +10,29 @@ use crate::series::{
 };
 use crate::{Millis, NodeState, VersionRecord, VersionStatus};
 
-/// Minutes by which a version is judged.
+/// Number of minutes by which a version is judged.
 const JUDGED_MINUTES: u64 = 5;
-/// Versions that are looked at, for as long as minutes are kept.
+/// Maximum number of versions to examine, within the retention of per-minute statistics.
 const MAX_VERSIONS: usize = 12;
 const LOOKBACK_MS: u64 = 24 * HOUR_MS;
-/// Traffic is steady with so many requests in each of those minutes. It has fallen when its busiest minute has a tenth of the quietest.
+/// Traffic is steady if each judged minute has at least this many requests. It has dropped if its busiest minute has at most a
+/// tenth of the previously quietest.
 const MIN_STEADY_REQUESTS: u64 = 20;
 const TRAFFIC_DROP_FACTOR: u64 = 10;
 
 pub(super) const TOTAL: SeriesName<'static> = (SeriesKind::Total, "", "");
 
-/// A version while it served: minutes of its begin, and the newest or last ones.
+/// The period in which a version served, with the statistics of its first and last minutes.
 pub(super) struct ServingPeriod<'a> {
     pub version: &'a VersionRecord,
     first: Vec<PackedWindow>,
     last: Vec<PackedWindow>,
 }
 
-/// Requests and calls of some minutes.
+/// Requests and backend calls, summed over several minutes.
 pub(super) struct TrafficCounts<'a> {
     covered_ms: u64,
-    /// Requests of each minute.
+    /// The number of requests in each minute.
     minutes: Vec<u64>,
     series: BTreeMap<SeriesName<'a>, RequestCounts>,
 }
@@ -39,27 +41,27 @@ pub(super) struct TrafficCounts<'a> {
 enum VersionHealth {
     Healthy,
     Unhealthy,
-    /// There was nothing to judge by.
+    /// The statistics do not allow a verdict.
     Unknown,
 }
 
-/// See the module.
+/// A fleet's traffic under each version since the last healthy one.
 pub(super) struct VersionTimeline<'a> {
     limits: &'a HealthLimits,
-    /// The last version before the present one that served well.
+    /// The traffic of the last healthy version before the current one.
     baseline: Option<TrafficCounts<'a>>,
-    /// Those after it, oldest first, as they began; the present one is the last.
+    /// The versions after the baseline with their first minutes, oldest first. The current version is the last.
     later: Vec<(&'a VersionRecord, TrafficCounts<'a>)>,
-    /// The newest minutes of the present one.
+    /// The most recent minutes of the current version.
     pub recent: TrafficCounts<'a>,
-    /// The last version that served well and is not what the newest has, or at least none that served badly.
+    /// The last healthy version whose content differs from the newest version's, or else one that is not known to be unhealthy.
     pub rollback_target: Option<u64>,
-    /// Whether the present one has served well from its begin until now.
+    /// Whether the current version has been healthy from its start until now.
     pub is_healthy: bool,
 }
 
 impl FleetHealthCheck<'_> {
-    /// What the fleet's nodes served within the last day, oldest first.
+    /// The periods of the versions that the fleet served within the last day, oldest first.
     pub(super) fn periods(&self) -> Vec<ServingPeriod<'_>> {
         let since = self.now.saturating_sub(LOOKBACK_MS);
         let mut end = self.minute + MINUTE_MS;
@@ -68,7 +70,7 @@ impl FleetHealthCheck<'_> {
             if !self.was_served(version) {
                 continue;
             }
-            // The minute of the publication belongs to both.
+            // Skip the minute of the publication, in which both versions served.
             let published = align_down(version.published_ms, MINUTE_MS);
             let from = published + MINUTE_MS;
             let clamp = |at: u64| at.clamp(from, end.max(from));
@@ -96,7 +98,7 @@ impl FleetHealthCheck<'_> {
             .collect()
     }
 
-    /// Whether the fleet served the version, or some node does at present.
+    /// Whether the fleet has served the version, or any node currently serves it.
     fn was_served(&self, version: &VersionRecord) -> bool {
         let mut nodes = self.state.nodes_of(self.fleet);
         nodes.any(|node| {
@@ -110,7 +112,7 @@ impl FleetHealthCheck<'_> {
         }
     }
 
-    /// The versions that living nodes serve.
+    /// The versions that active nodes serve.
     pub(super) fn served_versions(&self) -> Vec<&VersionRecord> {
         let nodes = self.state.nodes_of(self.fleet);
         let nodes = nodes.filter(|node| node.state == NodeState::Active);
@@ -157,13 +159,13 @@ impl<'a> TrafficCounts<'a> {
         names.filter(|(kind, first, _)| *kind == SeriesKind::Endpoint && !first.starts_with('('))
     }
 
-    /// Good answers in a time that is the same for all tallies.
+    /// Successful responses per covered millisecond, so that periods of different length are comparable.
     fn success_rate(&self, count: RequestCounts) -> f64 {
         count.successful() as f64 / self.covered_ms.max(1) as f64
     }
 
-    /// Whether so many are refused that were answered `before`. Whoever tries passwords or paths adds refusals and takes no good
-    /// answer away.
+    /// Whether many requests get 4xx that succeeded in `before`. Successes must drop too, because an attacker who guesses
+    /// passwords or paths only adds rejections.
     fn rejects_more(&self, before: &Self, name: SeriesName<'_>, limits: &HealthLimits) -> bool {
         let Some(limit) = limits.individual_error_rate.filter(|limit| *limit > 0.0) else {
             return false;
@@ -186,7 +188,7 @@ impl<'a> TrafficCounts<'a> {
         is_steady && self.minutes.len() > 1 && busiest * TRAFFIC_DROP_FACTOR <= quietest
     }
 
-    /// Requests in a minute, on average.
+    /// Average requests per minute.
     pub fn per_minute(&self) -> u64 {
         self.minutes.iter().sum::<u64>() / (self.minutes.len() as u64).max(1)
     }
@@ -224,7 +226,7 @@ impl<'a> TrafficCounts<'a> {
 }
 
 impl<'a> VersionTimeline<'a> {
-    /// `None` where nothing was served.
+    /// Returns `None` if the fleet has served no version.
     pub fn build(check: &FleetHealthCheck<'a>, periods: &'a [ServingPeriod<'a>]) -> Option<Self> {
         let limits = check.limits;
         let (current, former) = periods.split_last()?;
@@ -272,12 +274,12 @@ impl<'a> VersionTimeline<'a> {
         })
     }
 
-    /// Number of the version that serves at present.
+    /// Number of the version that currently serves.
     pub fn current_version(&self) -> u64 {
         self.later.last().map_or(0, |(version, _)| version.number)
     }
 
-    /// The version with which `is_bad` became true of a series, if it was false of the one that served well.
+    /// The first version under which `is_bad` holds for the series, provided that it did not hold for the baseline.
     pub fn first_bad_version(
         &self,
         name: SeriesName<'_>,
@@ -290,7 +292,7 @@ impl<'a> VersionTimeline<'a> {
         self.first_version_where(|counts, _| is_bad(counts.get(name)))
     }
 
-    /// The version since which requests are refused that were answered before.
+    /// The version since which requests are rejected that used to succeed.
     pub fn rejected_since(&self, name: SeriesName<'_>) -> Option<u64> {
         let rejects_more = |counts: &TrafficCounts<'_>, baseline: &TrafficCounts<'_>| {
             counts.rejects_more(baseline, name, self.limits)
@@ -299,7 +301,7 @@ impl<'a> VersionTimeline<'a> {
             .then(|| self.first_version_where(rejects_more))?
     }
 
-    /// Whether the present version has served for a while and never called this backend: it may have none such.
+    /// Whether the current version has served for a while without calling this backend, and so may no longer have it.
     pub fn is_backend_unused(&self, (host, path): (&str, &str)) -> bool {
         let current = self.later.last();
         let calls =
@@ -308,7 +310,7 @@ impl<'a> VersionTimeline<'a> {
             && calls(&self.recent) == 0
     }
 
-    /// The version with which steady traffic fell, and how many requests a minute there were before.
+    /// The version with which steady traffic dropped, and the requests per minute before the drop.
     pub fn traffic_drop(&self) -> Option<(u64, u64)> {
         let baseline = self.baseline.as_ref()?;
         let version = self.first_version_where(TrafficCounts::has_dropped);
@@ -330,19 +332,20 @@ impl<'a> VersionTimeline<'a> {
 }
 
 impl FleetHealthCheck<'_> {
-    /// The version to go back to from the serving one, by which of them served well and which badly.
+    /// Chooses the version to roll back to from the serving one, preferring healthy versions and skipping unhealthy ones.
     pub(super) fn rollback_target(
         &self,
         healthy: &[&VersionRecord],
         unhealthy: &[u64],
     ) -> Option<u64> {
         let candidates = self.state.rollback_candidates(self.fleet);
-        // Only so many versions are judged, so no older one can be among those that served well.
+        // Only `MAX_VERSIONS` versions are judged, so no older one can be known to be healthy.
         let numbers: Vec<u64> = candidates
             .map(|it| it.number)
             .take(MAX_VERSIONS + 1)
             .collect();
-        // A rollout's windows prove a version that was replaced before it had a whole minute of statistics.
+        // A passed verification window shows that a version was healthy, even if it was replaced before it had a full minute of
+        // statistics.
         let has_passed = |number: u64| {
             let rollout = self.state.rollout_of(self.fleet, number);
             let batches = rollout.into_iter().flat_map(|it| &it.batches);

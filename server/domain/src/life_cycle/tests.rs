@@ -1,4 +1,4 @@
-//! Tables for one step, and [`lives`].
+//! Table-driven tests of single life-cycle transitions. [`simulation`] tests random sequences of them.
 
 mod liveness;
 mod reaping;
@@ -23,7 +23,7 @@ fn settings() -> LifeCycleSettings {
     LifeCycleSettings::default()
 }
 
-/// A group with a licence for [`LIMIT`] nodes.
+/// A cluster state with a licence for [`MAX_NODES`] nodes.
 struct TestCluster {
     state: ClusterState,
     index: u64,
@@ -326,7 +326,7 @@ fn grace_and_reap_run_from_the_last_sign_of_life() {
         group.apply(step).expect("down");
     }
     assert_eq!(group.node(1).seat, SeatStatus::Free);
-    // A gossip packet gives no seat back: it registers for that.
+    // Gossip alone does not give a down node its seat back. The node must register again.
     assert_eq!(
         target_state(&group.plan_for(
             1,
@@ -422,7 +422,7 @@ fn the_flap_delay_grows_up_to_half_the_grace_period() {
     assert_eq!(history.count(700_000), 0);
 }
 
-/// How many state changes a link makes that comes and goes for an hour of the group's time.
+/// Simulates a flapping link for one hour of log time. Returns the number of state changes and the cluster.
 fn simulate_flapping(on_ms: u64, off_ms: u64) -> (usize, TestCluster) {
     let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
@@ -458,11 +458,11 @@ fn simulate_flapping(on_ms: u64, off_ms: u64) -> (usize, TestCluster) {
 
 #[test]
 fn a_flapping_link_does_not_write_at_each_flap() {
-    // 360 flaps of 5 s: four cycles go into the trail for ten minutes, then it counts as active all the time.
+    // With 360 outages of 5 s, four cycles are recorded per ten minutes. For the rest of the time the node stays active.
     let (writes, group) = simulate_flapping(5_000, 5_000);
     assert!((2..=70).contains(&writes), "{writes} writes");
     assert_eq!(group.node(1).state, NodeState::Active);
-    // A link that is away for longer than the patience is told, at the pace of the patience.
+    // Outages longer than the flap delay are still recorded, at a rate that the delay limits.
     let (writes, _) = simulate_flapping(1_000, 40_000);
     assert!((100..=180).contains(&writes), "{writes} writes");
     let (writes, _) = simulate_flapping(60_000, 0);

@@ -1,3 +1,5 @@
+//! Tests the planning of automatic promotions, address updates and removals of managers.
+
 use proptest::prelude::*;
 use uuid::Uuid;
 

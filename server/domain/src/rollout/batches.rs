@@ -1,4 +1,4 @@
-//! Which nodes go first, and which together.
+//! Orders a fleet's nodes and splits them into the batches of a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::{ClusterState, FleetName, NodeAmount, NodeId, NodeRecord, NodeState};
 /// Every batch is spread over the values of this label.
 pub(super) const ZONE: &str = "zone";
 
-/// A policy applied to a fleet's nodes.
+/// The rules and batches that result from applying a policy to a fleet's nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutPlan {
     pub rules: RolloutRules,
@@ -19,14 +19,15 @@ pub struct RolloutPlan {
 }
 
 impl RolloutPlan {
-    /// All verification windows together. After a verified batch the last one is watched instead.
+    /// The total length of all verification windows. If there are several batches, the last has no window and is watched after
+    /// completion instead.
     pub fn duration_ms(&self) -> u64 {
         let batches = self.batches.len() as u64;
         self.rules.verify_ms * batches.saturating_sub(1).max(batches.min(1))
     }
 }
 
-/// Nodes that are away do not take part. `carried` are canaries of the rollout that this one replaces: they go first.
+/// Plans the batches from the fleet's active nodes. `carried` lists the canaries of the superseded rollout, which go first.
 pub fn plan_batches(
     state: &ClusterState,
     (fleet, change): (&FleetName, RolloutChange),
@@ -57,11 +58,11 @@ pub fn plan_batches(
             members.iter().filter(|it| is_selected(it)).count().max(1)
         }
     };
-    // Somebody must be left to compare it with.
+    // At least one old node must remain as a baseline for the canary.
     let size = size.min(total.saturating_sub(1));
     let rules = policy.rules(total, size > 0);
     let ends = ends(&policy, size, total);
-    // They switch in one step, or there would be orders for three versions.
+    // Carried canaries must switch in one step, or there would be orders for three versions.
     let max_carried = ends.first().map_or(0, |end| *end);
     let max_carried = max_carried.min(rules.max_unavailable as usize);
     let carried_members = members.iter_mut().filter(|it| carried.contains(&it.id));
@@ -104,14 +105,14 @@ pub(crate) fn policy(
     }
 }
 
-/// One of each zone in turn. Nodes with traffic come first, because a canary must have some; drained ones come last.
+/// Sorts the nodes round-robin by zone. Nodes with traffic come first, because a canary needs requests. Drained nodes come last.
 pub(super) fn sorted_members(state: &ClusterState, nodes: Vec<&NodeRecord>) -> Vec<BatchMember> {
     let member = |node: &NodeRecord| {
         let recent = state.recent_samples(node.id).into_iter().flatten();
         let idle_samples = recent.rev().take(6).position(|it| it.requests > 0);
         let is_drained = state.draining(node.id).is_some();
         let member = BatchMember::new(node, idle_samples.is_some() && !is_drained);
-        // A node that has just left its balancer still had traffic in the last minute.
+        // Also rank by idle time, because a node that has just left its load balancer still had traffic in the last minute.
         let idle_samples = idle_samples.filter(|_| state.has_judge_options());
         (is_drained, idle_samples, member)
     };

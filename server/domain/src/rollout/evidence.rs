@@ -1,4 +1,5 @@
-//! What switched nodes and the others counted over the same time. Only the leader has it: after a failover the window begins anew.
+//! Collects the statistics of switched and old nodes over the same period. They exist only in the leader's memory, so the
+//! verification window restarts after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,17 +13,18 @@ use crate::{
 
 /// A node whose samples are this far from the leader's clock is not waited for. A sample may take a minute.
 const MAX_LAG_MS: u64 = 90_000;
-/// Covers the time between a goodbye and the end of a drain, and the offset between clocks.
+/// Allows for the time between a node's leave request and the end of its drain, and for clock skew.
 const LEAVE_SLACK_MS: u64 = 60_000;
-/// A window is kept in intervals, so that a burst can be told from a lasting difference. They double in length when they get too many.
+/// A window is divided into intervals, to distinguish a burst from a lasting difference. The intervals double in length when
+/// there are too many.
 const FIRST_INTERVAL_MS: u64 = 10_000;
 const MAX_INTERVALS: usize = 48;
 
-/// Requests of one side.
+/// The statistics of one side of a comparison: the switched nodes or the old nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SideStatistics {
     pub all: PackedWindow,
-    /// Without the warm-up.
+    /// Only the samples taken after the warm-up.
     pub warm: PackedWindow,
 }
 
@@ -38,7 +40,7 @@ impl SideStatistics {
     }
 }
 
-/// Both sides over the same time.
+/// The statistics of the old and the switched nodes over the same interval.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ComparisonInterval {
     pub old: SideStatistics,
@@ -57,18 +59,18 @@ impl ComparisonInterval {
 pub(super) struct NodeObservation {
     pub node: NodeRef,
     pub is_new: bool,
-    /// It is in the batch at work, and had requests before.
+    /// Whether the node is in the current batch and had requests before the rollout.
     pub expects_traffic: bool,
     pub covered_ms: u64,
     pub requests: u64,
-    /// The end of the covered time in which it has had no request.
+    /// How long the node has had no requests, up to the end of its last sample.
     pub idle_ms: u64,
     pub crashes: u64,
     pub first_memory_bytes: u64,
     pub memory_bytes: u64,
-    /// Samples of a switched node must name this order or a later one.
+    /// A switched node's samples count only if they carry this generation or a later one.
     generation: u64,
-    /// The run of the node program that reported last, and the end of its last sample.
+    /// The stream of the node process that reported last, and the end of its last sample.
     run: Option<(SampleStreamId, Millis)>,
     reported_until_ms: Millis,
 }
@@ -79,30 +81,30 @@ pub struct ReportedSample<'a> {
     pub node_id: NodeId,
     pub stream: SampleStreamId,
     pub sample: &'a LiveSample,
-    /// The generation that served throughout the sample; nodes of the first release name none.
+    /// The generation that served throughout the sample. Nodes of the first release do not report it.
     pub generation: Option<u64>,
 }
 
-/// See the module.
+/// The statistics collected during one verification window of a rollout.
 #[derive(Clone, Debug)]
 pub struct RolloutEvidence {
-    /// The rollout and the window that it is for.
+    /// Identifies the window by rollout id and start time.
     window: (u64, Millis),
     since_ms: Millis,
     warm_from_ms: Millis,
-    /// All nodes have reported up to here.
+    /// All nodes have reported up to this time.
     until_ms: Millis,
     nodes: BTreeMap<NodeId, NodeObservation>,
-    /// By the second in which samples end, until all nodes have reported so far. A backend that begins to fail must not count against
-    /// the node that reports first.
+    /// Samples buffered by the second in which they end, until all nodes have reported up to that second. Otherwise a backend
+    /// that begins to fail would count against the node that reports first.
     pending: BTreeMap<u64, ComparisonInterval>,
-    /// By their end, in multiples of `interval_ms`.
+    /// Intervals keyed by their end time, in multiples of `interval_ms`.
     intervals: BTreeMap<u64, ComparisonInterval>,
     interval_ms: u64,
 }
 
 impl RolloutEvidence {
-    /// For the rollout's present window, as far as this leader sees it.
+    /// Starts collecting for the rollout's current window, or for the part of it since this leader was elected.
     pub fn new(state: &ClusterState, rollout: &Rollout, leading_since_ms: Millis) -> Self {
         let since_ms = rollout.since_ms.max(leading_since_ms);
         let mut evidence = Self {
@@ -119,8 +121,8 @@ impl RolloutEvidence {
         evidence
     }
 
-    /// Collects samples from the nodes that are not known yet. Nodes join during a window, and may be its only old ones. Those that
-    /// join after completion have the change.
+    /// Starts collecting samples from nodes that are not tracked yet. Nodes that join during a window may be its only old nodes.
+    /// Nodes that join after completion count as switched.
     pub fn track_new_nodes(&mut self, state: &ClusterState, rollout: &Rollout, now: Millis) {
         let batches = rollout.batches.iter().enumerate();
         let members = batches.flat_map(|(index, batch)| batch.members().map(move |it| (index, it)));
@@ -148,12 +150,12 @@ impl RolloutEvidence {
         }
     }
 
-    /// Whether it is for the window that the rollout is in.
+    /// Whether this evidence belongs to the rollout's current window.
     pub fn is_for(&self, rollout: &Rollout) -> bool {
         self.window == (rollout.id, rollout.since_ms)
     }
 
-    /// Takes one sample, once.
+    /// Adds a sample. Duplicates are ignored.
     pub fn add(&mut self, state: &ClusterState, reported: ReportedSample<'_>, now: Millis) {
         let (start_ms, packed) = (reported.sample.start_ms, &reported.sample.packed);
         let header = packed.header();
@@ -198,7 +200,7 @@ impl RolloutEvidence {
         }
     }
 
-    /// Counts the time that all living nodes have reported. False when there is nothing new.
+    /// Extends the window to the time up to which all live nodes have reported. Returns false if that time has not advanced.
     pub fn advance(&mut self, state: &ClusterState, now: Millis) -> bool {
         let awaited = self.nodes.values().filter(|it| it.is_awaited(state, now));
         let reported = awaited.map(|it| it.reported_until_ms);
@@ -222,7 +224,7 @@ impl RolloutEvidence {
         true
     }
 
-    /// `history` must be up to date for this rollout.
+    /// Judges the collected statistics. `history` must be up to date for this rollout.
     pub fn judge(
         &self,
         state: &ClusterState,
@@ -252,7 +254,7 @@ impl RolloutEvidence {
 }
 
 impl NodeObservation {
-    /// For a node that has the change.
+    /// An empty observation of a switched node.
     fn new(node: NodeRef, now: Millis) -> Self {
         Self {
             node,
@@ -270,7 +272,8 @@ impl NodeObservation {
         }
     }
 
-    /// A switched node is awaited through a stall, because only its next sample shows whether it has crashed.
+    /// Whether to wait for the node's samples. A switched node is awaited even while briefly unreachable, because only its next
+    /// sample shows whether it has crashed.
     fn is_awaited(&self, state: &ClusterState, now: Millis) -> bool {
         state.node(self.node.id).is_some_and(|it| match it.state {
             NodeState::Active => true,
@@ -279,7 +282,8 @@ impl NodeObservation {
         })
     }
 
-    /// Whether the node program has crashed. The embedded gateway crashes with it, so only a new stream without a goodbye shows that.
+    /// Records the stream and returns whether the node process has crashed. The embedded gateway crashes with that process, so
+    /// the only sign is a new stream without a clean leave.
     fn detect_crash(
         &mut self,
         state: &ClusterState,
@@ -290,7 +294,7 @@ impl NodeObservation {
         let Some((_, last_sample_ms)) = previous.filter(|it| it.0 != stream) else {
             return false;
         };
-        // A stopping node takes its last sample about when it says goodbye.
+        // A stopping node takes its last sample at about the time of its leave request.
         let recent = |it: &&ClusterEvent| it.time_ms + LEAVE_SLACK_MS >= last_sample_ms;
         let mut events = state.events().take_while(recent);
         !events.any(|it| it.kind == EventKind::NodeRemoved && it.subject_id == Some(self.node.id.0))

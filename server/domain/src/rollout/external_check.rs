@@ -1,4 +1,4 @@
-//! Checks that another system performs for the judge. The leader asks them; the planner sees only their results.
+//! Checks that an external system performs for the judge. The leader runs them, and the planner sees only their results.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::{JudgeSettings, Rollout, RolloutReason};
 use crate::{ClusterState, Millis};
 
-/// Of one fleet.
+/// Maximum number of external checks per fleet.
 pub const MAX_EXTERNAL_CHECKS: usize = 20;
-/// One failed or lost request decides nothing.
+/// A check must fail or be unreachable this many times, so that a single failed or lost request decides nothing.
 const FAILURE_THRESHOLD: u32 = 2;
 
-/// The part of a fleet's policy that instructs the judge.
+/// The part of a fleet's policy that configures the judge.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FleetJudgeConfig {
     pub settings: JudgeSettings,
-    /// By name.
+    /// The external checks, by name.
     pub checks: BTreeMap<String, ExternalCheck>,
 }
 
@@ -25,11 +25,11 @@ pub struct ExternalCheck {
     pub url: String,
     pub kind: CheckKind,
     pub authorization: Option<CheckCredential>,
-    /// The authorities to trust instead of the machine's.
+    /// The CA certificates to trust instead of the system's.
     pub ca_pem: Option<String>,
 }
 
-/// Append at the end: the position is the stored format.
+/// The type of an external check. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CheckKind {
     /// Every value of the query's result must lie within the bounds.
@@ -41,7 +41,7 @@ pub enum CheckKind {
     Webhook,
 }
 
-/// The value of an `Authorization` header, which no log shows.
+/// The value of an `Authorization` header, which is redacted in logs.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckCredential(pub String);
 
@@ -55,7 +55,7 @@ impl fmt::Debug for CheckCredential {
 pub enum CheckOutcome {
     Passed,
     Failed,
-    /// It gave no usable response, so it says nothing about the version.
+    /// The check gave no usable response, which is no evidence for or against the version.
     Unreachable,
 }
 
@@ -63,10 +63,10 @@ pub enum CheckOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
     pub outcome: CheckOutcome,
-    /// The value or the error, for people.
+    /// The value or the error, in human-readable form.
     pub text: String,
     pub requested_ms: Millis,
-    /// The failures since it last passed, and the missing results.
+    /// The numbers of failures and of missing results since the check last passed.
     failures: u32,
     missing: u32,
 }
@@ -94,19 +94,19 @@ impl CheckResult {
     }
 }
 
-/// All checks of a fleet together.
+/// The combined status of all external checks of a fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CheckStatus {
-    /// Each has passed since the window's planned end.
+    /// Every check has passed since the window's planned end.
     Passed,
-    /// Each has passed, but not all of them that late.
+    /// Every check has passed, but some only before the window's planned end.
     Passing,
     Pending,
     Unreachable(RolloutReason),
     Failed(RolloutReason),
 }
 
-/// A finding that an operator has accepted counts as passed.
+/// Returns the worst status among the fleet's checks. A finding that an operator has accepted counts as passed.
 pub(super) fn check_status(
     rollout: &Rollout,
     state: &ClusterState,

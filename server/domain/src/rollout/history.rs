@@ -1,6 +1,6 @@
-//! The second baseline: how the switched nodes served before their switch.
+//! The judge's second baseline: how the switched nodes served before their switch.
 //!
-//! The time of a failed attempt never counts, because it would excuse the next.
+//! The period of a failed rollout never counts, because its failures would make the same failures look normal in the next one.
 //! Whole minutes come from the state, and parts of minutes from the leader's memory.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,16 +15,17 @@ use crate::series::{
 use crate::{ClusterState, Millis, NodeId};
 
 const DEFAULT_MINUTES: usize = 10;
-/// With fewer requests than this, older minutes are added for as long as the state has them by node.
+/// With fewer requests than this, older minutes are added, as far back as the state has per-node details.
 const ENOUGH_REQUESTS: u64 = 1_000;
 const MAX_MINUTES: u64 = 60;
-/// Nodes have followed an order after this time.
+/// Nodes are assumed to have applied an order after this time.
 const SETTLE_MS: u64 = 2_000;
-/// A shorter period may hold no whole sample.
+/// Minimum length of a baseline period. A shorter one may contain no complete sample.
 const MIN_OWN_PAST_MS: u64 = 25_000;
-/// How many nodes of its zone are asked for the past that a new node lacks.
+/// How many nodes of the same zone are tried as a substitute when a new node has no history.
 const MAX_SUBSTITUTES: usize = 5;
-/// Each batch reads the nodes of the earlier ones again. Beyond this many, the past of the old nodes stays unknown.
+/// Each batch rereads the history of the nodes in earlier batches. With more nodes than this, the history of the old nodes is
+/// left unknown.
 const MAX_REREAD_NODES: usize = 100;
 
 /// One node's totals before its switch.
@@ -34,26 +35,29 @@ pub(super) struct NodeHistory {
     pub covered_ms: u64,
     pub restarts: u64,
     pub memory_bytes: u64,
-    /// Whether its last sample before the switch had no request.
+    /// Whether the node's last sample before the switch had no requests.
     pub was_idle: bool,
 }
 
-/// The past of one rollout's switched nodes. It grows batch by batch, because the state keeps the details for only an hour.
+/// The traffic of a rollout's switched nodes before their switch. It is accumulated batch by batch, because the state retains
+/// per-node details for only an hour.
 #[derive(Clone, Debug, Default)]
 pub struct TrafficHistory {
-    /// The switched nodes together, minute by minute, the last one before each switch first.
+    /// Per-minute sums over the switched nodes, going backwards from each node's switch.
     pub(super) minutes: Vec<PackedWindow>,
-    /// Whether the whole fleet stands in for nodes that have no past.
+    /// Whether the whole fleet's history is used in place of nodes that have none.
     pub(super) is_borrowed: bool,
-    /// Whether it includes earlier versions, and so can only show how the switched nodes differ from the others.
+    /// Whether the history includes earlier versions, and so can only show how the switched nodes differ from the others.
     pub(super) spans_versions: bool,
-    /// Whether one of the nodes took part in an attempt that failed since the last complete rollout. Going back restores no secret.
+    /// Whether one of the nodes took part in a failed rollout since the last completed one. It may still be broken, because a
+    /// rollback does not restore secrets.
     pub(super) follows_failed_attempt: bool,
     pub(super) nodes: BTreeMap<NodeId, NodeHistory>,
-    /// The whole fleet before the latest batch, and the part of all switched nodes in it. The difference is the old nodes.
+    /// The whole fleet's traffic before the latest batch, and the switched nodes' part of it. The difference is the old nodes'
+    /// traffic.
     pub(super) fleet: PackedWindow,
     pub(super) switched: PackedWindow,
-    /// The fleet's day before the rollout, with whatever versions, for endpoints that are rarely called.
+    /// The fleet's traffic in the day before the rollout, under any version. It is the baseline for rarely called endpoints.
     pub(super) day: Option<PackedWindow>,
 }
 
@@ -63,13 +67,13 @@ struct HistoryReader<'a> {
     live: Option<&'a LiveSteps>,
 }
 
-/// The times that count as the past.
+/// The time ranges whose traffic counts towards the baseline.
 struct BaselinePeriods {
     ranges: Vec<Range<Millis>>,
     spans_versions: bool,
 }
 
-/// A minute, and the parts of it that count.
+/// A minute, and the parts of it that count towards the baseline.
 struct BaselineMinute {
     start_ms: Millis,
     parts: Vec<Range<Millis>>,
@@ -107,12 +111,12 @@ impl TrafficHistory {
         let Some(until_ms) = added.iter().map(|it| it.1).min() else {
             return;
         };
-        // Other nodes may have had the change since the rollout began, so a borrowed past ends there.
+        // Other nodes may have had the change since the rollout began, so history borrowed from them ends at that time.
         let ends = [until_ms, reader.rollout.started_ms];
         let [own_spans_versions, borrowed_spans_versions] =
             ends.map(|it| reader.periods(it).spans_versions);
         let [mut minutes, mut borrowed_minutes] = ends.map(|it| reader.minutes(it));
-        // Nodes differ, so each must weigh about as much in the past as in the window.
+        // Nodes differ, so each must have about the same weight in the history as in the window.
         if !self.minutes.is_empty() {
             minutes.truncate(self.minutes.len());
             borrowed_minutes.truncate(self.minutes.len());
@@ -193,7 +197,7 @@ impl HistoryReader<'_> {
         last.is_some_and(|it| it.requests == 0)
     }
 
-    /// Newest first.
+    /// The baseline minutes before `until_ms`, newest first.
     fn minutes(&self, until_ms: Millis) -> Vec<BaselineMinute> {
         let periods = self.periods(until_ms).ranges;
         let (mut minutes, mut requests) = (Vec::new(), 0);
@@ -216,8 +220,8 @@ impl HistoryReader<'_> {
         minutes
     }
 
-    /// From the last change that reached all nodes, without the attempts that failed or were replaced. Right after that change, the
-    /// versions before it count too: they still show a node's zone and clients.
+    /// The time since the last change that reached all nodes, excluding failed and superseded rollouts. Right after that change,
+    /// earlier versions count too, because they still show the effects of a node's zone and clients.
     fn periods(&self, until_ms: Millis) -> BaselinePeriods {
         let (state, fleet) = (self.state, &self.rollout.fleet);
         let serving = state.version(fleet, self.rollout.from);
@@ -257,7 +261,7 @@ impl HistoryReader<'_> {
             || period.end.saturating_sub(period.start.max(live_from_ms)) >= MIN_OWN_PAST_MS
     }
 
-    /// Of one node, or of the fleet.
+    /// The statistics of `node` in the minute, or those of the whole fleet for `None`.
     fn window(&self, minute: &BaselineMinute, node: Option<NodeId>) -> PackedWindow {
         let (start_ms, fleet) = (minute.start_ms, &self.rollout.fleet);
         if minute.parts.iter().any(|it| it.end - it.start == MINUTE_MS) {
@@ -276,7 +280,7 @@ impl HistoryReader<'_> {
         minutes.iter().map(|it| self.window(it, node)).collect()
     }
 
-    /// The past of another node in the same zone.
+    /// The history of another node in the same zone.
     fn substitute_history(
         &self,
         minutes: &[BaselineMinute],
@@ -292,7 +296,7 @@ impl HistoryReader<'_> {
 
     fn day(&self) -> PackedWindow {
         let end_ms = align_down(self.rollout.started_ms, MINUTE_MS);
-        // The previous hour may not be folded yet.
+        // The previous hour may not be folded into an hourly window yet, so read its minutes.
         let minutes_from = align_down(end_ms, HOUR_MS).saturating_sub(HOUR_MS);
         let minutes = (minutes_from..end_ms).step_by(MINUTE_MS as usize);
         let hours = (1..=23).filter_map(|age| minutes_from.checked_sub(age * HOUR_MS));

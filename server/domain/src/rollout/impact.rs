@@ -2,39 +2,41 @@
 
 use std::collections::BTreeMap;
 
-/// By path and method. The default knows no endpoint, and so assumes that anything may have changed.
+/// The impact of a change on each endpoint, by path and method. The default is empty, and so assumes that anything may have
+/// changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChangeImpact(pub BTreeMap<(String, String), EndpointImpact>);
 
-/// The default is an endpoint that the change does not touch.
+/// How a change affects one endpoint. The default describes an unaffected endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndpointImpact {
-    /// Its rendered configuration, its files or the engine differ.
+    /// The endpoint's rendered configuration, its files or the engine differ.
     pub is_changed: bool,
     pub is_added: bool,
     pub is_removed: bool,
-    /// It is removed, and an added route gets its requests, so they are meant to succeed as before.
+    /// The endpoint is removed, but an added route gets its requests, so they should succeed as before.
     pub is_replaced: bool,
-    /// An added endpoint takes some of its requests, or it gets those of a removed one.
+    /// An added endpoint takes some of this endpoint's requests, or this endpoint gets those of a removed one.
     pub is_shadowed: bool,
-    /// Something with which the gateway itself can respond with 401 or 403 differs.
+    /// A setting differs that can make the gateway itself respond with 401 or 403.
     pub access_changed: bool,
-    /// A rate limit differs, so that fewer 429 cannot be put down to a refilled quota.
+    /// A rate limit differs, so a drop in 429 responses cannot be attributed to a refilled quota.
     pub limit_changed: bool,
     pub backends_changed: bool,
     /// More than its timing differs, so that its backends may get other requests or its clients other statuses.
     pub forwarding_changed: bool,
-    /// For requests without a route: the listener may reject other handshakes or request heads.
+    /// The listener may reject different handshakes or request headers than before. Applies to requests without a route.
     pub listener_changed: bool,
-    /// Its cache may be cold on a switched node.
+    /// The endpoint has a cache, which may be cold on a switched node.
     pub has_cache: bool,
-    /// After the change it has one backend and responds with that backend's status, so its own statuses show every failed call.
+    /// After the change the endpoint has one backend and responds with that backend's status, so its own statuses show every
+    /// failed call.
     pub mirrors_backend_status: bool,
-    /// The URL patterns of its backends, before and after.
+    /// The URL patterns of the endpoint's backends, both before and after the change.
     pub backends: Vec<String>,
-    /// Those of them that it calls no more.
+    /// The backends that the endpoint no longer calls.
     pub former_backends: Vec<String>,
-    /// Those of them that it did not call before.
+    /// The backends that the endpoint did not call before.
     pub added_backends: Vec<String>,
     /// The path under which the other version serves the same requests, so that the judge compares like with like.
     pub alias_path: Option<String>,
@@ -67,7 +69,7 @@ impl ChangeImpact {
         exact.or_else(any_method).unwrap_or(&UNKNOWN_IMPACT)
     }
 
-    /// [`EndpointImpact::also_counts_for`] by path and method.
+    /// Each endpoint's [`EndpointImpact::alias_path`], by path and method.
     pub(super) fn aliases(&self) -> BTreeMap<(&str, &str), &str> {
         let aliases = self.0.iter().filter_map(|((path, method), impact)| {
             Some((

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::policy::{MAX_DURATION_S, PolicyError, invalid_value};
 
-/// The feature level that brought these options, external checks, and canaries chosen by name or label.
+/// The feature level that introduced these options, external checks, and canaries chosen by name or label.
 pub const JUDGE_LEVEL: u32 = 12;
-/// Of exclusions, and of expectations.
+/// Maximum number of excluded endpoints, and of expected findings.
 const MAX_PATTERNS: usize = 1_000;
 const MAX_PATH_BYTES: usize = 1_000;
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
@@ -20,7 +20,7 @@ const MAX_DEFAULT_WARM_UP_MS: u64 = 30_000;
 pub struct JudgeSettings {
     /// The increase in the share of 5xx that is tolerated, in parts per million.
     pub error_margin_ppm: Option<u32>,
-    /// The same for 4xx.
+    /// The tolerated increase in the share of 4xx, in parts per million.
     pub client_error_margin_ppm: Option<u32>,
     /// A percentile may grow to this percentage of its baseline, plus the margin.
     pub latency_factor_percent: Option<u32>,
@@ -32,14 +32,14 @@ pub struct JudgeSettings {
     pub exclude: Vec<EndpointPattern>,
 }
 
-/// The judge's instructions for one rollout.
+/// The judge's settings and expected findings for one rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JudgeOptions {
     pub settings: JudgeSettings,
     pub expected: Vec<ExpectedFinding>,
 }
 
-/// A path as the configuration spells it, or its beginning followed by `*`.
+/// Matches endpoints by their path as written in the configuration, or by a prefix followed by `*`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointPattern {
     /// `None` matches every method.
@@ -47,7 +47,7 @@ pub struct EndpointPattern {
     pub path: String,
 }
 
-/// The findings that can be declared. Append at the end: the position is the stored format.
+/// The findings that can be declared as expected. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FindingKind {
     Errors,
@@ -62,16 +62,16 @@ pub enum FindingKind {
     Redirects,
 }
 
-/// A finding that the publisher intends.
+/// A finding that the publisher declares as intended, so that it does not fail the rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedFinding {
     pub kind: FindingKind,
-    /// `None`: on any endpoint.
+    /// `None` matches any endpoint.
     pub endpoint: Option<EndpointPattern>,
 }
 
 impl JudgeSettings {
-    /// These settings, with `other`'s values where they have none, and with the exclusions of both.
+    /// Fills unset values from `other`, and combines the exclusions of both.
     pub fn or(mut self, other: Self) -> Self {
         extend_distinct(&mut self.exclude, other.exclude);
         Self {
@@ -104,7 +104,7 @@ impl JudgeSettings {
         Err(PolicyError(problem.into()))
     }
 
-    /// For events and the audit trail.
+    /// Formats the settings for events and the audit trail.
     pub(crate) fn describe(&self) -> String {
         let settings = self.clone();
         let expected = Vec::new();
@@ -120,7 +120,7 @@ impl JudgeSettings {
         f64::from(self.client_error_margin_ppm.unwrap_or(20_000)) / PER_MILLION
     }
 
-    /// The highest percentile that is not slow beside this one of a baseline.
+    /// The highest latency that does not count as slow, given the baseline's latency at the same percentile.
     pub fn latency_limit_ms(&self, baseline_ms: f64) -> f64 {
         let factor = f64::from(self.latency_factor_percent.unwrap_or(150)) / 100.0;
         baseline_ms * factor + f64::from(self.latency_margin_ms.unwrap_or(50))
@@ -130,7 +130,7 @@ impl JudgeSettings {
         self.min_requests.unwrap_or(20).into()
     }
 
-    /// By default most of even a short window counts for latency.
+    /// The length of the warm-up. The default leaves most of even a short window for judging latency.
     pub fn warm_up_ms(&self, verify_ms: u64) -> u64 {
         let default = MAX_DEFAULT_WARM_UP_MS.min(verify_ms / 3);
         self.warm_up_s.map_or(default, |it| it * 1_000)
@@ -138,7 +138,7 @@ impl JudgeSettings {
 }
 
 impl JudgeOptions {
-    /// These options, with `other`'s settings where they have none, and with the expectations of both.
+    /// Fills unset settings from `other`, and combines the expected findings of both.
     pub fn or(mut self, other: Self) -> Self {
         extend_distinct(&mut self.expected, other.expected);
         self.settings = self.settings.or(other.settings);
@@ -163,7 +163,8 @@ impl JudgeOptions {
         self.settings.validate()
     }
 
-    /// `endpoint` is a method and a path; without one, only an expectation for any endpoint matches.
+    /// Whether a finding of this kind is expected on `endpoint` (method, path). `None` matches only a declaration that names no
+    /// endpoint.
     pub(super) fn expects(&self, kind: FindingKind, endpoint: Option<(&str, &str)>) -> bool {
         let mut of_kind = self.expected.iter().filter(|it| it.kind == kind);
         of_kind.any(|it| match (&it.endpoint, endpoint) {
@@ -212,7 +213,7 @@ impl FindingKind {
         Self::NoTraffic,
     ];
 
-    /// As in [`super::Reason::kind`].
+    /// The same name that [`super::RolloutReason::kind`] returns for this finding.
     pub fn name(self) -> &'static str {
         match self {
             Self::Errors => "errors",
@@ -235,7 +236,7 @@ impl FindingKind {
 impl FromStr for EndpointPattern {
     type Err = PolicyError;
 
-    /// `/orders`, `GET /orders` or `GET:/orders`.
+    /// Parses `/orders`, `GET /orders` or `GET:/orders`.
     fn from_str(text: &str) -> Result<Self, PolicyError> {
         let invalid = || {
             invalid_value(
@@ -260,7 +261,7 @@ impl FromStr for EndpointPattern {
 impl FromStr for ExpectedFinding {
     type Err = PolicyError;
 
-    /// `FINDING[:ENDPOINT]`.
+    /// Parses `FINDING[:ENDPOINT]`.
     fn from_str(text: &str) -> Result<Self, PolicyError> {
         let (name, endpoint) = match text.split_once(':') {
             Some((name, endpoint)) => (name, Some(endpoint.parse()?)),
@@ -303,7 +304,7 @@ impl fmt::Display for ExpectedFinding {
 }
 
 impl fmt::Display for JudgeOptions {
-    /// For events and the audit trail.
+    /// Formats the options for events and the audit trail.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let settings = &self.settings;
         let points = |ppm: u32| f64::from(ppm) / 1e4;

@@ -9,17 +9,17 @@ use super::batches::{ZONE, policy, sorted_members};
 use super::{BatchMember, Rollout, RolloutBatch, RolloutChange, RolloutPhase};
 use crate::{ClusterState, NodeId, NodeState};
 
-/// The feature level from which a rollout takes in new nodes, replaces members, and never completes on none.
+/// The feature level from which a rollout admits new nodes, replaces members, and never completes without any.
 pub const MEMBERSHIP_LEVEL: u32 = 12;
 
 impl BatchMember {
-    /// It left before its batch passed, and has an order for the serving version.
+    /// Whether the member left before its batch passed, and has an order for the serving version.
     fn is_vacancy(&self) -> bool {
         self.excluded && self.ordered.is_none()
     }
 }
 
-/// The position of a member.
+/// The position of a member within a rollout's batches.
 #[derive(Clone, Copy)]
 struct MemberSlot {
     batch: usize,
@@ -27,12 +27,13 @@ struct MemberSlot {
 }
 
 impl Rollout {
-    /// A node that joins needs no restart, and gets the fleet's engine in any case.
+    /// Whether the batches adapt as nodes join and leave. Only version rollouts do, because a joining node needs no restart and
+    /// gets the fleet's engine anyway.
     pub fn tracks_membership(&self, state: &ClusterState) -> bool {
         self.change == RolloutChange::Version && state.meta().feature_level >= MEMBERSHIP_LEVEL
     }
 
-    /// Whether the member came after the rollout's preparation, and needs its own before it switches.
+    /// Whether the member joined after the rollout's preparation, and so must still prepare before it switches.
     pub fn needs_late_preparation(&self, state: &ClusterState, member: &BatchMember) -> bool {
         let joined_later =
             (state.node(member.id)).is_some_and(|it| it.state_since_ms > self.started_ms);
@@ -55,9 +56,10 @@ impl Rollout {
             .collect()
     }
 
-    /// A drained member of the first batch gets no requests to be judged by. It is named only if another node can take its place.
+    /// Returns a drained member of the first batch, which gets no requests to be judged by, but only if another node can replace
+    /// it.
     pub(super) fn drained_canary(&self, state: &ClusterState) -> Option<NodeId> {
-        // During the preparation it would join again, and the new plan would choose it again by its name or label.
+        // Not during preparation: the node would rejoin, and the new plan would select it again by its name or label.
         let is_open = |it: &&RolloutBatch| !it.passed && self.phase != RolloutPhase::Preparing;
         let first = self.batches.first().filter(is_open)?;
         let drained = first.members().find(|it| state.draining(it.id).is_some())?;
@@ -151,7 +153,7 @@ impl Rollout {
         best.map(|(slot, _)| slot)
     }
 
-    /// The members behind this batch that have no order to switch.
+    /// The members of later batches that have no order to switch yet.
     fn later_members(&self, batch: usize) -> impl Iterator<Item = (MemberSlot, &BatchMember)> {
         self.slots(batch + 1)
             .filter(|(_, it)| !it.excluded && it.ordered.is_none())

@@ -1,7 +1,8 @@
-//! Staged rollouts. A rollout is a record in the state; the leader looks at nodes and statistics, [`next_step`] decides, and `apply`
-//! takes the step if the record is still the one that was looked at. So whoever leads next goes on, and no step is taken twice.
+//! Staged rollouts. A rollout is a record in the state. The leader observes nodes and statistics, [`next_step`] plans a step, and
+//! `apply` executes it only if the record has not changed since. So the next leader can continue a rollout, and no step is
+//! executed twice.
 //!
-//! Going back publishes nothing: the newest version stays the failed one, and nodes get new orders for the serving one.
+//! A rollback publishes nothing: the failed version remains the newest, and nodes get new orders for the serving version.
 
 mod batches;
 mod evidence;
@@ -48,12 +49,12 @@ pub use policy::{
 };
 pub use reason::{FindingSubject, NodeRef, RequestShare, RolloutReason};
 
-/// The feature level that brought staged rollouts and labels.
+/// The feature level that introduced staged rollouts and labels.
 pub const ROLLOUT_LEVEL: u32 = 11;
 /// How long a completed rollout is watched.
 pub const WATCH_MS: u64 = 3_600_000;
 
-/// What a node's settings say of it, such as its zone.
+/// Key-value labels from a node's settings, such as its zone.
 pub type NodeLabels = BTreeMap<String, String>;
 
 /// Whether a label may have this name.
@@ -62,15 +63,15 @@ pub fn is_label_key(key: &str) -> bool {
     (1..=63).contains(&key.len()) && key.chars().all(is_allowed)
 }
 
-/// What a node is to serve.
+/// The version and gateway that a node is ordered to serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeOrder {
-    /// 0 before the fleet's first.
+    /// The version number, or 0 if the fleet has no version yet.
     pub version: u64,
     pub generation: u64,
-    /// Whether the gateway must start anew even if it serves this version already.
+    /// Whether the gateway must restart even if it already serves this version.
     pub restart: bool,
-    /// `None`: the one that runs.
+    /// The gateway to run. `None` keeps the current one.
     pub gateway: Option<GatewayKind>,
 }
 
@@ -79,11 +80,12 @@ pub struct NodeOrder {
 pub(crate) struct FleetOrders {
     /// The serving version, for every node without an order of its own.
     pub base: NodeOrder,
-    /// An entry goes only when `base` gets a newer generation, or its node would ignore `base`.
+    /// Per-node overrides. An entry is removed only when `base` gets a newer generation, because its node would otherwise ignore
+    /// `base` as outdated.
     pub nodes: OrdMap<NodeId, NodeOrder>,
 }
 
-/// Pipelines may not start rollouts.
+/// A change freeze, during which pipelines may not start rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutFreeze {
     pub by: String,
@@ -91,31 +93,31 @@ pub struct RolloutFreeze {
     pub since_ms: Millis,
 }
 
-/// What the author of a change says about its rollout.
+/// The options that the author of a change sets for its rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutOptions {
-    /// Overrides the fleet's.
+    /// Overrides the fleet's policy.
     pub policy: RolloutPolicy,
-    /// Why canary and freeze are skipped.
+    /// If set, the rollout skips the canary and ignores a freeze. Holds the justification.
     pub urgent: Option<String>,
-    /// Requests for endpoints that the version takes away are no failure.
+    /// Whether requests for endpoints that the version removes are expected to fail.
     pub removals_confirmed: bool,
-    /// A person asks, whom a freeze does not stop.
+    /// Whether a person, rather than a pipeline, requests the change. A freeze does not block people.
     pub attended: bool,
-    /// The content is that of this earlier version, and is meant as a way back.
+    /// Marks the change as a rollback to the content of this earlier version.
     pub rollback_to: Option<u64>,
-    /// Only the nodes can tell whether it would serve, so they prepare it even without a policy.
+    /// Only the nodes can validate this version, so they prepare it even if the fleet has no policy.
     pub needs_preparing: bool,
 }
 
 impl RolloutOptions {
-    /// Whether it asks for a staged rollout even in a fleet without a policy.
+    /// Whether these options require a staged rollout even in a fleet without a policy.
     pub fn wants_stages(&self) -> bool {
         self.policy != RolloutPolicy::default() || self.urgent.is_some() || self.needs_preparing
     }
 }
 
-/// What a rollout brings. Append at the end: the position is the stored format.
+/// The kind of change that a rollout makes. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutChange {
     Version,
@@ -123,7 +125,7 @@ pub enum RolloutChange {
     Gateway(GatewayKind),
 }
 
-/// Where a rollout stands. Append at the end: the position is the stored format.
+/// The phase of a rollout. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutPhase {
     Preparing,
@@ -137,7 +139,7 @@ pub enum RolloutPhase {
     Superseded,
 }
 
-/// What people do to a rollout. Append at the end: the position is the wire format.
+/// An operator's action on a rollout. Append new variants at the end: their index is the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutAction {
     Pause,
@@ -156,7 +158,7 @@ impl RolloutAction {
         Self::Retry,
     ];
 
-    /// As in paths and on the command line.
+    /// The action's name in URL paths and on the command line.
     pub fn verb(self) -> &'static str {
         match self {
             Self::Pause => "pause",
@@ -168,50 +170,50 @@ impl RolloutAction {
     }
 }
 
-/// One change on its way through a fleet.
+/// The plan and progress of one change that is rolled out across a fleet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     pub fleet: FleetName,
-    /// From 1 in each fleet.
+    /// Sequence number within the fleet, starting at 1.
     pub id: u64,
-    /// Grows with every change of this record; a step names the one that it was planned for.
+    /// Incremented on every change of this record. Each step carries the revision that it was planned for.
     pub revision: u64,
     pub change: RolloutChange,
-    /// What its nodes serve afterwards.
+    /// The version that the nodes serve after the rollout.
     pub version: u64,
     pub digest: Digest,
-    /// The serving version, to which a failure goes back.
+    /// The serving version, to which a failed rollout is rolled back.
     pub from: u64,
     pub author: String,
     pub options: RolloutOptions,
     pub rules: RolloutRules,
     pub batches: Vec<RolloutBatch>,
-    /// Position of the batch at work.
+    /// Index of the current batch.
     pub batch_index: usize,
     pub phase: RolloutPhase,
-    /// When the phase began, or the comparison within it began anew.
+    /// When the phase began, or when the comparison within the phase was restarted.
     pub since_ms: Millis,
     pub started_ms: Millis,
     pub ended_ms: Option<Millis>,
     pub watched_until_ms: Option<Millis>,
-    /// Why it is paused or failed, or what was found while it was watched.
+    /// Why the rollout is paused or has failed, or the finding made while it was watched after completion.
     pub reason: Option<RolloutReason>,
-    /// Findings that somebody has looked at, and resumed it all the same.
+    /// Findings that an operator has accepted by resuming the rollout.
     pub accepted: Vec<RolloutReason>,
-    /// Its content is refused until somebody retries.
+    /// Whether publishing the same content is rejected until the rollout is retried.
     pub barred: bool,
-    /// Nothing was published or rolled out since.
+    /// Whether nothing has been published or rolled out since this rollout.
     pub is_latest: bool,
 }
 
-/// The judge's part of a rollout, from [`JUDGE_LEVEL`] on.
+/// The judge's options and results for one rollout, stored from [`JUDGE_LEVEL`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolloutJudgeRecord {
-    /// As the publisher gave them, so that a retry follows the fleet's settings of its own time.
+    /// The options as the publisher gave them, so that a retry can merge them with the fleet's then current settings.
     pub requested: JudgeOptions,
-    /// With the fleet's settings at the beginning.
+    /// The requested options, merged with the fleet's settings when the rollout started.
     pub options: JudgeOptions,
-    /// Of the latest comparison, and the position of its batch.
+    /// The batch index and details of the latest comparison.
     pub details: Option<(usize, ComparisonDetails)>,
 }
 
@@ -223,19 +225,19 @@ pub struct RolloutBatch {
     pub comparison: Option<TrafficComparison>,
 }
 
-/// A node in a rollout.
+/// A node that takes part in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchMember {
     pub id: NodeId,
     pub name: String,
-    /// Whether it answered requests when the rollout began.
+    /// Whether the node was serving requests when the rollout began.
     pub had_traffic: bool,
-    /// It was a canary of the rollout before, and goes from that version straight to this one.
+    /// Whether the node was a canary of the superseded rollout, and switches from that version directly to this one.
     pub carried: bool,
-    /// Generation and time of its order to switch.
+    /// Generation and time of the node's order to switch.
     pub ordered: Option<(u64, Millis)>,
     pub applied_ms: Option<Millis>,
-    /// It went away, and neither counts nor blocks.
+    /// Whether the node has dropped out, and so is neither judged nor waited for.
     pub excluded: bool,
 }
 
@@ -261,19 +263,19 @@ impl BatchMember {
 }
 
 impl RolloutBatch {
-    /// Those that count.
+    /// The members that are not excluded.
     pub fn members(&self) -> impl Iterator<Item = &BatchMember> {
         self.members.iter().filter(|it| !it.excluded)
     }
 }
 
 impl Rollout {
-    /// Those that count, in their order.
+    /// The members that are not excluded, in rollout order.
     pub fn members(&self) -> impl Iterator<Item = &BatchMember> {
         self.batches.iter().flat_map(RolloutBatch::members)
     }
 
-    /// Whether no node's order will change for it, unless it fails while it is watched.
+    /// Whether the rollout will change no more orders, unless it fails while it is watched after completion.
     pub fn is_finished(&self) -> bool {
         matches!(
             self.phase,
@@ -281,7 +283,7 @@ impl Rollout {
         )
     }
 
-    /// Whether it is on its way forward, paused or not.
+    /// Whether the rollout has neither finished nor failed. It may be paused.
     pub fn is_in_progress(&self) -> bool {
         !self.is_finished() && !self.has_failed()
     }
@@ -301,7 +303,7 @@ impl Rollout {
         self.watched_until_ms.is_some()
     }
 
-    /// Whether a failure returns the nodes to what they had. A restart cannot be undone.
+    /// Whether a failure rolls the nodes back. A restart cannot be undone.
     pub fn rolls_back(&self) -> bool {
         self.rules.on_failure == FailureAction::RollBack && self.change != RolloutChange::Restart
     }
@@ -314,33 +316,33 @@ impl Rollout {
         ) || self.is_watched()
     }
 
-    /// The newest comparison of the batch at work.
+    /// The latest comparison of the current batch.
     pub fn comparison(&self) -> Option<&TrafficComparison> {
         self.batches.get(self.batch_index)?.comparison.as_ref()
     }
 
-    /// From when on samples count for latency, and external checks are asked.
+    /// The end of the warm-up, after which samples count for latency and external checks run.
     pub fn warm_from_ms(&self, state: &ClusterState) -> Millis {
         let switched_ms = self.members().filter_map(|it| it.applied_ms).max();
         let settings = &state.judge_options(self).settings;
         switched_ms.unwrap_or(self.since_ms) + settings.warm_up_ms(self.rules.verify_ms)
     }
 
-    /// Whether it has windows, and went on after each without a judgement.
+    /// Whether the rollout has verification windows, but continued after each without a judgement.
     pub fn is_unjudged(&self) -> bool {
         let is_judged = |it: &RolloutBatch| it.comparison.as_ref().is_some_and(|it| !it.quiet);
         let verified = self.batches.len().saturating_sub(1).max(1);
         self.rules.verify_ms > 0 && !self.batches.iter().take(verified).any(is_judged)
     }
 
-    /// Whether its window is over, and too few requests came in it.
+    /// Whether the verification window has ended with too few requests to judge.
     pub fn waits_for_traffic(&self) -> bool {
         let is_over = |it: &TrafficComparison| it.until_ms >= it.since_ms + self.rules.verify_ms;
         self.phase == RolloutPhase::Verifying
             && self.comparison().is_some_and(|it| it.quiet && is_over(it))
     }
 
-    /// Whether the node has done what its order to switch says.
+    /// Whether the node has applied its order to switch.
     pub fn has_switched(&self, member: &BatchMember, node: &NodeRecord, epoch: u64) -> bool {
         let has_gateway =
             !matches!(self.change, RolloutChange::Gateway(kind) if kind != node.gateway);
@@ -366,7 +368,7 @@ impl Rollout {
         }
     }
 
-    /// `v7`, `the restart`, `the change to KrakenD`.
+    /// Describes the change for messages: `v7`, `the restart` or `the change to KrakenD`.
     pub fn subject(&self) -> String {
         match self.change {
             RolloutChange::Version => format!("v{}", self.version),
@@ -375,7 +377,7 @@ impl Rollout {
         }
     }
 
-    /// The command line that does `verb` to this rollout.
+    /// The CLI command that applies the action `verb` to this rollout.
     pub fn command(&self, verb: &str) -> String {
         let fleet = match self.fleet == FleetName::default_fleet() {
             true => String::new(),

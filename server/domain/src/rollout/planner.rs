@@ -1,4 +1,4 @@
-//! What a rollout does next.
+//! Plans the next step of a rollout.
 
 use std::collections::BTreeMap;
 
@@ -12,47 +12,47 @@ use super::{
 };
 use crate::{ClusterState, Millis, NodeId, NodeRecord, NodeState};
 
-/// How often a comparison is written down while a window runs, and while people or traffic are waited for.
+/// How often the comparison is stored during a window, and while waiting for an operator or for traffic.
 const REPORT_INTERVAL_MS: u64 = 5_000;
 const SLOW_REPORT_INTERVAL_MS: u64 = 60_000;
-/// A failing backend is looked at again after so long, or after a window if that is shorter.
+/// A failing backend is rechecked after this time, or after one window if that is shorter.
 const RECHECK_INTERVAL_MS: u64 = 60_000;
-/// Statistics may come so late after a window's end: the first whole sample can end two minutes after a switch.
+/// How long to wait for statistics after a window's end. The first complete sample can end two minutes after a switch.
 const STATISTICS_TIMEOUT_MS: u64 = 150_000;
-/// A completed rollout is judged in windows of this length, so that a good half hour hides no bad minutes.
+/// A completed rollout is judged in windows of this length, so that a healthy half hour cannot hide a few bad minutes.
 const WATCH_WINDOW_MS: u64 = 600_000;
-/// A switched node may be unreachable for so long, as during a live migration or a route change, before it counts as lost.
+/// How long a switched node may be unreachable, as during a live migration or a route change, before it counts as lost.
 pub(super) const MAX_STALL_MS: u64 = 20_000;
 
-/// What the leader knows besides the state.
+/// The planner's inputs that only the leader has, because they are not in the replicated state.
 #[derive(Clone, Copy, Debug)]
 pub struct Observations<'a> {
-    /// The answers to the preparation: a refusal, or none.
+    /// Each node's response to the prepare request: its refusal, or `None` for success.
     pub prepared: &'a BTreeMap<NodeId, Option<String>>,
     pub judgement: Option<&'a RolloutJudgement>,
-    /// The latest results of the fleet's external checks for the batch at work, by name.
+    /// The latest results of the fleet's external checks for the current batch, by name.
     pub checks: &'a BTreeMap<String, CheckResult>,
-    /// No deadline runs while nobody leads.
+    /// When this leader was elected. Deadlines start no earlier, so that time without a leader does not count.
     pub leading_since_ms: Millis,
-    /// An ephemeral node that has been unreachable for so long is removed, and then looks like one that stopped cleanly.
+    /// An ephemeral node that has been unreachable for this long is removed, and then looks like one that stopped cleanly.
     pub grace_ms: u64,
 }
 
-/// One step. Append at the end: the position is the wire format.
+/// A state transition of a rollout. Append new variants at the end: their index is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutStep {
     /// Every node is prepared: the first batch may switch.
     Begin,
     Switch(Vec<NodeId>),
     Exclude(Vec<NodeId>),
-    /// The batch serves: compare it.
+    /// The batch has switched, so its verification window starts.
     Verify,
     Report(TrafficComparison),
-    /// The batch is good: on to approval, the next batch or the end.
+    /// The batch has passed. The rollout continues with approval, the next batch or completion.
     Pass(Option<TrafficComparison>),
-    /// Compare anew from here on, with this reason for standing still or for an alarm, or without one.
+    /// Restarts the comparison, and sets or clears the reason for a pause or an alarm.
     Observe(Option<RolloutReason>, TrafficComparison),
-    /// Go back or halt, as the rules say.
+    /// Rolls back or halts, depending on the rules.
     Fail(RolloutReason, Option<TrafficComparison>),
     /// The nodes are back at the serving version.
     FinishRollback,
@@ -88,7 +88,7 @@ impl RolloutStep {
     }
 }
 
-/// `None`: wait.
+/// Returns the rollout's next step, or `None` if it must wait.
 pub fn next_step(
     rollout: &Rollout,
     state: &ClusterState,
@@ -160,7 +160,7 @@ impl<'a> StepPlanner<'a> {
         RolloutStep::Fail(reason, None)
     }
 
-    /// A node that moved to another fleet is as good as removed.
+    /// The member's node record. A node that has moved to another fleet is treated as removed.
     fn node(&self, member: &BatchMember) -> Option<&'a NodeRecord> {
         let node = self.state.node(member.id)?;
         (node.fleet == self.rollout.fleet && node.state != NodeState::Removed).then_some(node)
@@ -175,7 +175,7 @@ impl<'a> StepPlanner<'a> {
         (self.node(member)).is_some_and(|node| self.rollout.has_switched(member, node, epoch))
     }
 
-    /// Nodes join first, so that they can take the place of those that left.
+    /// Plans membership changes. Joins come first, so that new nodes can replace those that left.
     fn membership(&self) -> Option<RolloutStep> {
         if !self.tracks_membership() {
             return self.departures();
@@ -199,7 +199,8 @@ impl<'a> StepPlanner<'a> {
         self.tracks_membership() && self.rollout.members().next().is_none()
     }
 
-    /// Stopped nodes are left out at once, silent ones after their deadline. A carried canary must not keep a third version waiting.
+    /// Excludes stopped nodes immediately, and unreachable ones after their deadline. A carried canary gets no deadline, because
+    /// waiting for it would keep a third version pending.
     fn departures(&self) -> Option<RolloutStep> {
         let has_departed = |member: &&BatchMember| match self.node(member) {
             None => true,
@@ -208,7 +209,7 @@ impl<'a> StepPlanner<'a> {
                 (member.carried && member.ordered.is_none())
                     || (self.state.is_ephemeral(node.id) && !self.has_switched(member))
                     || self.is_late(node.state_since_ms)
-                    // It has had the grace period already. The deadline would begin anew.
+                    // A down node has already had the grace period, and its state change would restart the deadline.
                     || node.state == NodeState::Down
             }
         };
@@ -217,7 +218,7 @@ impl<'a> StepPlanner<'a> {
         (!departures.is_empty()).then_some(RolloutStep::Exclude(departures))
     }
 
-    /// Whether a living node has yet to follow its order back to the serving version, and still has time.
+    /// Whether an active node has yet to apply its order to roll back, and the deadline has not passed.
     fn is_rollback_pending(&self) -> bool {
         let epoch = self.state.meta().epoch;
         let is_rolling_back = |node: &NodeRecord| {
@@ -250,7 +251,7 @@ impl<'a> StepPlanner<'a> {
         }
         match pending {
             _ if self.rollout.is_paused() || self.waits_for_nodes() => None,
-            // One that has just come back has its own time.
+            // A node that has just become active again gets a full deadline from that time.
             Some(member) => {
                 let active_since_ms = self.node(member)?.state_since_ms;
                 (self.is_late(self.rollout.since_ms.max(active_since_ms)))
@@ -260,7 +261,7 @@ impl<'a> StepPlanner<'a> {
         }
     }
 
-    /// While switched nodes are silent the rollout may fail, but it neither replaces them nor spreads the change.
+    /// While switched nodes are unreachable, the rollout may fail, but it neither replaces them nor spreads the change.
     fn in_batch(&self, phase_step: fn(&Self) -> Option<RolloutStep>) -> Option<RolloutStep> {
         if let Some(failure) = self.failed_switch() {
             return Some(failure);
@@ -278,7 +279,7 @@ impl<'a> StepPlanner<'a> {
         self.membership().or_else(|| phase_step(self))
     }
 
-    /// An active node that has an order to switch refuses it, or takes too long.
+    /// Fails the rollout if an active node refuses its order to switch, or misses its deadline.
     fn failed_switch(&self) -> Option<RolloutStep> {
         let mut active = self.rollout.members().filter(|it| self.is_active(it));
         active.find_map(|member| {
@@ -295,8 +296,9 @@ impl<'a> StepPlanner<'a> {
         })
     }
 
-    /// A switched node that has been unreachable for `min_ms`. Of many machines one dies now and then for reasons of its own, so a
-    /// tenth of the switched ones must be. A canary always counts, or a version could take down one after another.
+    /// Returns a switched node that has been unreachable for `min_ms`. In a large fleet machines fail for unrelated reasons, so a
+    /// tenth of the switched nodes must be unreachable. A canary always counts, or a version could take down one canary after
+    /// another.
     fn unreachable_member(&self, min_ms: u64) -> Option<&'a BatchMember> {
         let ordered = self.rollout.members().filter(|it| it.ordered.is_some());
         let ordered: Vec<_> = ordered
@@ -325,7 +327,7 @@ impl<'a> StepPlanner<'a> {
         let batch = rollout.batches.get(rollout.batch_index);
         let batch = || batch.into_iter().flat_map(|it| it.members());
         if batch().all(|it| self.has_switched(it)) {
-            // Nobody would be left to compare the last batch with: it is watched instead.
+            // No old node remains as a baseline for the last batch, so it is watched after completion instead.
             let expects_more =
                 self.tracks_membership() && rollout.batch_index + 1 < rollout.batches.len();
             let is_last = rollout.members().all(|it| it.ordered.is_some()) && !expects_more;
@@ -360,7 +362,8 @@ impl<'a> StepPlanner<'a> {
         (!next.is_empty() && carried.count() <= budget).then_some(RolloutStep::Switch(next))
     }
 
-    /// A node that does not answer in time gets its order all the same, and then has the deadline for that.
+    /// A node that does not respond to the prepare request in time gets its order anyway, and the deadline for switching then
+    /// applies.
     fn late_preparation(&self, member: &BatchMember) -> PreparationStatus {
         if !self.rollout.needs_late_preparation(self.state, member) {
             return PreparationStatus::Done;
@@ -436,7 +439,7 @@ impl<'a> StepPlanner<'a> {
             }
             _ if is_recheck_due => RolloutStep::Observe(None, snapshot()),
             _ if !is_over => return self.report(comparison, REPORT_INTERVAL_MS),
-            // Reported as quiet, the window could be approved before its checks have run.
+            // Do not report the window as quiet yet, or it could be approved before its checks have run.
             _ if comparison.quiet && checks != CheckStatus::Passed => return None,
             JudgeVerdict::Undecided => return self.report(comparison, REPORT_INTERVAL_MS),
             JudgeVerdict::Idle(reason) => RolloutStep::Fail(reason.clone(), Some(snapshot())),
@@ -464,8 +467,8 @@ impl<'a> StepPlanner<'a> {
         is_due.then(|| RolloutStep::Report(comparison.clone()))
     }
 
-    /// With no old node left, a failing backend looks like a bad version. So what clients see raises an alarm, and only what no
-    /// backend can cause goes back by itself.
+    /// Watches a completed rollout. With no old node left, a failing backend looks like a bad version. So findings about
+    /// responses only raise an alarm, and only findings that no backend can cause roll back automatically.
     fn watching(&self, until_ms: Millis) -> Option<RolloutStep> {
         if self.now >= until_ms {
             return Some(RolloutStep::EndWatch);

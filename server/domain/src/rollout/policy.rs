@@ -1,4 +1,4 @@
-//! How a fleet wants its changes rolled out.
+//! The policy that configures how changes are rolled out in a fleet.
 
 use std::{fmt, str::FromStr};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterState, NodeId};
 
-/// Of a verification window, and of a node's deadline.
+/// Upper bound on a verification window and on a node's deadline.
 pub(super) const MAX_DURATION_S: u64 = 86_400;
 const MAX_STAGES: usize = 20;
 const MAX_CANARY_TEXT_BYTES: usize = 10_000;
@@ -14,19 +14,19 @@ const DEFAULT_VERIFY_S: u64 = 300;
 /// A download may take 30 s, and a KrakenD 15 s for each of its checks and for its start.
 const DEFAULT_DEADLINE_S: u64 = 120;
 
-/// A policy that cannot hold; the text names the value and what is expected.
+/// An invalid policy. The message names the value and what is expected instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PolicyError(pub(super) String);
 
-/// So many nodes.
+/// A number of nodes, absolute or as a percentage of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeAmount {
     Nodes(u32),
     Percent(u8),
 }
 
-/// The nodes that go first. Append at the end: the position is the stored format.
+/// Selects the nodes that switch first. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CanarySelector {
     Size(NodeAmount),
@@ -39,33 +39,33 @@ pub enum CanarySelector {
     },
 }
 
-/// What follows the canary.
+/// The sizes of the batches after the canary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchSizes {
-    /// How many nodes have the change after each batch; the rest follows.
+    /// The cumulative number of switched nodes after each batch. The remaining nodes form the last batch.
     UpTo(Vec<NodeAmount>),
     /// The size of every batch.
     Each(NodeAmount),
 }
 
-/// What a failure does.
+/// How a rollout reacts to a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureAction {
     RollBack,
     Halt,
 }
 
-/// What too few requests lead to.
+/// How a rollout reacts if a window has too few requests to be judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LowTrafficAction {
     Wait,
     Proceed,
 }
 
-/// What somebody has asked for, of a fleet or of one rollout.
+/// The rollout settings that a user has set for a fleet or for a single rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutPolicy {
-    /// What is not said follows from the fleet's size when a rollout begins.
+    /// Whether unset values are derived from the fleet's size when a rollout begins.
     pub recommended: bool,
     pub canary: Option<CanarySelector>,
     pub batches: Option<BatchSizes>,
@@ -77,7 +77,7 @@ pub struct RolloutPolicy {
     pub when_quiet: Option<LowTrafficAction>,
 }
 
-/// A policy as one rollout follows it.
+/// A policy with all values resolved for one rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRules {
     /// Whether the first batch is a canary.
@@ -91,7 +91,7 @@ pub struct RolloutRules {
 }
 
 impl RolloutPolicy {
-    /// This one, with `other`'s values where it has none.
+    /// Fills unset values from `other`.
     pub fn or(self, other: Self) -> Self {
         Self {
             recommended: self.recommended || other.recommended,
@@ -106,7 +106,7 @@ impl RolloutPolicy {
         }
     }
 
-    /// The feature level from which it can be stored.
+    /// The feature level required to store this policy.
     pub fn needs_level(&self) -> u32 {
         match self.canary {
             Some(CanarySelector::Named(_) | CanarySelector::Labelled { .. }) => super::JUDGE_LEVEL,
@@ -114,7 +114,7 @@ impl RolloutPolicy {
         }
     }
 
-    /// Refuses values that could never work.
+    /// Rejects values that could never work.
     pub fn validate(&self) -> Result<(), PolicyError> {
         let problem = if self.verify_s.is_some_and(|it| it > MAX_DURATION_S) {
             "the verification window can be a day at most"
@@ -128,7 +128,7 @@ impl RolloutPolicy {
         Err(PolicyError(problem.into()))
     }
 
-    /// With the recommended values for a fleet of this size, where those are wanted.
+    /// If `recommended` is set, fills unset values with the recommendations for a fleet of this size.
     pub(super) fn for_fleet(self, nodes: usize, zones: usize) -> Self {
         use NodeAmount::{Nodes, Percent};
         if !self.recommended {
@@ -156,7 +156,8 @@ impl RolloutPolicy {
         })
     }
 
-    /// Approval and verification need something to look at.
+    /// Defaults to one canary if approval or verification is requested without batches, because both need a switched node to
+    /// observe.
     pub(super) fn canary_or_default(&self) -> CanarySelector {
         let needs_canary = self.approval == Some(true) || self.verify_s.is_some_and(|it| it > 0);
         let size = u32::from(needs_canary && self.batches.is_none());
@@ -187,7 +188,7 @@ impl RolloutPolicy {
 }
 
 impl NodeAmount {
-    /// Rounded up: any share is a node at least.
+    /// The node count in a fleet of `nodes`. Rounds up, so that any non-zero percentage is at least one node.
     pub(super) fn resolve(self, nodes: usize) -> usize {
         match self {
             Self::Nodes(count) => count as usize,
@@ -201,7 +202,7 @@ impl NodeAmount {
 }
 
 impl CanarySelector {
-    /// Whether it picks this node by its name or label.
+    /// Whether the selector matches this node by its name or label.
     pub(crate) fn selects(&self, state: &ClusterState, id: NodeId, name: &str) -> bool {
         match self {
             Self::Named(names) => names.iter().any(|it| it == name),
@@ -210,7 +211,7 @@ impl CanarySelector {
         }
     }
 
-    /// `name:A,B` or `label:KEY=VALUE`.
+    /// Parses `name:A,B` or `label:KEY=VALUE`.
     fn parse_selector(text: &str) -> Option<Self> {
         if let Some(names) = after_prefix(text, "name") {
             let names = names.split(',').map(str::trim).filter(|it| !it.is_empty());
@@ -336,7 +337,7 @@ impl fmt::Display for BatchSizes {
 }
 
 impl fmt::Display for RolloutPolicy {
-    /// For events and the audit trail.
+    /// Formats the policy for events and the audit trail.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flag = |is_set: bool, text: &str| is_set.then(|| text.to_owned());
         let parts = [

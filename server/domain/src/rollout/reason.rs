@@ -1,4 +1,4 @@
-//! Why a rollout does not simply go on.
+//! The reasons for which a rollout pauses, fails or raises an alarm.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub struct NodeRef {
     pub name: String,
 }
 
-/// What was compared. Append at the end: the position is the stored format.
+/// The endpoints or backends that a finding is about. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FindingSubject {
     AllEndpoints,
@@ -23,21 +23,21 @@ pub enum FindingSubject {
         path: String,
     },
     AllBackends,
-    /// By URL pattern alone: the host may be what has changed.
+    /// A backend, identified by its URL pattern alone, because the change may replace its host.
     Backend(String),
 }
 
-/// So many of so many.
+/// A proportion: `count` out of `total` requests or backend calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestShare {
     pub count: u64,
     pub total: u64,
 }
 
-/// Append at the end: the position is the stored format.
+/// Why a rollout has paused, failed or raised an alarm. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutReason {
-    /// Before any node has switched.
+    /// A node failed to prepare the change, before it switched.
     NotPrepared {
         node: NodeRef,
         text: String,
@@ -50,23 +50,23 @@ pub enum RolloutReason {
         node: NodeRef,
         deadline_s: u64,
     },
-    /// It fell silent after it was told to switch.
+    /// A node became unreachable after its order to switch.
     Lost {
         node: NodeRef,
     },
-    /// 5xx, or calls to backends that fail.
+    /// An increase in 5xx responses or in failed backend calls.
     Errors {
         subject: FindingSubject,
         new: RequestShare,
         old: RequestShare,
     },
-    /// 4xx that were next to none before.
+    /// An increase in 4xx responses.
     ClientErrors {
         subject: FindingSubject,
         new: RequestShare,
         old: RequestShare,
     },
-    /// 401, 403 and 429 that have gone.
+    /// Responses with 401, 403 or 429 have disappeared.
     RejectionsGone {
         subject: FindingSubject,
         new: RequestShare,
@@ -103,7 +103,7 @@ pub enum RolloutReason {
     Aborted {
         by: String,
     },
-    /// As `Slow`, for a lower percentile.
+    /// Like `Slow`, but for a percentile below the p99.
     SlowPercentile {
         subject: FindingSubject,
         percentile: u8,
@@ -118,13 +118,13 @@ pub enum RolloutReason {
         name: String,
         text: String,
     },
-    /// 3xx other than 304.
+    /// An increase in 3xx responses other than 304.
     Redirects {
         subject: FindingSubject,
         new: RequestShare,
         old: RequestShare,
     },
-    /// The old nodes have served so many requests for an endpoint that the change removes.
+    /// The old nodes still serve requests for an endpoint that the change removes.
     RemovedInUse {
         subject: FindingSubject,
         requests: u64,
@@ -132,7 +132,7 @@ pub enum RolloutReason {
 }
 
 impl RolloutReason {
-    /// Stable, for programs.
+    /// A stable, machine-readable name for the kind of reason.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::NotPrepared { .. } => "not-prepared",
@@ -183,14 +183,14 @@ impl RolloutReason {
         }
     }
 
-    /// Its kind, if it is one that a publisher can expect.
+    /// The kind of finding, if a publisher can declare this reason as expected.
     pub fn finding_kind(&self) -> Option<FindingKind> {
         FindingKind::ALL
             .into_iter()
             .find(|it| it.name() == self.kind())
     }
 
-    /// The expectation that excuses exactly this finding, if there is one.
+    /// The declaration that covers exactly this finding, if there is one.
     pub fn expectation(&self) -> Option<ExpectedFinding> {
         let endpoint = match self.subject() {
             None | Some(FindingSubject::AllEndpoints) => None,
@@ -206,17 +206,17 @@ impl RolloutReason {
         Some(ExpectedFinding { kind, endpoint })
     }
 
-    /// Whether the rollout goes on by itself when the cause is gone.
+    /// Whether the rollout resumes automatically when the cause is gone.
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Backend { .. } | Self::CheckUnreachable { .. })
     }
 
-    /// Whether it says that the content is bad, rather than that something happened to a machine or a pipeline.
+    /// Whether the reason shows that the content is bad, rather than that something happened to a machine or a pipeline.
     pub(crate) fn is_judgement(&self) -> bool {
         self.finding_kind().is_some() || matches!(self, Self::CheckFailed { .. })
     }
 
-    /// The feature level from which it can be stored.
+    /// The feature level required to store this reason.
     pub(crate) fn needs_level(&self) -> u32 {
         match self {
             Self::SlowPercentile { .. }
@@ -235,12 +235,13 @@ impl RolloutReason {
         }
     }
 
-    /// Whether clients noticed, or would on the nodes that have switched.
+    /// Whether clients were affected, or would be on the nodes that have switched.
     pub fn affects_clients(&self) -> bool {
         self.subject().is_some() || matches!(self, Self::Restarts { .. } | Self::Lost { .. })
     }
 
-    /// The rule below [`super::JUDGE_LEVEL`], which also bars content after an abort or a lost node.
+    /// Whether the content may not be published again. This rule applies below [`super::JUDGE_LEVEL`], and also bars content
+    /// after an abort or a lost node.
     pub(crate) fn bars_content(&self) -> bool {
         !matches!(
             self,
@@ -251,7 +252,7 @@ impl RolloutReason {
         )
     }
 
-    /// Whether it is about a node that did not switch, as opposed to how the switched ones serve.
+    /// Whether the reason is about a node that did not switch, as opposed to how the switched nodes serve.
     pub(crate) fn is_switch_failure(&self) -> bool {
         matches!(
             self,
@@ -259,7 +260,7 @@ impl RolloutReason {
         )
     }
 
-    /// The same finding, whatever its figures.
+    /// Whether both are the same finding, ignoring the measured values.
     pub(super) fn is_same_finding(&self, other: &Self) -> bool {
         (self.kind(), self.subject(), self.check_name())
             == (other.kind(), other.subject(), other.check_name())

@@ -1,14 +1,15 @@
-//! The bins of a DDSketch. The crate does not show them, but its stored form does, which is on disk and on the wire already.
+//! Extracts the bins of a DDSketch. The library does not expose them, so they are read from its serialised form, which is already
+//! used on disk and on the wire.
 
 use serde::Deserialize;
 use sketches_ddsketch::Config;
 
 use crate::LatencySketch;
 
-/// Keys beyond these mean no latency: 1e-9 ms and 31 years.
+/// The range of bin keys that are plausible latencies: from 1e-9 ms to 31 years.
 const KEY_RANGE: std::ops::RangeInclusive<i32> = -1_100..=1_500;
 
-/// The stored form, field by field.
+/// Mirrors the serialised form of a sketch, field by field.
 #[derive(Deserialize)]
 struct SerializedSketch {
     config: (u32, f64, f64, f64, i32),
@@ -31,16 +32,16 @@ struct SerializedBinStore {
     _collapsed: bool,
 }
 
-/// What is kept of a sketch.
+/// The parts of a sketch that a window stores.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct SketchBins {
     pub sum_us: u64,
     pub zeros: u64,
-    /// Keys in order, no empty bins.
+    /// The key and count of each non-empty bin, sorted by key.
     pub bins: Vec<(i32, u64)>,
 }
 
-/// Empty for a sketch of another resolution: its counters still count.
+/// Returns no bins for a sketch with a different resolution. The sample's counters are still recorded.
 pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
     let stored = postcard::to_stdvec(sketch).ok();
     let stored: Option<SerializedSketch> =
@@ -50,7 +51,7 @@ pub(super) fn extract_bins(sketch: &LatencySketch) -> SketchBins {
     };
     let mut out = SketchBins {
         sum_us: (stored.sum.max(0.0) * 1000.0).round() as u64,
-        // A latency below nothing is a clock's step.
+        // A negative latency results from a clock step, and counts as zero.
         zeros: stored.zeros + stored.negative.count,
         bins: Vec::new(),
     };

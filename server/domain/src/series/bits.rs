@@ -1,22 +1,22 @@
-//! Numbers as bits, small ones in few. The lowest bit comes first.
+//! Variable-length bit codes for integers, in which small values take few bits. The least significant bit comes first.
 
-/// Appends numbers.
+/// Appends integers to a bit stream.
 #[derive(Debug, Default)]
 pub(super) struct BitWriter {
     out: Vec<u8>,
-    /// Fewer than 32 bits, which are not written yet.
+    /// The bits not yet flushed to `out`, always fewer than 32.
     buffer: u64,
     buffered_bits: u32,
 }
 
-/// Reads them in the same order. Behind the end are zeros.
+/// Reads integers in the order in which they were written. Reading past the end yields zero bits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
     position: usize,
 }
 
-/// How many bits a number has; none for 0.
+/// The number of significant bits in `value`, which is 0 for 0.
 pub(super) fn bit_length(value: u64) -> u32 {
     u64::BITS - value.leading_zeros()
 }
@@ -26,7 +26,7 @@ fn low_bits(value: u64, count: u32) -> u64 {
 }
 
 impl BitWriter {
-    /// With room for so many bytes.
+    /// Creates a writer with `bytes` bytes preallocated.
     pub fn with_capacity(bytes: usize) -> Self {
         Self {
             out: Vec::with_capacity(bytes),
@@ -34,7 +34,7 @@ impl BitWriter {
         }
     }
 
-    /// At most 33 bits.
+    /// Writes the lowest `count` bits of `value`, where `count` is at most 33.
     #[inline]
     fn write_short(&mut self, value: u64, count: u32) {
         self.buffer |= low_bits(value, count) << self.buffered_bits;
@@ -46,7 +46,7 @@ impl BitWriter {
         }
     }
 
-    /// The lowest `count` bits.
+    /// Writes the lowest `count` bits of `value`.
     #[inline]
     pub fn write_bits(&mut self, value: u64, count: u32) {
         self.write_short(value, count.min(32));
@@ -55,11 +55,11 @@ impl BitWriter {
         }
     }
 
-    /// So many zeros, a one, and the lowest `count` bits.
+    /// Writes `zeros` zero bits, a one bit, and the lowest `count` bits of `value`.
     #[inline]
     fn write_unary(&mut self, mut zeros: u64, value: u64, count: u32) {
         if zeros + u64::from(count) <= 32 {
-            // Most are short: a day of a thousand nodes has some hundred million of them.
+            // Fast path: most codes are short, and a day of a thousand nodes has several hundred million of them.
             let zeros = zeros as u32;
             return self.write_short(
                 (low_bits(value, count) << 1 | 1) << zeros,
@@ -74,20 +74,20 @@ impl BitWriter {
         self.write_bits(value, count);
     }
 
-    /// For what is mostly 0 or 1: its length in unary, and its bits below the highest (Elias' gamma code).
+    /// Elias gamma code, for values that are mostly 0 or 1: the bit length in unary, then the bits below the highest.
     pub fn write_gamma(&mut self, value: u64) {
         let length = bit_length(value);
         self.write_unary(length.into(), value, length.saturating_sub(1));
     }
 
-    /// For what may be large: the length is written as a small number (Elias' delta code).
+    /// Elias delta code, for values that may be large: the bit length is gamma-coded.
     pub fn write_delta(&mut self, value: u64) {
         let length = bit_length(value);
         self.write_gamma(length.into());
         self.write_bits(value, length.saturating_sub(1));
     }
 
-    /// For numbers around 2 to the power of `low`: those bits as they are, the rest in unary (Rice's code).
+    /// Rice code, for values around 2 to the power of `low`: the lowest `low` bits verbatim, the rest in unary.
     pub fn write_rice(&mut self, value: u64, low: u32) {
         self.write_unary(value >> low, value, low);
     }
@@ -104,7 +104,7 @@ impl<'a> BitReader<'a> {
         Self { bytes, position: 0 }
     }
 
-    /// The next 57 bits, or some more.
+    /// Returns at least the next 57 bits without consuming them.
     #[inline]
     fn peek(&self) -> u64 {
         let rest = self.bytes.get(self.position / 8..).unwrap_or_default();
@@ -150,7 +150,7 @@ impl<'a> BitReader<'a> {
         skipped
     }
 
-    /// A number of this length.
+    /// Reads a value of `length` bits, whose highest bit is implicit.
     #[inline]
     fn read_with_length(&mut self, length: u64) -> u64 {
         match length.min(64) as u32 {
@@ -190,7 +190,7 @@ mod tests {
             values in prop::collection::vec((0..4_u8, any::<u64>(), 0..64_u32), 0..200),
         ) {
             let values: Vec<_> = values.into_iter().map(|(code, value, less)| {
-                // Rice's code grows with what is above its low bits.
+                // A Rice code's length grows with the value above its low bits, so keep that value small.
                 let low = bit_length(value >> less).saturating_sub(6);
                 (code, value >> less, low)
             }).collect();

@@ -1,4 +1,4 @@
-//! Windows of single nodes that hardly change any more, packed together.
+//! Blocks of compacted per-node windows that rarely change any more.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,32 +8,32 @@ use super::merged::MergedSeries;
 use super::{PackedWindow, SeriesKey, WindowHeader};
 use crate::NodeId;
 
-/// A row, from this window on: the oldest go one by one.
+/// The part of a block from index `from` on, so that expired windows can be removed from the front one by one.
 #[derive(Clone, Debug)]
 pub(super) struct BlockTail {
     pub block: Arc<WindowBlock>,
     pub from: usize,
 }
 
-/// Windows of several nodes, all of one step and fleet.
+/// The compacted windows of several nodes, all for the same time step and fleet.
 #[derive(Debug)]
 pub(super) struct WindowBlock {
-    /// In order. Shared with the step before, which had mostly the same.
+    /// Sorted node ids. Shared with the previous step's block, which usually has the same nodes.
     pub nodes: Arc<[NodeId]>,
-    /// Where each window begins.
+    /// The offset of each window in `bytes`.
     offsets: Box<[u32]>,
     pub bytes: Box<[u8]>,
-    /// Shared with the row before.
+    /// The shape dictionary, shared with the previous block.
     pub shapes: Arc<ShapeDictionary>,
 }
 
-/// A window where it lies.
+/// A reference to a stored window, either open or compacted.
 pub(crate) enum WindowRef<'a> {
     Open(&'a PackedWindow),
     Compacted(CompactedWindow<'a>),
 }
 
-/// One window of a row.
+/// A reference to one window in a block.
 #[derive(Clone, Copy)]
 pub(crate) struct CompactedWindow<'a> {
     block: &'a WindowBlock,
@@ -55,7 +55,7 @@ impl WindowRef<'_> {
         }
     }
 
-    /// Adds the window's total. Its header.
+    /// Adds the window's total series to `merged`, and returns the window's header.
     pub fn add_total(&self, merged: &mut MergedSeries) -> WindowHeader {
         match self {
             Self::Open(window) => window.add_total(merged),
@@ -65,7 +65,7 @@ impl WindowRef<'_> {
 }
 
 impl WindowBlock {
-    /// `before` may have the same shapes.
+    /// Compacts `windows` into a block, reusing the shape dictionary of `previous` if possible.
     pub fn new(windows: &[(SeriesKey, PackedWindow)], previous: Option<&Self>) -> Self {
         let shapes = previous.map_or_else(Arc::default, |block| block.shapes.clone());
         let shapes = ShapeDictionary::covering(windows.iter().map(|(_, window)| window), &shapes);
@@ -82,7 +82,7 @@ impl WindowBlock {
         }
     }
 
-    /// What its window takes as it was.
+    /// The size of the window at `index` before compaction.
     pub fn packed_len(&self, index: usize) -> u64 {
         packed_len(self.bytes_of(index), &self.shapes)
     }
@@ -102,7 +102,7 @@ impl WindowBlock {
         next.map_or(self.bytes.len(), |start| *start as usize)
     }
 
-    /// The same with another window, or none, in place of this one.
+    /// A copy in which the window at `index` is replaced by `new`, or removed for `None`.
     pub fn with_replaced(&self, index: usize, new: Option<&PackedWindow>) -> Self {
         let (from, to) = (self.end_of(index), self.end_of(index + 1));
         let window = new.map(|window| compact(window, &self.shapes));
@@ -127,13 +127,13 @@ impl WindowBlock {
         }
     }
 
-    /// Its windows from this one on, and these among them, whose nodes it does not have.
+    /// A copy of the windows from index `from` on, with `new` inserted in order. The nodes of `new` must not be in the block yet.
     pub fn with_inserted(&self, from: usize, new: &[(SeriesKey, PackedWindow)]) -> Self {
         let capacity = self.nodes.len() - from + new.len();
         let (mut nodes, mut offsets) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
         let mut bytes = Vec::new();
         let mut next = from;
-        // One more time for those behind the last new one.
+        // The extra iteration copies the windows after the last new one.
         for new in new.iter().map(Some).chain([None]) {
             let remaining = &self.nodes[next..];
             let before = new.map_or(remaining.len(), |(key, _)| {
@@ -160,7 +160,7 @@ impl WindowBlock {
         }
     }
 
-    /// These windows alone.
+    /// A copy with only the windows in this index range.
     pub fn slice(&self, windows: Range<usize>) -> Self {
         let (from, to) = (self.end_of(windows.start), self.end_of(windows.end));
         let offsets = self.offsets[windows.clone()].iter();
@@ -173,20 +173,20 @@ impl WindowBlock {
     }
 }
 
-/// In no more room than they take: where a vector that has grown is made a box, an allocator may leave it where it lies, in up
-/// to twice as much.
+/// Copies the bytes into an allocation of exactly their size. If a grown vector were converted to a box, the allocator might
+/// leave it in place, using up to twice the memory.
 fn exact_size_copy(bytes: &[u8]) -> Box<[u8]> {
     bytes.into()
 }
 
 impl BlockTail {
-    /// The window at this place of the row.
+    /// The window at this index of the block.
     pub fn window_ref(&self, index: usize) -> WindowRef<'_> {
         let block = self.block.as_ref();
         WindowRef::Compacted(CompactedWindow { block, index })
     }
 
-    /// With their keys; `first` is that of the first.
+    /// The remaining windows with their keys. `first` is the key of the first one.
     pub fn windows<'a>(
         &'a self,
         first: &'a SeriesKey,

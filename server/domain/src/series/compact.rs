@@ -1,5 +1,5 @@
-//! Windows in a third of the room, for memory alone: what many have in common is kept once, and numbers as bits. What is stored
-//! and sent stays [`Packed`], byte for byte.
+//! An in-memory encoding that shrinks windows to a third: names and counter ids go into a shared dictionary, and numbers are
+//! bit-coded. Windows are still stored and sent as [`PackedWindow`], byte for byte.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use super::packed::{
     unzigzag, write_body, zigzag,
 };
 
-/// Beyond it shapes that nobody has any more are given up.
+/// A dictionary with more shapes than this is rebuilt, which drops the unused ones.
 const MAX_SHAPES: usize = 16_000;
-/// First bit of a window that is kept as it is.
+/// The first bit of a window that is stored without compaction.
 const RAW_MARKER: u8 = 1;
-/// Behind it stand its length, and its bytes.
+/// An uncompacted window's bytes are preceded by the marker byte and a four-byte length.
 const RAW_HEADER_BYTES: usize = 5;
 
-/// What series of many windows have in common: kind, names, and what they count.
+/// The parts of a series that repeat across windows: its kind, names and counter ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SeriesShape {
     kind: SeriesKind,
     first: Box<str>,
     second: Box<str>,
-    /// Ids of the counters.
+    /// The ids of the series' counters.
     ids: Box<[u64]>,
 }
 
-/// In order, as series are in a window.
+/// The shapes that compacted windows refer to by index, sorted like the series in a window.
 #[derive(Debug, Default)]
 pub(super) struct ShapeDictionary(Vec<SeriesShape>);
 
@@ -39,7 +39,7 @@ impl SeriesShape {
 }
 
 impl ShapeDictionary {
-    /// Shapes for all of these windows: those of `before` where they do.
+    /// Returns a dictionary that covers all `windows`, reusing `previous` if it already does.
     pub fn covering<'w>(
         windows: impl Iterator<Item = &'w PackedWindow> + Clone,
         previous: &Arc<Self>,
@@ -74,7 +74,7 @@ impl ShapeDictionary {
         Arc::new(Self(new.into_iter().collect()))
     }
 
-    /// Place of a series' shape, which is mostly `next`.
+    /// The index of a series' shape. `next` is tried first, because it is usually right.
     fn find(&self, series: &PackedSeries<'_>, ids: &[u64], next: usize) -> Option<usize> {
         let key = (series.kind, series.first, series.second, ids);
         if self.0.get(next).is_some_and(|shape| shape.key() == key) {
@@ -85,12 +85,12 @@ impl ShapeDictionary {
     }
 }
 
-/// The window in few bytes.
+/// Encodes a window in the compact form.
 pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8> {
-    // Most take less than half of what they did.
+    // Most windows shrink to less than half their size.
     let mut out = BitWriter::with_capacity(window.0.len() / 2);
     let written = write(window, shapes, &mut out).map(|()| out.finish());
-    // Whatever another version may have written otherwise must come back as it was.
+    // Verify the round trip, because a window that another release encoded differently must still be restored byte for byte.
     let verified = written.filter(|bytes| restore(bytes, shapes) == *window);
     verified.unwrap_or_else(|| {
         let mut raw = vec![RAW_MARKER];
@@ -100,7 +100,7 @@ pub(super) fn compact(window: &PackedWindow, shapes: &ShapeDictionary) -> Vec<u8
     })
 }
 
-/// The window as it was. There may be others behind it.
+/// Decodes the window at the start of `bytes`. Other windows may follow it.
 pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
     let Some(mut reader) = CompactReader::new(bytes, shapes) else {
         return read_raw(bytes);
@@ -116,7 +116,7 @@ pub(super) fn restore(bytes: &[u8], shapes: &ShapeDictionary) -> PackedWindow {
     writer.finish()
 }
 
-/// Adds a window's total, without restoring the window. Its header.
+/// Adds a window's total series to `merged` without restoring the window, and returns the window's header.
 pub(super) fn add_total(
     bytes: &[u8],
     shapes: &ShapeDictionary,
@@ -125,7 +125,7 @@ pub(super) fn add_total(
     let Some(mut reader) = CompactReader::new(bytes, shapes) else {
         return read_raw(bytes).add_total(merged);
     };
-    // It is the first. A day of a hundred nodes has 144,000 of them, so nothing is laid out in between.
+    // The total is the first series. A day of a hundred nodes has 144,000 windows, so it is decoded without intermediate buffers.
     if let Some(shape) = reader.next_shape()
         && shape.kind == SeriesKind::Total
     {
@@ -142,13 +142,13 @@ pub(super) fn add_total(
     reader.header
 }
 
-/// The same without the total.
+/// Reads only the window's header.
 pub(super) fn header_of(bytes: &[u8], shapes: &ShapeDictionary) -> WindowHeader {
     let reader = CompactReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).header(), |reader| reader.header)
 }
 
-/// What the window takes as it was.
+/// The window's size in bytes before compaction.
 pub(super) fn packed_len(bytes: &[u8], shapes: &ShapeDictionary) -> u64 {
     let reader = CompactReader::new(bytes, shapes);
     reader.map_or_else(|| read_raw(bytes).len(), |reader| reader.length)
@@ -161,7 +161,7 @@ fn read_raw(bytes: &[u8]) -> PackedWindow {
     PackedWindow(window.unwrap_or_default().to_vec().into())
 }
 
-/// `None` where something is not in order.
+/// Returns `None` if the window cannot be compacted, for example because its series or bins are not sorted.
 fn write(window: &PackedWindow, shapes: &ShapeDictionary, out: &mut BitWriter) -> Option<()> {
     out.write_bits(0, 1);
     out.write_delta(window.len());
@@ -220,7 +220,7 @@ type DecodedBody = SeriesBody<Vec<(u64, u64)>, Vec<(i64, u64)>>;
 struct CompactReader<'a> {
     bits: BitReader<'a>,
     shapes: &'a ShapeDictionary,
-    /// What the window takes as it was.
+    /// The window's size in bytes before compaction.
     length: u64,
     header: WindowHeader,
     remaining: u64,
@@ -228,7 +228,7 @@ struct CompactReader<'a> {
 }
 
 impl<'a> CompactReader<'a> {
-    /// `None` for one that is kept as it is.
+    /// Returns `None` for a window that is stored without compaction.
     fn new(bytes: &'a [u8], shapes: &'a ShapeDictionary) -> Option<Self> {
         let mut bits = BitReader::new(bytes);
         if bits.read_bits(1) != 0 {
@@ -252,7 +252,7 @@ impl<'a> CompactReader<'a> {
         })
     }
 
-    /// Begins the next series.
+    /// Advances to the next series and returns its shape.
     fn next_shape(&mut self) -> Option<&'a SeriesShape> {
         self.remaining = self.remaining.checked_sub(1)?;
         let index = self.next + self.bits.read_gamma() as usize;
@@ -274,7 +274,7 @@ impl<'a> CompactReader<'a> {
     }
 }
 
-/// All of them must be taken before anything else is read.
+/// The returned iterator must be exhausted before anything else is read from `bits`.
 fn read_bins(bits: &mut BitReader<'_>) -> impl Iterator<Item = (i64, u64)> {
     let count = bits.read_delta();
     let (mut min_key, low) = match count {

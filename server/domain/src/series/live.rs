@@ -1,5 +1,5 @@
-//! The last minutes in steps of ten seconds, by node, endpoint and backend. A leader keeps them in its memory: in the state each
-//! sample would change more records on every manager, for figures that are soon there again.
+//! Statistics of the last minutes in ten-second steps, by node, endpoint and backend. They exist only in the leader's memory. In
+//! the replicated state, each sample would change more records on every manager, for data that a new leader soon collects again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,10 +16,10 @@ use super::{
 };
 use crate::{ClusterState, FleetName, Millis, NodeId, SampleStreamId, StatisticsSample};
 
-/// For how long they are kept: ten minutes, and what widening them to whole minutes adds.
+/// How long steps are retained: ten minutes, plus the slack for widening a range to whole minutes.
 const RETENTION_MS: u64 = 72 * LIVE_WINDOW_MS;
 
-/// A sample as it goes into the windows.
+/// A sample, packed so that it can be merged into windows.
 #[derive(Clone, Debug)]
 pub struct LiveSample {
     seq: u64,
@@ -37,20 +37,20 @@ impl LiveSample {
     }
 }
 
-/// What a leader has heard since it leads.
+/// The recent samples that this leader has received since its election.
 #[derive(Debug)]
 pub struct LiveSeries {
-    /// What began earlier was told to another leader, or went for lack of room.
+    /// Steps before this time are missing: their samples went to another leader, or they were evicted.
     complete_from_ms: Millis,
     max_bytes: u64,
     bytes: u64,
     steps: BTreeMap<(Millis, FleetName), Arc<LiveStep>>,
-    /// The last sequence of each stream, and when it came.
+    /// The last sequence number of each stream, and when it was received.
     last_received: BTreeMap<(NodeId, SampleStreamId), (u64, Millis)>,
 }
 
 impl LiveSeries {
-    /// Empty; above `max_bytes` the oldest steps go.
+    /// Creates an empty series. Above `max_bytes`, the oldest steps are evicted.
     pub fn new(now: Millis, max_bytes: u64) -> Self {
         Self {
             complete_from_ms: now.next_multiple_of(LIVE_WINDOW_MS),
@@ -61,7 +61,7 @@ impl LiveSeries {
         }
     }
 
-    /// Adds what a node has sent and the log has taken, each sample once.
+    /// Adds a node's samples once they are committed to the log. Duplicates are ignored.
     pub fn add(
         &mut self,
         now: Millis,
@@ -102,12 +102,12 @@ impl LiveSeries {
         }
     }
 
-    /// What the windows take.
+    /// The memory that the windows use, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// All steps of a fleet, shared with the windows that go on.
+    /// A copy-on-write snapshot of all steps of a fleet.
     pub fn steps_of(&self, fleet: &FleetName) -> LiveSteps {
         let steps = self.steps.iter().filter(|((_, name), _)| name == fleet);
         LiveSteps {
@@ -118,7 +118,7 @@ impl LiveSeries {
         }
     }
 
-    /// What an answer needs, shared with the windows that go on.
+    /// A copy-on-write snapshot of the steps that the query needs.
     pub fn steps(&self, query: &StatisticsQuery) -> LiveSteps {
         let steps = self.steps.iter().filter(|((start, fleet), _)| {
             (query.from_ms..query.to_ms).contains(start) && *fleet == query.fleet
@@ -132,12 +132,12 @@ impl LiveSeries {
     }
 }
 
-/// Ten seconds of one fleet.
+/// One fleet's statistics over ten seconds.
 #[derive(Clone, Debug, Default)]
 struct LiveStep {
     fleet: PackedWindow,
     interner: NameInterner,
-    /// Their series have numbers for names.
+    /// Each node's window, with series names replaced by interned ids.
     nodes: BTreeMap<NodeId, PackedWindow>,
     nodes_bytes: u64,
 }
@@ -158,7 +158,7 @@ impl LiveStep {
     }
 }
 
-/// The steps that a question is about.
+/// A snapshot of live steps, on which a query can run.
 #[derive(Clone, Debug)]
 pub struct LiveSteps {
     complete_from_ms: Millis,
@@ -166,7 +166,7 @@ pub struct LiveSteps {
 }
 
 impl LiveSteps {
-    /// Answers; the query's range then begins where everything is there.
+    /// Runs the query, after moving the start of its range to where the data is complete.
     pub fn run_query(&self, state: &ClusterState, query: &mut StatisticsQuery) -> StatisticsResult {
         let from = self.complete_from_ms.next_multiple_of(query.step_ms);
         query.from_ms = query.from_ms.max(from).min(query.to_ms);
@@ -174,7 +174,7 @@ impl LiveSteps {
         execute_query(&WindowSource::new(state, query, Some(&windows)))
     }
 
-    /// Earlier samples went to another leader, or are evicted.
+    /// The time from which the data is complete. Earlier samples went to another leader, or were evicted.
     pub(crate) fn complete_from_ms(&self) -> Millis {
         self.complete_from_ms
     }
@@ -205,7 +205,7 @@ impl LiveSteps {
 
     fn windows(&self, query: &StatisticsQuery) -> LiveWindows {
         let nodes = self.steps.iter().flat_map(|(_, step)| step.nodes.keys());
-        // As with minutes: the endpoints of each node are told of small fleets alone.
+        // As with per-minute windows, per-node endpoints are included only for a selected node or a small fleet.
         let with_details =
             query.node.is_some() || nodes.collect::<BTreeSet<_>>().len() <= MAX_DETAILED_NODES;
         let mut out = LiveWindows::new();

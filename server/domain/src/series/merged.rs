@@ -1,8 +1,11 @@
+//! An accumulator that sums the counters and latencies of a series over many windows.
+
 use super::bins::{SketchBins, bin_value_ms, extract_bins, key_above};
 use super::packed::{PackedSeries, SeriesBody, read_body};
 use crate::{EndpointSample, LatencySketch};
 
-/// Upper bounds of histograms in seconds, as text and in milliseconds; the usual ones of Prometheus' clients.
+/// Upper bounds of the histogram buckets, as a label in seconds and as milliseconds. They are the defaults of Prometheus client
+/// libraries.
 const HISTOGRAM_BOUNDS: [(&str, f64); 11] = [
     ("0.005", 5.0),
     ("0.01", 10.0),
@@ -17,31 +20,31 @@ const HISTOGRAM_BOUNDS: [(&str, f64); 11] = [
     ("10.0", 10_000.0),
 ];
 
-/// Sums of one series over many windows, laid out for adding.
+/// The sum of one series over many windows, in a layout that makes adding fast.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergedSeries {
-    /// In order of the first: status codes and bytes, or what a backend's calls are counted by.
+    /// Pairs of counter id and value, sorted by id: status codes and bytes, or a backend's calls, errors and timeouts.
     pub counters: Vec<(u64, u64)>,
-    /// Of all latencies, in microseconds.
+    /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
     pub(super) zeros: u64,
-    /// Key of the first bin.
+    /// The key of the first bin in `dense`.
     base: i64,
     dense: Vec<u64>,
 }
 
-/// Room that is made beside a new bin.
+/// The number of extra bins that are allocated whenever the array grows.
 const SPARE_BINS: i64 = 32;
 
 impl MergedSeries {
-    /// Latencies alone.
+    /// Creates a series with latencies but no counters.
     pub fn from_latencies(latencies: &LatencySketch) -> Self {
         let mut out = Self::default();
         out.add_bins(&extract_bins(latencies));
         out
     }
 
-    /// Adds to a counter.
+    /// Adds to the counter `id`.
     pub fn increment(&mut self, id: u64, increment: u64) {
         match self.counters.binary_search_by_key(&id, |(id, _)| *id) {
             Ok(index) => self.counters[index].1 += increment,
@@ -49,7 +52,7 @@ impl MergedSeries {
         }
     }
 
-    /// Value of a counter.
+    /// The value of the counter `id`, or 0 if it is absent.
     pub fn counter(&self, id: u64) -> u64 {
         let found = self.counters.binary_search_by_key(&id, |(id, _)| *id);
         found.map_or(0, |index| self.counters[index].1)
@@ -67,12 +70,13 @@ impl MergedSeries {
         all.take_while(move |(code, _)| *code < bytes)
     }
 
-    /// Bytes of answers' bodies.
+    /// The total size of the response bodies, in bytes.
     pub fn bytes_sent(&self) -> u64 {
         self.counter(u64::from(EndpointSample::BYTES_SENT))
     }
 
-    /// Calls that ran out of time, where somebody `counted` them; where there are some, somebody did.
+    /// The number of calls that timed out, or `None` if the gateway does not count timeouts. It does if `counted` is set or any
+    /// are recorded.
     pub fn timeouts(&self, counted: bool) -> Option<u64> {
         let timeouts = self.counter(PackedSeries::TIMEOUTS);
         (counted || timeouts > 0).then_some(timeouts)
@@ -129,7 +133,7 @@ impl MergedSeries {
 
     #[inline]
     fn bin(&mut self, key: i64, count: u64) {
-        // Below the base it is beyond any length.
+        // A key below `base` wraps around to an index that is out of bounds.
         match self.dense.get_mut((key - self.base) as usize) {
             Some(bin) => *bin += count,
             None => self.grow_and_add(key, count),
@@ -160,7 +164,7 @@ impl MergedSeries {
             .collect()
     }
 
-    /// Latencies that were measured.
+    /// The number of recorded latencies.
     pub fn latency_count(&self) -> u64 {
         self.zeros + self.dense.iter().sum::<u64>()
     }
@@ -192,7 +196,7 @@ impl MergedSeries {
         finite.chain([("+Inf", self.latency_count())])
     }
 
-    /// How many latencies are at most each of these bounds in milliseconds (ascending), as exact as a bin is wide.
+    /// For each of the ascending `bounds_ms`, the number of latencies at or below it, accurate to the width of a bin.
     pub fn cumulative(&self, bounds_ms: &[f64]) -> Vec<u64> {
         let mut out = Vec::with_capacity(bounds_ms.len());
         let (mut index, mut sum) = (0, self.zeros);

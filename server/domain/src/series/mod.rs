@@ -1,20 +1,21 @@
-//! Statistics over time: windows of a minute and of an hour, of fleets and of nodes, packed into bytes that are merged
-//! without being unpacked. A percentile always comes from merged sketches.
+//! Statistics over time: per-minute and per-hour windows of fleets and of nodes, packed into bytes that are merged without being
+//! unpacked. A percentile always comes from merged sketches.
 //!
-//! | window | kept | for |
+//! | window | retention | used for |
 //! | --- | --- | --- |
 //! | `NodeDetail` | 1 hour | one node's page |
-//! | `NodeMinute`, `NodeHour` | 1 day, 30 days | nodes over time, gaps, processor and memory |
+//! | `NodeMinute`, `NodeHour` | 1 day, 30 days | nodes over time, gaps, CPU and memory |
 //! | `FleetMinute`, `FleetHour` | 1 day, 30 days | everything else |
 //! | `FleetLive` | 12 minutes | the last minutes of a whole fleet |
-//! | `FleetTotal` | for good | `/metrics`, whose counters must not go back |
+//! | `FleetTotal` | unlimited | `/metrics`, whose counters must not decrease |
 //!
-//! - A sample is added to its minutes once, when it is applied. A tick folds older minutes into hours and totals; what comes later
-//!   is added to all of them in one entry. So each request is in each kind of window once, and a query never has to know.
-//! - The room for windows is in the state, because all managers must drop the same ones (`state/series.rs`).
-//! - Ten seconds of single nodes, endpoints and backends are in the leader's memory alone ([`LiveSeries`]).
-//! - Alarms about traffic are decided from the newest minutes whenever a manager is asked ([`crate::examine`]), so they need no
-//!   entry in the log, and a failover changes none.
+//! - A sample is added to its minute windows once, when it is applied. A tick folds older minutes into hours and totals, and a
+//!   sample that arrives after that is added to all of them in one log entry. So each request is counted once in each tier, and
+//!   queries need no special case for late samples.
+//! - The size limit for windows is part of the state, because all managers must evict the same ones (`state/series.rs`).
+//! - Ten-second windows of individual nodes, endpoints and backends exist only in the leader's memory ([`LiveSeries`]).
+//! - Traffic alarms are computed on request from the most recent minutes ([`crate::check_health`]), so they need no log entry and
+//!   are unaffected by a failover.
 
 mod bins;
 mod bits;
@@ -49,35 +50,38 @@ pub use query::{
 pub use query_rows::{ErrorRow, NodeRow, ProcessUsage, TimeSeriesRow, TotalsRow};
 pub(crate) use window_store::WindowStore;
 
-/// Length of the windows of the last minutes.
+/// Length of the live windows, which cover the last few minutes.
 pub(crate) const LIVE_WINDOW_MS: u64 = 10_000;
 /// Length of a minute's window.
 pub const MINUTE_MS: u64 = 60_000;
 /// Length of an hour's window.
 pub const HOUR_MS: u64 = 3_600_000;
-/// Where everything beyond the bound on series is summed.
+/// The name under which all series beyond the cardinality limit are summed.
 pub const OTHER_SERIES: &str = "(other)";
 /// The name under which gateways count the requests that match no endpoint.
 pub(crate) const NO_ROUTE: &str = "(no route)";
-/// Of a state that was told nothing. Never changed: versions that read the same log must agree.
+/// The size limit of a state in which none has been set. It must never change, because all releases that apply the same log must
+/// agree.
 pub const INITIAL_STATISTICS_BYTES: u64 = 512 << 20;
-/// What a manager gives unless its settings say otherwise: minutes of a day and hours of a month for 100 nodes with 200 endpoints and
-/// as many backends each.
+/// The size limit that a manager sets by default. It fits a day of minutes and a month of hours for 100 nodes with 200 endpoints
+/// and 200 backends each.
 pub const DEFAULT_STATISTICS_BYTES: u64 = 768 << 20;
-/// Less is not worth having.
+/// The smallest size limit that still leaves useful statistics.
 pub const MIN_STATISTICS_BYTES: u64 = 1 << 20;
-/// What a window costs besides its content: key, map and allocation.
+/// The memory overhead of a window: key, map entry and allocation.
 pub(crate) const WINDOW_OVERHEAD_BYTES: u64 = 160;
-/// A minute is folded into its hour when it is so old; what comes later is added to both.
+/// A minute is folded into its hour at this age. Samples that arrive later are added to both.
 pub(crate) const FOLD_AFTER_MS: u64 = 2 * MINUTE_MS;
-/// A node's clock may be ahead by so much; later samples count as of now, or they would never run out.
+/// How far a node's clock may be ahead. Samples from further in the future are counted at the current time, or they would never
+/// expire.
 pub(crate) const MAX_CLOCK_AHEAD_MS: u64 = 10 * MINUTE_MS;
-/// Minutes that stay before hours go: alarms, whoever passes windows on, and a first look at the dashboard read them.
+/// Minutes younger than this are evicted only after the hours, because alarms, the exporter and the dashboard's first view read
+/// them.
 pub(crate) const PROTECTED_RECENT_MS: u64 = 15 * MINUTE_MS;
-/// Late minutes that are remembered for whoever passes windows on.
+/// Maximum number of minutes with late samples that are tracked for re-export.
 pub(crate) const MAX_LATE_MINUTES: usize = 1_440;
 
-/// What a window is of. Append at the end: the position is the stored format.
+/// The scope and resolution of a window. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum WindowTier {
     /// Endpoints and backends of one node in a minute.
@@ -90,35 +94,36 @@ pub enum WindowTier {
     NodeHour,
     /// Endpoints and backends of a fleet in an hour.
     FleetHour,
-    /// Everything that a fleet has ever counted, for counters that never go back.
+    /// A fleet's all-time totals, for monotonic counters.
     FleetTotal,
-    /// Totals of a fleet in ten seconds. In a leader's memory also the endpoints and backends of a fleet and of its nodes.
+    /// Totals of a fleet in ten seconds. In the leader's memory, this tier also holds the endpoints and backends of a fleet and
+    /// of its nodes.
     FleetLive,
 }
 
-/// Key of a window: by time before fleet, so that the oldest come first.
+/// The key of a window. Within a tier it sorts by time before fleet, so that the oldest windows come first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SeriesKey {
     pub tier: WindowTier,
     pub start_ms: Millis,
     pub fleet: FleetName,
-    /// Nil for a fleet's.
+    /// Nil for a window of the whole fleet.
     pub node_id: NodeId,
 }
 
-/// How far windows have been folded and passed on, and how much they may take.
+/// The progress of folding and exporting windows, and their size limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesMeta {
-    /// Minutes before this are part of their hours; 0 before the first sample.
+    /// Minutes before this time have been folded into their hours. It is 0 before the first sample.
     pub folded_until_ms: Millis,
-    /// Above it the oldest windows go, minutes before hours.
+    /// Above this size the oldest windows are evicted, minutes before hours.
     pub max_bytes: u64,
-    /// Minutes before this were passed on; 0: nobody wants them.
+    /// Minutes before this time have been exported. It is 0 if nothing is exported.
     pub exported_until_ms: Millis,
-    /// Folded minutes that changed since, oldest first, each with the log index of its last change. Only while
-    /// windows are passed on.
+    /// Minutes that changed after they were folded, oldest first, each with the log index of its last change. Tracked only while
+    /// windows are exported.
     pub late: Vec<(Millis, u64)>,
-    /// Windows that went before their time, for lack of room.
+    /// The number of windows that were evicted early because of the size limit.
     pub evicted: u64,
 }
 
@@ -145,14 +150,14 @@ impl WindowTier {
         Self::FleetLive,
     ];
 
-    /// For how long windows are kept; `None`: for good.
+    /// How long the tier's windows are retained. `None` means indefinitely.
     pub fn retention_ms(self) -> Option<u64> {
         match self {
             Self::NodeDetail => Some(HOUR_MS),
             Self::NodeMinute | Self::FleetMinute => Some(24 * HOUR_MS),
             Self::NodeHour | Self::FleetHour => Some(30 * 24 * HOUR_MS),
             Self::FleetTotal => None,
-            // Ten minutes, and what widening them to whole minutes adds.
+            // Ten minutes, plus the slack for widening a range to whole minutes.
             Self::FleetLive => Some(12 * MINUTE_MS),
         }
     }
@@ -178,12 +183,12 @@ impl SeriesKey {
     }
 }
 
-/// The window's start.
+/// The start of the window of length `length_ms` that contains `at_ms`.
 pub(crate) fn align_down(at_ms: Millis, length_ms: u64) -> Millis {
     at_ms - at_ms % length_ms
 }
 
-/// When a sample counts: as of now, if it is from too far ahead.
+/// The time under which a sample is counted: its start, or `now` if the start is too far in the future.
 pub(crate) fn effective_start_ms(start_ms: Millis, now: Millis) -> Millis {
     match start_ms > now + MAX_CLOCK_AHEAD_MS {
         true => now,

@@ -1,29 +1,29 @@
-//! Numbers for the names of series. Names are most of what a window of ten seconds takes, and all nodes of a fleet have the same.
+//! Interns series names as numeric ids. Names make up most of a ten-second window, and are the same on all nodes of a fleet.
 
 use std::collections::BTreeMap;
 
 use super::packed::{WindowWriter, merge_bodies};
 use super::{OTHER_SERIES, PackedWindow, SeriesKind};
 
-/// Series of all kinds; the others are summed.
+/// Maximum number of interned names, over all kinds of series. Further series are summed as `(other)`.
 const MAX_NAMES: usize = 4_000;
-/// What a name costs besides its letters.
+/// The memory overhead of a name, in addition to its text.
 const NAME_OVERHEAD_BYTES: usize = 100;
 
 type OwnedSeriesName = (SeriesKind, String, String);
 
-/// The numbers that were given so far.
+/// Assigns an id to each series name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameInterner {
     ids: BTreeMap<OwnedSeriesName, usize>,
     bytes: usize,
 }
 
-/// The way back.
+/// Maps interned ids back to series names.
 pub(super) struct NameResolver<'a>(Vec<&'a OwnedSeriesName>);
 
 impl NameInterner {
-    /// The window with numbers for names.
+    /// Returns the window with its series names replaced by ids.
     pub fn intern_names(&mut self, window: &PackedWindow) -> PackedWindow {
         renamed(window, |key| match key.0 {
             SeriesKind::Total => key,
@@ -55,18 +55,18 @@ impl NameInterner {
 }
 
 impl NameResolver<'_> {
-    /// The window with names for numbers.
+    /// Returns the window with its ids replaced by the original series names.
     pub fn restore(&self, window: &PackedWindow) -> PackedWindow {
         renamed(window, |key| {
             let id = key.1.parse::<usize>().ok();
             let named = id.and_then(|id| self.0.get(id));
-            // The total has no name, and what was summed on the way has one already.
+            // Two series have no id: the total, which is unnamed, and an `(other)` series that a merge has created.
             named.map_or(key, |named| (*named).clone())
         })
     }
 }
 
-/// The same series under other names; those that get the same one are summed.
+/// Renames the window's series. Series that get the same name are summed.
 fn renamed(
     window: &PackedWindow,
     mut name: impl FnMut(OwnedSeriesName) -> OwnedSeriesName,

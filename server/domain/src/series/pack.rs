@@ -1,4 +1,4 @@
-//! Samples, and the minutes of a group that forms, as windows.
+//! Converts samples, and the legacy per-minute records of a group that is still forming, into packed windows.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::{LatencySketch, StatisticsSample, statistics::LegacyNodeWindow};
 type SeriesByName<'a> = BTreeMap<(SeriesKind, &'a str, &'a str), MergedSeries>;
 
 impl PackedWindow {
-    /// What one sample adds to its windows.
+    /// Packs a sample, so that it can be merged into its windows.
     pub fn from_sample(sample: &StatisticsSample) -> Self {
         let mut series = SeriesByName::new();
         for it in &sample.endpoints {
@@ -43,7 +43,7 @@ impl PackedWindow {
         finish(header, series)
     }
 
-    /// A node's minute as a group that forms stores it.
+    /// Converts a node's minute from the legacy format, which a group stores while it is still forming.
     pub(crate) fn from_legacy_window(window: &LegacyNodeWindow) -> Self {
         let mut series = SeriesByName::new();
         for ((endpoint, method), totals) in &window.endpoints {

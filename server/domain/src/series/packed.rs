@@ -1,5 +1,5 @@
-//! A window as bytes. Series in order of kind and names, each with counters and a sketch's bins; numbers as LEB128. Two windows
-//! merge in one pass over both, and whoever wants one series skips the others by their lengths.
+//! The binary encoding of a window. Series are sorted by kind and names, each has counters and sketch bins, and integers are
+//! LEB128. Two windows merge in one pass, and a reader can skip series by their length prefixes.
 
 use std::collections::BTreeMap;
 
@@ -7,49 +7,49 @@ use bytes::Bytes;
 
 use super::{MergedSeries, OTHER_SERIES};
 
-/// First byte.
+/// The first byte of an encoded window.
 const FORMAT_VERSION: u8 = 1;
-/// Series of each kind in a window.
+/// Maximum number of series of each kind in a window.
 const MAX_SERIES: usize = 2_000;
 
-/// What a series is of; the position is the stored format.
+/// The kind of subject that a series measures. The variant's index is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SeriesKind {
     /// All endpoints together; its names are empty.
     Total,
     /// Endpoint and method; counters are requests by status code, and bytes.
     Endpoint,
-    /// Host and URL pattern; counters are [`Cells::CALLS`], [`Cells::ERRORS`] and [`Cells::TIMEOUTS`].
+    /// Host and URL pattern; counters are [`PackedSeries::CALLS`], [`PackedSeries::ERRORS`] and [`PackedSeries::TIMEOUTS`].
     Backend,
 }
 
-/// A window's own figures.
+/// The metrics of a window that belong to no series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WindowHeader {
     /// Time that samples cover, summed over nodes.
     pub covered_ms: u64,
     pub cpu_ms: u64,
-    /// Highest seen.
+    /// The peak memory use.
     pub memory_bytes: u64,
-    /// Highest seen.
+    /// The peak number of connections.
     pub connections: u64,
     pub restarts: u64,
 }
 
-/// One window.
+/// The statistics of one time window, in encoded form.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PackedWindow(pub(crate) Bytes);
 
-/// What a series is called.
+/// Identifies a series: its kind, then path and method, or host and URL pattern.
 pub(crate) type SeriesName<'a> = (SeriesKind, &'a str, &'a str);
 
 /// One series of a window.
 #[derive(Clone, Copy, Debug)]
 pub struct PackedSeries<'a> {
     pub kind: SeriesKind,
-    /// Endpoint, or host.
+    /// The endpoint's path, or the backend's host.
     pub first: &'a str,
-    /// Method, or URL pattern.
+    /// The endpoint's method, or the backend's URL pattern.
     pub second: &'a str,
     pub(super) body: &'a [u8],
 }
@@ -59,7 +59,7 @@ impl<'a> PackedSeries<'a> {
     pub const ERRORS: u64 = 2;
     pub const TIMEOUTS: u64 = 3;
 
-    /// Counters by their ids, without taking the latencies apart.
+    /// The counters as pairs of id and value, without decoding the latencies.
     pub fn counters(&self) -> impl Iterator<Item = (u64, u64)> + use<'a> {
         read_pairs(&mut WindowReader(self.body))
     }
@@ -69,7 +69,7 @@ impl<'a> PackedSeries<'a> {
     }
 }
 
-/// Reads; what does not parse ends it, because a record's checksum has been verified before.
+/// Decodes a window. Malformed input just ends the reading, because the record's checksum has already been verified.
 #[derive(Clone, Copy)]
 pub(super) struct WindowReader<'a>(pub &'a [u8]);
 
@@ -82,7 +82,7 @@ impl<'a> WindowReader<'a> {
 
     #[inline]
     pub fn varint(&mut self) -> Option<u64> {
-        // Most are small: distances of bins, and counts.
+        // Fast path: most values, such as bin key deltas and counts, fit in one byte.
         if let Some((first, rest)) = self.0.split_first()
             && *first < 0x80
         {
@@ -220,13 +220,13 @@ impl PackedWindow {
         (0..count).map_while(move |_| reader.next_series())
     }
 
-    /// The one with these names.
+    /// Finds the series with this kind and these names.
     pub fn find(&self, kind: SeriesKind, first: &str, second: &str) -> Option<PackedSeries<'_>> {
         self.series()
             .find(|series| series.key() == (kind, first, second))
     }
 
-    /// Adds the total, which stands first. The window's header.
+    /// Adds the total, which is the first series, to `merged`, and returns the window's header.
     pub(super) fn add_total(&self, merged: &mut MergedSeries) -> WindowHeader {
         if let Some(total) = self.find(SeriesKind::Total, "", "") {
             merged.add(&total);
@@ -234,8 +234,8 @@ impl PackedWindow {
         self.header()
     }
 
-    /// Those of these series that are here; `wanted` are kind, names and what to call it, in order. A window is in that order too,
-    /// so one pass over both finds them, and what stands behind the last of them is not looked at.
+    /// Yields the `wanted` series that this window has, each with the caller's tag. `wanted` must be sorted by name, like the
+    /// window, so that one pass finds them all and stops after the last.
     pub(crate) fn select<'a, T: Copy>(
         &'a self,
         mut wanted: &'a [(SeriesName<'a>, T)],
@@ -264,7 +264,7 @@ impl PackedWindow {
         self.0.is_empty()
     }
 
-    /// Without endpoints and backends.
+    /// A copy with only the header and the total series.
     pub fn total_only(&self) -> Self {
         let mut writer = WindowWriter::new(self.header());
         for series in self.series().take_while(|it| it.kind == SeriesKind::Total) {
@@ -273,7 +273,7 @@ impl PackedWindow {
         writer.finish()
     }
 
-    /// Both together. New series beyond the bound are summed as `(other)`, so that the totals stay true.
+    /// Returns the sum of both windows. New series beyond the limit are summed as `(other)`, so that the totals stay correct.
     pub fn merge(&self, other: &Self) -> Self {
         let (a, b) = (self.header(), other.header());
         let mut writer = WindowWriter::new(WindowHeader {
@@ -310,11 +310,11 @@ impl PackedWindow {
         }
     }
 
-    /// Whether both together have more series than a window may.
+    /// Whether merging both windows would exceed `MAX_SERIES` for any kind.
     pub(crate) fn exceeds_limit_with(&self, other: &Self) -> bool {
         let counts =
             |it: &Self| WindowReader(&it.0).header().map_or(0, |(_, count)| count) as usize;
-        // The usual case is told by two numbers.
+        // Fast path: the two series counts usually decide it.
         if counts(self) + counts(other) <= MAX_SERIES {
             return false;
         }
@@ -332,7 +332,7 @@ impl PackedWindow {
         for series in self.series().chain(other.series()) {
             let mut key = series.key();
             let count = counts.entry(series.kind).or_default();
-            // The last place is kept for the rest.
+            // The last slot is reserved for `(other)`.
             if !all.contains_key(&key) && *count + 1 >= MAX_SERIES {
                 key = (series.kind, OTHER_SERIES, OTHER_SERIES);
             }
@@ -344,7 +344,7 @@ impl PackedWindow {
         }
     }
 
-    /// Sums the endpoints and backends that are not kept as `(other)`.
+    /// Sums the endpoints and backends that fail `should_retain` as `(other)`.
     pub(crate) fn retain_series(&self, should_retain: impl Fn(SeriesName<'_>) -> bool) -> Self {
         let mut all = BTreeMap::new();
         for series in self.series() {
@@ -362,7 +362,7 @@ impl PackedWindow {
     }
 }
 
-/// Whether there was none of this name.
+/// Merges `body` into the series `key`. Returns whether that series is new.
 fn add_body<'a>(
     all: &mut BTreeMap<SeriesName<'a>, Vec<u8>>,
     key: SeriesName<'a>,
@@ -381,14 +381,14 @@ fn add_body<'a>(
 fn read_pairs<'a>(reader: &mut WindowReader<'a>) -> impl Iterator<Item = (u64, u64)> + use<'a> {
     let count = reader.varint().unwrap_or(0);
     let mut cursor = *reader;
-    // The reader goes on behind the pairs.
+    // Advance the caller's reader past the pairs.
     for _ in 0..count * 2 {
         reader.varint();
     }
     (0..count).map_while(move |_| Some((cursor.varint()?, cursor.varint()?)))
 }
 
-/// Counters; sum of latencies in µs; zeros; bins.
+/// The data of a series: counters, latency sum in µs, number of zero latencies, and sketch bins.
 #[derive(Default)]
 pub(super) struct SeriesBody<C, B> {
     pub counters: C,
@@ -397,7 +397,7 @@ pub(super) struct SeriesBody<C, B> {
     pub bins: B,
 }
 
-/// Takes a body apart; keys of bins are absolute.
+/// Decodes a series body, converting the bins' delta-coded keys to absolute ones.
 pub(super) fn read_body(
     body: &[u8],
 ) -> SeriesBody<impl Iterator<Item = (u64, u64)>, impl Iterator<Item = (i64, u64)>> {
@@ -421,7 +421,7 @@ pub(super) fn read_body(
     }
 }
 
-/// Writes one; pairs in order of their first.
+/// Encodes a series body. Counters must be sorted by id, and bins by key.
 pub(super) fn write_body(
     counters: &[(u64, u64)],
     (sum_us, zeros): (u64, u64),

@@ -1,4 +1,5 @@
-//! Answers from windows. Whole hours that are folded are read from the hours' windows, the edges from minutes.
+//! Runs statistics queries over the windows. Whole hours that are already folded are read from hourly windows, and the edges of
+//! the range from minutes.
 
 use std::collections::BTreeMap;
 
@@ -13,47 +14,47 @@ use super::{
 };
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
-/// The longest range.
+/// Maximum length of a query's time range.
 const MAX_RANGE_MS: u64 = 31 * 24 * HOUR_MS;
-/// Steps of an answer.
+/// Maximum number of steps in a result.
 const MAX_STEPS: u64 = 1_500;
-/// Endpoints and backends that are shown over time, and steps of each.
+/// How many endpoints and backends get their own time series, and how many steps each may have.
 const MAX_SERIES: usize = 20;
 const MAX_BACKEND_SERIES: usize = 6;
 pub(super) const MAX_SERIES_STEPS: u64 = 120;
-/// A fleet of so many nodes has each node's endpoints told without asking for the node.
+/// In a fleet of up to this many nodes, results include each node's endpoints even without a node filter.
 pub(super) const MAX_DETAILED_NODES: usize = 10;
 
-/// What rows are ordered by, the highest first.
+/// The metric by which rows are sorted, in descending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RowSortOrder {
     #[default]
     Requests,
     Errors,
     P99,
-    /// Bytes of answers; backends, which have none, go by calls.
+    /// Response bytes. Backends have no byte counter, and are sorted by calls.
     Bytes,
 }
 
-/// What is asked. Ranges are widened to whole steps.
+/// The filters, time range and resolution of a query. Ranges are widened to whole steps.
 #[derive(Clone, Debug)]
 pub struct StatisticsQuery {
     pub fleet: FleetName,
     pub node: Option<NodeId>,
     pub endpoint: Option<String>,
     pub method: Option<String>,
-    /// Host of a backend, its URL pattern, or both in a row.
+    /// A backend's host, its URL pattern, or both concatenated.
     pub backend: Option<String>,
     pub from_ms: Millis,
     pub to_ms: Millis,
-    /// As [`plan_step`] gives it.
+    /// The step length, as returned by [`plan_step`].
     pub step_ms: u64,
-    /// Rows of endpoints and of backends; the rest is summed.
+    /// Maximum number of endpoint rows and of backend rows. The rest is summed as `(other)`.
     pub top: Option<usize>,
     pub order: RowSortOrder,
 }
 
-/// A range or step that cannot be answered.
+/// A query's range or step is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
     #[error("`from` must be before `to`")]
@@ -70,41 +71,42 @@ pub enum QueryError {
     TooManySteps(u64),
 }
 
-/// One step of the range.
+/// The totals of one step of the range.
 #[derive(Clone, Debug, Default)]
 pub struct StepTotals {
     pub merged: MergedSeries,
     pub header: WindowHeader,
 }
 
-/// What was found.
+/// The result of a statistics query.
 #[derive(Clone, Debug, Default)]
 pub struct StatisticsResult {
     pub step_ms: u64,
     pub total: MergedSeries,
-    /// By start of the step; steps without data are absent.
+    /// Totals keyed by the start of their step. Steps without data are absent.
     pub steps: BTreeMap<Millis, StepTotals>,
     pub endpoints: Vec<TotalsRow>,
     pub backends: Vec<TotalsRow>,
     /// How many endpoints and backends there are, those beyond `top` included.
     pub counts: [usize; 2],
-    /// Calls to the backends that are asked for, together, by start of the step.
+    /// The summed calls to the backends that match the filter, keyed by the start of their step.
     pub backend_steps: BTreeMap<Millis, MergedSeries>,
     pub nodes: Vec<NodeRow>,
-    /// Length of the steps of the next two.
+    /// The step length of `endpoint_series` and `backend_series`.
     pub series_step_ms: u64,
     pub endpoint_series: Vec<TimeSeriesRow>,
     pub backend_series: Vec<TimeSeriesRow>,
     pub top_errors: Vec<ErrorRow>,
     pub process: Vec<(Millis, ProcessUsage)>,
-    /// Where a node is asked for, or a leader's memory: endpoints and backends are known from here on.
+    /// The time from which endpoint and backend details are available. Set for queries about one node, and for queries on the
+    /// leader's live statistics.
     pub detail_from_ms: Option<Millis>,
     /// Whether series were summed as `(other)` on a node or in a window.
     pub has_other: bool,
 }
 
-/// Range and step that fit to the windows that are kept: minutes for a day, hours before, and ten seconds of the last minutes
-/// for whoever asks for them. [`StatisticsQuery::fit`] knows what is left.
+/// Chooses a range and step that match the windows' retention: minutes for the last day, hours before that, and on request ten
+/// seconds for the last minutes. [`StatisticsQuery::fit_to_retention`] then accounts for evicted windows.
 pub fn plan_step(
     (from, to): (Millis, Millis),
     step_ms: Option<u64>,
@@ -113,7 +115,7 @@ pub fn plan_step(
     if from >= to {
         return Err(QueryError::Empty);
     }
-    // The open minute is asked for, too.
+    // The range may also include the current, incomplete minute.
     if to - from > MAX_RANGE_MS + MINUTE_MS {
         return Err(QueryError::TooLong);
     }
@@ -125,7 +127,7 @@ pub fn plan_step(
         };
     }
     let day = 24 * HOUR_MS;
-    // A little slack: whoever asks for the last day means it.
+    // Allow some slack, so that a query for the last day still gets per-minute steps.
     let finest = match from + day + 2 * MINUTE_MS >= now && to - from <= day + 2 * MINUTE_MS {
         true => MINUTE_MS,
         false => HOUR_MS,
@@ -153,10 +155,10 @@ fn aligned(
 }
 
 impl StatisticsQuery {
-    /// Fits the query to what the state has: hours stand in for minutes that went for lack of room.
+    /// Falls back to hourly steps if the range's minutes have been evicted.
     ///
     /// # Errors
-    /// The step `is_chosen`, and finer than what is left.
+    /// The caller chose the step explicitly, and it is finer than the remaining windows.
     pub fn fit_to_retention(
         &mut self,
         state: &ClusterState,
@@ -177,7 +179,7 @@ impl StatisticsQuery {
         Ok(())
     }
 
-    /// Whether only a leader's memory can answer: the state has ten seconds of whole fleets alone.
+    /// Whether the query needs the leader's live statistics. The replicated state has ten-second windows only for whole fleets.
     pub fn needs_leader(&self) -> bool {
         let is_fleet_wide = self.node.is_none() && !self.is_filtered() && self.backend.is_none();
         self.step_ms < MINUTE_MS && !is_fleet_wide
@@ -188,7 +190,8 @@ impl StatisticsQuery {
     }
 }
 
-/// Answers. Costs grow with the windows of the range, not with the fleet, but for the nodes' own totals.
+/// Runs a query on the state. The cost grows with the number of windows in the range. Only the per-node totals also grow with the
+/// fleet's size.
 pub fn query_statistics(state: &ClusterState, query: &StatisticsQuery) -> StatisticsResult {
     execute_query(&WindowSource::new(state, query, None))
 }
@@ -231,7 +234,7 @@ pub(super) fn execute_query(source: &WindowSource<'_>) -> StatisticsResult {
     result
 }
 
-/// The first endpoints and backends of the answer over time; without an order of the query's those that are used most.
+/// Adds time series for the result's top endpoints and backends. If the query does not rank them, the busiest are used.
 fn add_time_series(source: &WindowSource<'_>, result: &mut StatisticsResult) {
     let is_ordered = source.query.top.is_some();
     let mut names = Vec::new();
@@ -256,7 +259,7 @@ fn add_time_series(source: &WindowSource<'_>, result: &mut StatisticsResult) {
     result.endpoint_series = rows;
 }
 
-/// Totals over time: of the fleet, of a node, or of the endpoints that the filters let through.
+/// Adds the totals per step: of the fleet, of a node, or of the endpoints that match the filters.
 fn add_steps(source: &WindowSource<'_>, result: &mut StatisticsResult) {
     let query = source.query;
     let spans = source.spans(query.step_ms);
@@ -302,7 +305,7 @@ fn add_filtered_steps(
     }
 }
 
-/// Calls over time to the backends that the filter lets through.
+/// The calls per step to the backends that match the filter.
 fn backend_steps(source: &WindowSource<'_>) -> BTreeMap<Millis, MergedSeries> {
     let query = source.query;
     let spans = source.spans(query.step_ms);

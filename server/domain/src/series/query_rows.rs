@@ -1,4 +1,4 @@
-//! Rows of an answer: endpoints, backends, nodes, errors, and endpoints over time.
+//! Builds the rows of a query result: endpoints, backends, nodes, errors, and time series.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use super::{
 use crate::{Millis, NodeId};
 
 const MAX_ERROR_ROWS: usize = 50;
-/// Parts of the range in which nodes are told over time.
+/// Maximum number of time buckets into which a node's requests are divided.
 const MAX_NODE_BUCKETS: u64 = 30;
 
-/// An endpoint (and method) or a backend (host and URL pattern).
+/// The totals of an endpoint (path and method) or a backend (host and URL pattern).
 #[derive(Clone, Debug)]
 pub struct TotalsRow {
     pub first: String,
@@ -21,7 +21,7 @@ pub struct TotalsRow {
     pub merged: MergedSeries,
 }
 
-/// One endpoint, or one backend, over time.
+/// The time series of one endpoint or backend.
 #[derive(Clone, Debug)]
 pub struct TimeSeriesRow {
     pub first: String,
@@ -29,7 +29,7 @@ pub struct TimeSeriesRow {
     pub steps: BTreeMap<Millis, MergedSeries>,
 }
 
-/// An endpoint's answers of one status of 400 and above.
+/// The number of an endpoint's responses with one status of 400 or above.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErrorRow {
     pub status: u64,
@@ -38,20 +38,20 @@ pub struct ErrorRow {
     pub requests: u64,
 }
 
-/// One node over the range.
+/// One node's statistics over the query's range.
 #[derive(Clone, Debug, Default)]
 pub struct NodeRow {
     pub id: Option<NodeId>,
     pub merged: MergedSeries,
     pub covered_ms: u64,
-    /// Requests, and for how long there was somebody to count them, in parts of the range, oldest first. All are of one length.
+    /// Requests and sampled milliseconds in each time bucket of the range, oldest first. All buckets have the same length.
     pub buckets: Vec<(u64, u64)>,
-    /// Of the last hour; for the node that was asked for, or all of a small fleet.
+    /// Details from the last hour. Filled only for the queried node, or for all nodes of a small fleet.
     pub endpoints: Vec<TotalsRow>,
     pub backends: Vec<TotalsRow>,
 }
 
-/// What a node's processes used in one step.
+/// The resource usage of a node's processes in one step.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ProcessUsage {
     pub cpu_percent: f64,
@@ -70,7 +70,7 @@ pub(super) fn sum_headers(a: WindowHeader, b: WindowHeader) -> WindowHeader {
     }
 }
 
-/// Series by kind and names.
+/// Sums series over many windows, into one row per kind and name.
 #[derive(Default)]
 pub(super) struct RowAccumulator {
     all: Vec<(SeriesKind, TotalsRow)>,
@@ -83,7 +83,7 @@ impl RowAccumulator {
         source: &WindowSource<'_>,
         windows: impl Iterator<Item = TimedWindow>,
     ) {
-        // The next window has mostly the same series in the same order: the guess saves looking names up.
+        // Consecutive windows mostly have the same series in the same order, so an index hint saves most name lookups.
         for window in windows {
             let mut hint = 0;
             for entry in window.packed.series() {
@@ -128,12 +128,13 @@ impl RowAccumulator {
         self.all.iter().any(|(_, row)| row.first == OTHER_SERIES)
     }
 
-    /// How many there are of a kind.
+    /// The number of rows of this kind.
     pub fn count(&self, kind: SeriesKind) -> usize {
         self.all.iter().filter(|(it, _)| *it == kind).count()
     }
 
-    /// In the query's order; beyond `top` summed as `(other)`. Without a bound by name.
+    /// The rows of this kind in the query's order, with those beyond `top` summed as `(other)`. Without `top`, all rows are
+    /// sorted by name.
     pub fn top(&self, kind: SeriesKind, query: &StatisticsQuery) -> Vec<TotalsRow> {
         let of_kind = self.all.iter().filter(|(it, _)| *it == kind);
         let mut rows: Vec<TotalsRow> = of_kind.map(|(_, row)| row.clone()).collect();
@@ -170,13 +171,13 @@ impl RowAccumulator {
 pub(super) fn matches_backend(query: &StatisticsQuery, entry: &PackedSeries<'_>) -> bool {
     let wanted = query.backend.as_deref();
     wanted.is_none_or(|wanted| {
-        // Tables write both in a row.
+        // Tables show host and URL pattern concatenated, so accept that form too.
         let rest = wanted.strip_prefix(entry.first);
         wanted == entry.first || wanted == entry.second || rest == Some(entry.second)
     })
 }
 
-/// Requests, or calls.
+/// The number of an endpoint's requests, or of a backend's calls.
 pub(super) fn request_count(kind: SeriesKind, merged: &MergedSeries) -> u64 {
     match kind {
         SeriesKind::Backend => merged.counter(PackedSeries::CALLS),
@@ -216,7 +217,8 @@ pub(super) fn top_errors(rows: &RowAccumulator) -> Vec<ErrorRow> {
     out
 }
 
-/// These endpoints and backends over time, in steps of the query, or as many of them together as keep the answer small.
+/// The step length and time series of the named endpoints and backends. Several of the query's steps are combined if needed to
+/// keep the result small.
 pub(super) fn time_series(
     source: &WindowSource<'_>,
     names: &[(SeriesKind, String, String)],
@@ -246,7 +248,7 @@ pub(super) fn time_series(
     (step_ms, rows)
 }
 
-/// Each node's totals, in order of their ids.
+/// Each node's totals, sorted by node id.
 pub(super) fn node_rows(source: &WindowSource<'_>, max_detailed: usize) -> Vec<NodeRow> {
     let query = source.query;
     let spans = source.spans(HOUR_MS);
@@ -299,7 +301,7 @@ pub(super) fn node_rows(source: &WindowSource<'_>, max_detailed: usize) -> Vec<N
     rows.into_values().collect()
 }
 
-/// What a node's processes used over time.
+/// The resource usage of a node's processes over time.
 pub(super) fn process_usage(
     source: &WindowSource<'_>,
     node: NodeId,

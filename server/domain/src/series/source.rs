@@ -1,4 +1,4 @@
-//! Where the windows of a range come from: the state, or what a leader has heard in the last minutes.
+//! Supplies the windows of a query's range, from the replicated state or from the leader's live statistics.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -9,23 +9,23 @@ use super::{
 };
 use crate::{ClusterState, FleetName, Millis, NodeId};
 
-/// One window that the range covers.
+/// A window in the query's range, with its start time.
 #[derive(Clone)]
 pub(super) struct TimedWindow {
     pub start_ms: Millis,
     pub packed: PackedWindow,
 }
 
-/// Windows of ten seconds, with endpoints and backends, under the keys that the state has for its own.
+/// Ten-second windows with endpoints and backends, keyed like the windows in the state.
 pub(super) type LiveWindows = BTreeMap<SeriesKey, PackedWindow>;
 
-/// See the module.
+/// Looks up the windows for one query.
 pub(super) struct WindowSource<'a> {
     pub state: &'a ClusterState,
     pub query: &'a StatisticsQuery,
-    /// Where they are given, every window comes from them.
+    /// If set, all windows are read from here instead of the state.
     pub live: Option<&'a LiveWindows>,
-    /// Of the node that is asked for: an answer walks them several times.
+    /// Caches the detailed windows of the queried node, because a query iterates over them several times.
     details: OnceCell<Vec<TimedWindow>>,
 }
 
@@ -43,7 +43,7 @@ impl<'a> WindowSource<'a> {
         }
     }
 
-    /// Length of the shortest windows that tell endpoints, backends and nodes.
+    /// The length of the shortest windows that are broken down by endpoint, backend and node.
     pub fn min_window_ms(&self) -> u64 {
         match self.live {
             Some(_) => LIVE_WINDOW_MS,
@@ -51,7 +51,8 @@ impl<'a> WindowSource<'a> {
         }
     }
 
-    /// Hours for what is folded into them, the shortest windows for the rest, as (start, length) in order.
+    /// Splits the range into ordered (start, length) spans: hours where they are already folded, and the shortest windows
+    /// elsewhere.
     pub fn spans(&self, min_step_ms: u64) -> Vec<(Millis, u64)> {
         let query = self.query;
         let folded = match self.live {
@@ -63,7 +64,7 @@ impl<'a> WindowSource<'a> {
         while start_ms < query.to_ms {
             let is_folded_hour =
                 start_ms.is_multiple_of(HOUR_MS) && start_ms + HOUR_MS <= query.to_ms.min(folded);
-            // Where the step is an hour the range is whole hours, and minutes that are left stand in for an open one.
+            // With hourly steps the range consists of whole hours. An hour that is not fully folded is read from its minutes.
             let length = match is_folded_hour && min_step_ms.is_multiple_of(HOUR_MS) {
                 true => HOUR_MS,
                 false => self.min_window_ms(),
@@ -74,7 +75,7 @@ impl<'a> WindowSource<'a> {
         out
     }
 
-    /// Which windows of this length are a node's, or the fleet's.
+    /// The tier that holds per-node or fleet-wide windows of this length.
     pub fn tier(&self, length: u64, is_per_node: bool) -> WindowTier {
         match (length, is_per_node) {
             (HOUR_MS, true) => WindowTier::NodeHour,
@@ -117,7 +118,7 @@ impl<'a> WindowSource<'a> {
         spans.iter().filter_map(read_span)
     }
 
-    /// The fleet's or one node's windows over these spans, for their totals alone.
+    /// The fleet's or one node's windows over these spans, for callers that only read totals.
     pub fn totals<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
@@ -130,7 +131,7 @@ impl<'a> WindowSource<'a> {
         spans.iter().filter_map(read_span)
     }
 
-    /// Endpoints and backends of one node, as far back as they are kept.
+    /// One node's windows with endpoints and backends, as far back as they are retained.
     pub fn details(&self, node: NodeId) -> impl Iterator<Item = TimedWindow> {
         let windows = match self.query.node == Some(node) {
             true => self.details.get_or_init(|| self.read_details(node)).clone(),
@@ -152,7 +153,7 @@ impl<'a> WindowSource<'a> {
         stored.collect()
     }
 
-    /// Endpoints and backends over these spans: of the node that is asked for, or of the fleet.
+    /// The windows with endpoints and backends over these spans, for the queried node or else for the fleet.
     pub fn detailed_windows<'b>(
         &'b self,
         spans: &'b [(Millis, u64)],
@@ -163,7 +164,7 @@ impl<'a> WindowSource<'a> {
         }
     }
 
-    /// The fleet's totals in steps of ten seconds, as the state has them.
+    /// The fleet's ten-second totals from the replicated state.
     pub fn live_totals(&self) -> impl Iterator<Item = (Millis, WindowRef<'_>)> {
         let query = self.query;
         let windows = self
@@ -191,7 +192,7 @@ impl<'a> WindowSource<'a> {
         let fleet = &self.query.fleet;
         let windows = windows.take_while(move |(key, _)| key.start_ms < to);
         let node_windows = windows.filter(move |(key, _)| {
-            // Nil is the fleet's own.
+            // A nil node id marks the fleet's own window.
             key.fleet == *fleet && !key.node_id.0.is_nil()
         });
         node_windows.map(|(key, window)| (key.node_id, window))
@@ -203,14 +204,14 @@ impl<'a> WindowSource<'a> {
         from + (start_ms.saturating_sub(from)) / step_ms * step_ms
     }
 
-    /// Whether the filters let an endpoint through.
+    /// Whether an endpoint matches the query's filters.
     pub fn matches_endpoint(&self, first: &str, second: &str) -> bool {
         let matches =
             |wanted: &Option<String>, it: &str| wanted.as_ref().is_none_or(|want| want == it);
         matches(&self.query.endpoint, first) && matches(&self.query.method, second)
     }
 
-    /// Whether no endpoint follows in this window that the filters let through: series are in order.
+    /// Whether no matching endpoint can follow `series` in its window, given that series are sorted.
     pub fn is_past_endpoints(&self, series: &PackedSeries<'_>) -> bool {
         let wanted = self.query.endpoint.as_deref();
         match series.kind {

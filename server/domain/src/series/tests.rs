@@ -1,3 +1,5 @@
+//! Tests of folding, retention and merging of windows, and helpers for other statistics tests.
+
 mod eviction;
 mod live;
 mod queries;
@@ -13,7 +15,7 @@ use crate::{
     TokenRole,
 };
 
-/// A full hour.
+/// The start time of the tests, aligned to a full hour.
 pub(crate) const START_MS: Millis = 1_800_000_000_000 / HOUR_MS * HOUR_MS;
 
 pub(crate) struct TestCluster {
@@ -74,7 +76,7 @@ impl TestCluster {
         outcome
     }
 
-    /// A node's sample that began at `start_ms`.
+    /// Records a node's sample that began at `start_ms`.
     fn record(&mut self, node: u128, start_ms: Millis, endpoints: Vec<EndpointSample>) {
         let sample = StatisticsSample {
             backends: vec![backend(3, 1)],
@@ -83,7 +85,7 @@ impl TestCluster {
         self.send(node, sample);
     }
 
-    /// The next sample of a node.
+    /// Records a node's sample with the next sequence number.
     pub fn send(&mut self, node: u128, sample: StatisticsSample) {
         self.seq += 1;
         let sample = StatisticsSample {
@@ -97,7 +99,7 @@ impl TestCluster {
         });
     }
 
-    /// A tick each minute, as an idle group has them.
+    /// Advances the clock with one tick per minute, as in an idle group.
     pub fn advance(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
@@ -128,7 +130,7 @@ impl TestCluster {
         }
     }
 
-    /// What the state takes must follow from what it holds, or managers would drop different windows.
+    /// Asserts that a reloaded state accounts for the same size. Otherwise managers would evict different windows.
     fn assert_round_trip(&self) {
         let loaded = ClusterState::from_records(self.state.records());
         let shared = self.state.rebuild_from_records(self.state.records());
@@ -293,7 +295,7 @@ fn a_tick_does_a_bounded_piece_of_work_and_catches_up() {
         group.record(1, START_MS + minute * MINUTE_MS, one_endpoint("/a", 1));
         group.now += MINUTE_MS;
     }
-    // Two hours without a tick: 118 minutes wait.
+    // After two hours without a tick, 118 minutes are waiting to be folded.
     let mut ticks = 0;
     while group.state.series_meta().folded_until_ms + 3 * MINUTE_MS < group.now {
         let outcome = group.apply(Command::Tick);
@@ -344,7 +346,7 @@ fn a_minute_that_changes_after_its_export_is_exported_again() {
 }
 
 proptest! {
-    /// Merging is what every figure rests on: order and grouping must not matter, and nothing may be lost.
+    /// All statistics depend on merging, so it must be commutative, associative and lossless.
     #[test]
     fn merging_packed_windows_is_adding(parts in prop::collection::vec(
         prop::collection::vec((0_u8..6, 200_u16..600, 1_u64..1_000, 0.0_f64..1e7), 0..8), 1..6)
@@ -377,7 +379,8 @@ proptest! {
 }
 
 proptest! {
-    /// One pass over two orders must find what looking at everything finds, whatever either side lacks.
+    /// A single pass over both sorted lists must find the same series as an exhaustive search, whichever series either list
+    /// lacks.
     #[test]
     fn chosen_series_are_found_in_one_pass(
         held in prop::collection::btree_set((0_u8..12, 0_u8..3), 0..16),

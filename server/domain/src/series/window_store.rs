@@ -1,5 +1,5 @@
-//! All windows of the state, by key. Most are of single nodes and do not change any more: those are closed, which is to say packed
-//! together in rows. What is asked for or changed is as before.
+//! Stores all windows of the state by key. Most are per-node windows that no longer change, and those are compacted into blocks.
+//! The others are called open. Compaction is transparent to reads and writes.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -10,28 +10,31 @@ use super::block::{BlockTail, WindowBlock, WindowRef};
 use super::{HOUR_MS, MINUTE_MS, PackedWindow, SeriesKey, WINDOW_OVERHEAD_BYTES, WindowTier};
 use crate::{FleetName, Millis, NodeId};
 
-/// Windows of nodes stay open up to this: where many catch up, rows would else be of one window each.
+/// Per-node windows stay uncompacted up to this total size. Otherwise, when many nodes catch up, each block would hold a single
+/// window.
 const MAX_OPEN_BYTES: u64 = 8 << 20;
-/// And so far while a store gives them: it has those of one step scattered among others.
+/// The higher limit on uncompacted windows while loading from storage, which returns the windows of one step scattered among
+/// others.
 const MAX_LOADING_BYTES: u64 = 32 << 20;
-/// A row ends with the window that reaches one of these.
+/// A block is full when it reaches this size or `BLOCK_WINDOWS` windows.
 const BLOCK_BYTES: u64 = 64 << 10;
 const BLOCK_WINDOWS: usize = 256;
 
-/// Rows that are made at the same time while a store is read.
+/// The number of threads that build blocks while loading from storage.
 const COMPACTION_THREADS: usize = 4;
 
-/// See the module.
+/// An ordered map of all windows, which compacts older per-node windows to save memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WindowStore {
     open: OrdMap<SeriesKey, PackedWindow>,
-    /// What the open ones take that could be closed.
+    /// The size of the open windows that could be compacted.
     open_bytes: u64,
-    /// By the key of the first window that is left. An open one may lie between two of the same row; none is in both.
+    /// Blocks, by the key of their first remaining window. An open window may sort between two windows of a block, but no window
+    /// is in both maps.
     blocks: OrdMap<SeriesKey, BlockTail>,
-    /// Windows in rows.
+    /// The number of windows in blocks.
     compacted: usize,
-    /// The last one that [`Self::close_some`] closed.
+    /// The key of the last window that [`Self::compact_some`] compacted.
     sweep_cursor: Option<SeriesKey>,
 }
 
@@ -44,7 +47,7 @@ impl WindowStore {
         Some(self.window_ref(key)?.packed())
     }
 
-    /// The window where it lies.
+    /// A reference to the window, without decoding it.
     pub fn window_ref(&self, key: &SeriesKey) -> Option<WindowRef<'_>> {
         let compacted = || {
             let (_, tail, index) = self.find_in_block(key)?;
@@ -53,7 +56,7 @@ impl WindowStore {
         self.open.get(key).map(WindowRef::Open).or_else(compacted)
     }
 
-    /// The window if it is open: others can have it without a copy.
+    /// Returns the window only if it is uncompacted, in which case its bytes are shared without copying.
     pub fn get_open(&self, key: &SeriesKey) -> Option<PackedWindow> {
         self.open.get(key).cloned()
     }
@@ -71,7 +74,7 @@ impl WindowStore {
         }
     }
 
-    /// The length of the window that is gone.
+    /// Removes a window and returns its size in bytes.
     pub fn remove(&mut self, key: &SeriesKey) -> Option<u64> {
         if let Some(BlockTail { block, from }) = self.blocks.remove(key) {
             let length = block.packed_len(from);
@@ -96,7 +99,7 @@ impl WindowStore {
         Some(removed.len())
     }
 
-    /// In order, from this key on.
+    /// Iterates over the windows in key order, starting at `first`.
     pub fn iter_from(&self, first: SeriesKey) -> impl Iterator<Item = (SeriesKey, WindowRef<'_>)> {
         let block = self.enclosing_block(&first);
         let block = block.map_or_else(|| first.clone(), |(key, _)| key.clone());
@@ -123,19 +126,20 @@ impl WindowStore {
         })
     }
 
-    /// All keys, in order.
+    /// The keys of all windows, in order.
     pub fn keys(&self) -> impl Iterator<Item = SeriesKey> {
         self.iter_from(lower_bound(WindowTier::ALL[0], 0))
             .map(|(key, _)| key)
     }
 
-    /// Takes a window as a store gives it: roughly in the order of time, several times over, and most do not change any more.
+    /// Inserts a window loaded from storage. Storage returns windows in several runs, each roughly ordered by time, and most will
+    /// not change again.
     pub fn load(&mut self, key: SeriesKey, window: PackedWindow) {
         self.insert(key, window);
         self.compact_above(MAX_LOADING_BYTES);
     }
 
-    /// Leaves no more than this open, and gives steps that may go on a chance to be whole.
+    /// Compacts until at most `max_bytes` are open. Past steps go first, so that unfinished steps have a chance to complete.
     fn compact_above(&mut self, max_bytes: u64) {
         if self.open_bytes <= max_bytes {
             return;
@@ -151,7 +155,7 @@ impl WindowStore {
         }
     }
 
-    /// Closes the steps behind which the next has begun: of those hardly any window is still to come.
+    /// Compacts the time steps whose successor has begun, because few of their windows are still to come.
     pub fn compact_past_steps(&mut self) {
         let mut blocks = Vec::new();
         for tier in WindowTier::PER_NODE {
@@ -169,7 +173,7 @@ impl WindowStore {
         self.compact_all(blocks);
     }
 
-    /// On several processors: a start has nothing else to do in that time.
+    /// Builds the blocks on several threads, because the CPUs have nothing else to do during startup.
     fn compact_all(&mut self, blocks: Vec<PendingBlock>) {
         let part = blocks.len().div_ceil(COMPACTION_THREADS).max(1);
         let built: Vec<WindowBlock> = std::thread::scope(|scope| {
@@ -187,16 +191,17 @@ impl WindowStore {
         }
     }
 
-    /// When the first step begins, from this time on, that has open windows.
+    /// The start of the first time step, at or after `from`, that has open windows.
     fn first_open_step(&self, tier: WindowTier, from: Millis) -> Option<Millis> {
         let (key, _) = self.open.get_next(&lower_bound(tier, from))?;
         (key.tier == tier).then_some(key.start_ms)
     }
 
-    /// Closes some windows of nodes, if there are many. `folded_until_ms` is what came to hours and totals already.
+    /// Compacts some per-node windows if too many are open. `folded_until_ms` is the time up to which minutes are folded into
+    /// hours and totals.
     ///
-    /// It goes on from where it was last, so that each row gets many at a time: after an outage nodes tell their minutes
-    /// hours apart, and a row is made anew as a whole.
+    /// The sweep resumes where it stopped, so that each block gains many windows at once. After an outage, nodes report the same
+    /// minute hours apart, and every addition rebuilds the whole block.
     pub fn compact_some(&mut self, folded_until_ms: Millis) {
         if self.open_bytes > MAX_OPEN_BYTES {
             self.compact_next(folded_until_ms);
@@ -217,14 +222,14 @@ impl WindowStore {
         }
     }
 
-    /// Closes the first open windows of a tier that began before `until`. Whether there was one.
+    /// Compacts the first open windows of a tier that began before `until`. Returns whether there were any.
     #[cfg(test)]
     fn compact_block(&mut self, tier: WindowTier, until: Millis) -> bool {
         self.compact_block_from(&lower_bound(tier, 0), until)
             .is_some()
     }
 
-    /// Closes the first open windows from this key on, within its tier. The key of the last one.
+    /// Compacts the first open windows from this key on, within its tier. Returns the key of the last compacted window.
     fn compact_block_from(&mut self, from: &SeriesKey, until: Millis) -> Option<SeriesKey> {
         let pending = self.take_block(from, until)?;
         let last = pending.windows.last().map(|(key, _)| key.clone());
@@ -233,7 +238,7 @@ impl WindowStore {
         last
     }
 
-    /// Takes them out of the open ones. Whoever does must put them into a row.
+    /// Removes the next block's windows from the open map. The caller must build and insert the block.
     fn take_block(&mut self, from: &SeriesKey, until: Millis) -> Option<PendingBlock> {
         let windows = self.next_block(from, until);
         let (first, _) = windows.first()?;
@@ -256,7 +261,8 @@ impl WindowStore {
         Some(pending)
     }
 
-    /// Those of the row of the step before, or behind, if they are the same. A store gives steps in no order.
+    /// The node list of the previous or next step's block, if it equals `nodes`. Both are tried, because storage returns steps in
+    /// any order.
     fn shared_node_list(&self, first: &SeriesKey, nodes: &[NodeId]) -> Option<Arc<[NodeId]>> {
         let (start, length) = (first.start_ms, first.tier.length_ms());
         let adjacent = [start.saturating_sub(length), start.saturating_add(length)];
@@ -267,7 +273,8 @@ impl WindowStore {
         blocks.find(|existing| ***existing == *nodes).cloned()
     }
 
-    /// Open windows that can lie together: all that lie within the same row, or some between two rows.
+    /// The next open windows that can share a block: all that fall within one existing block, or a limited number between two
+    /// blocks.
     fn next_block(&self, from: &SeriesKey, until: Millis) -> Vec<(SeriesKey, PackedWindow)> {
         let mut windows: Vec<(SeriesKey, PackedWindow)> = Vec::new();
         let (mut bytes, mut last_node, mut next_block) = (0, None, None);
@@ -294,21 +301,21 @@ impl WindowStore {
         windows
     }
 
-    /// The row in which a window with this key lies, or would lie between two others.
+    /// The block whose key range contains `key`, whether or not it has that window.
     fn enclosing_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &BlockTail)> {
         let (first, tail) = self.blocks.get_prev(key)?;
         let is_enclosed = first.is_same_step(key) && tail.block.nodes.last() >= Some(&key.node_id);
         is_enclosed.then_some((first, tail))
     }
 
-    /// The row that has this window, and its place there.
+    /// The block that contains this window, and the window's index in it.
     fn find_in_block(&self, key: &SeriesKey) -> Option<(&SeriesKey, &BlockTail, usize)> {
         let (first, tail) = self.enclosing_block(key)?;
         let index = tail.block.nodes.binary_search(&key.node_id).ok()?;
         Some((first, tail, index))
     }
 
-    /// In parts where it has grown.
+    /// Inserts a block, splitting it if it has grown too large.
     fn insert_block(&mut self, first: SeriesKey, mut block: WindowBlock, from: usize) {
         let (end, middle) = (block.nodes.len(), from.midpoint(block.nodes.len()));
         let is_long =
@@ -328,14 +335,14 @@ impl WindowStore {
     }
 }
 
-/// Windows that come to a row together.
+/// Open windows that are about to be compacted into one block.
 struct PendingBlock {
     windows: Vec<(SeriesKey, PackedWindow)>,
-    /// Of the row.
+    /// The key of the block's first window.
     first: SeriesKey,
-    /// The row in which they lie.
+    /// The existing block that the windows are inserted into, if any.
     enclosing: Option<BlockTail>,
-    /// The row before. It may have the same shapes.
+    /// The preceding block, whose shape dictionary may be reusable.
     previous: Option<Arc<WindowBlock>>,
 }
 
@@ -348,12 +355,12 @@ impl PendingBlock {
     }
 }
 
-/// Before all windows of a tier that begin then or later.
+/// A key that sorts before all of the tier's windows that start at or after `start_ms`.
 fn lower_bound(tier: WindowTier, start_ms: Millis) -> SeriesKey {
     SeriesKey::for_fleet(tier, start_ms, &FleetName::lowest())
 }
 
-/// What counts against [`OPEN_BYTES`].
+/// The bytes that a window counts towards [`MAX_OPEN_BYTES`].
 fn open_size(key: &SeriesKey, window: &PackedWindow) -> u64 {
     match WindowTier::PER_NODE.contains(&key.tier) {
         true => window.len() + WINDOW_OVERHEAD_BYTES,
@@ -362,7 +369,7 @@ fn open_size(key: &SeriesKey, window: &PackedWindow) -> u64 {
 }
 
 impl WindowTier {
-    /// Those whose windows are closed: there is one for each node.
+    /// The tiers with one window per node. Only these are compacted.
     const PER_NODE: [Self; 3] = [Self::NodeDetail, Self::NodeMinute, Self::NodeHour];
 
     fn length_ms(self) -> u64 {
@@ -374,7 +381,7 @@ impl WindowTier {
 }
 
 impl SeriesKey {
-    /// The window of another node at the same time.
+    /// The key of another node's window for the same time.
     pub(super) fn with_node(&self, node_id: NodeId) -> Self {
         Self {
             node_id,
@@ -382,7 +389,7 @@ impl SeriesKey {
         }
     }
 
-    /// Whether both are of the same step and fleet.
+    /// Whether both keys have the same tier, start time and fleet.
     fn is_same_step(&self, other: &Self) -> bool {
         (self.tier, self.start_ms, &self.fleet) == (other.tier, other.start_ms, &other.fleet)
     }

@@ -1,15 +1,15 @@
-//! Nodes whose address changed. Where two processes use one id, each registration seems to be a move: such moves go to
-//! and fro, which is told once.
+//! Tracks changes of node addresses. If two processes share a node id, every registration looks like a move and the address flaps
+//! between them, which is reported only once.
 
 use super::ApplyTransaction;
 use crate::{ClusterState, EventKind, Millis, NodeAddressChange, NodeId, NodeRecord, RecordKey};
 
-/// Who is back where it was within this time goes to and fro.
+/// A return to the previous address within this time counts as flapping.
 const FLAP_WINDOW_MS: Millis = 10 * 60_000;
 
 impl NodeRecord {
-    /// Whether `self` serves or gossips from elsewhere than `before`. Of gossip the host alone counts, because its port may
-    /// be another at each start, and an address that was not known yet is no other one.
+    /// Whether the gateway or gossip address differs from that of `before`. For gossip only the host is compared, because the
+    /// port may change at each start. An address that is not known yet does not count as different.
     pub fn has_moved_from(&self, before: &NodeRecord) -> bool {
         known_and_different(&before.gateway_address, &self.gateway_address)
             || known_and_different(host(&before.gossip_address), host(&self.gossip_address))
@@ -25,7 +25,7 @@ fn host(address: &str) -> &str {
 }
 
 impl ClusterState {
-    /// Where a node was before it moved, as far as that is known.
+    /// Returns the node's most recent address change, if one is recorded.
     pub fn address_change(&self, id: NodeId) -> Option<&NodeAddressChange> {
         self.address_changes.get(&id)
     }

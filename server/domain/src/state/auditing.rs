@@ -1,4 +1,4 @@
-//! The audit trail: every write by a person or a program, and what the group did by itself that people ask about.
+//! Maintains the audit trail, which records every write by a caller and the group's notable automatic actions.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The trail, oldest first.
+    /// All audit records, oldest first.
     pub fn audit(&self) -> impl DoubleEndedIterator<Item = &Arc<AuditRecord>> {
         self.audit.values()
     }
 
-    /// The trail's records before a log index, newest first.
+    /// The audit records before a log index, newest first.
     pub fn audit_before(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
         self.audit.range(..index).rev().map(|(_, record)| record)
     }
 
-    /// The trail from a log index on, oldest first.
+    /// The audit records from a log index on, oldest first.
     pub fn audit_from(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
         self.audit.range(index..).map(|(_, record)| record)
     }
@@ -30,12 +30,12 @@ impl ClusterState {
         before.map_or(self.audit_anchor.hash, |(_, record)| record.hash)
     }
 
-    /// How many records the trail has.
+    /// The number of retained audit records.
     pub fn audit_len(&self) -> usize {
         self.audit.len()
     }
 
-    /// What came before the oldest record.
+    /// The number of pruned audit records, and the hash of the last one.
     pub fn audit_anchor(&self) -> &AuditAnchor {
         &self.audit_anchor
     }
@@ -46,10 +46,10 @@ impl ClusterState {
         newest.map_or(self.audit_anchor.hash, |(_, record)| record.hash)
     }
 
-    /// Computes the chain anew. The hash of its end.
+    /// Recomputes the hash chain and returns its final hash.
     ///
     /// # Errors
-    /// The first record that does not follow from the one before it.
+    /// Fails at the first record whose stored hash differs from the computed one.
     pub fn audit_verify(&self) -> Result<Digest, AuditChainError> {
         let mut previous = self.audit_anchor.hash;
         for record in self.audit.values() {
@@ -68,13 +68,13 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// Runs a command of a caller, and writes it down unless it changed nothing.
+    /// Runs a caller's command, and appends an audit record unless the command changed nothing.
     pub(super) fn apply_audited(
         &mut self,
         actor: &AuditActor,
         command: &Command,
     ) -> Result<CommandOutput, CommandError> {
-        // Wrappers do not nest the other way about: a key is looked up before anything is done.
+        // `Idempotent` always wraps `Audited`, never the reverse, so the idempotency key has already been checked.
         let command = command.unwrapped();
         let summary = summary::summarize(self.state, command);
         let result = self.run(command)?;
@@ -87,7 +87,8 @@ impl ApplyTransaction<'_> {
         Ok(result)
     }
 
-    /// Runs a command that nobody asked for. What people will ask about is written down, too.
+    /// Runs an entry's top-level command. Notable automatic commands have no `Audited` wrapper, and are audited here in the
+    /// leader's name.
     pub(super) fn run_with_auto_audit(
         &mut self,
         command: &Command,

@@ -1,4 +1,4 @@
-//! How scheduled backups go.
+//! Records the results of scheduled backups.
 
 use super::ApplyTransaction;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     SavedBackup,
 };
 
-/// Longest reason that is kept, in characters.
+/// Maximum length of a stored failure reason, in characters.
 const MAX_REASON_CHARS: usize = 500;
 
 impl ApplyTransaction<'_> {
@@ -29,7 +29,7 @@ impl ApplyTransaction<'_> {
                     bytes: *bytes,
                     at_ms: self.now,
                 });
-                // An event for each would push everything else out.
+                // Emit an event only on recovery. One for every backup would crowd out all other events.
                 if self.state.backup.failing.take().is_some() {
                     self.emit_backup_event(
                         EventKind::BackupSaved,
@@ -76,7 +76,7 @@ mod tests {
     use crate::{BackupReport, ClusterState, Command, EventKind, LogEntry};
 
     fn report(state: &mut ClusterState, time_ms: u64, report: BackupReport) {
-        // A group that has not begun takes no reports.
+        // A group rejects reports until it is bootstrapped.
         state.meta.group_id = Some(Uuid::from_u128(1));
         let entry = LogEntry {
             time_ms,

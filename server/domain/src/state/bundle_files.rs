@@ -1,4 +1,4 @@
-//! The files of bundles. A fleet has each content once, for as long as a version that names it has its document.
+//! Stores bundle files by digest. Each fleet stores a file once, for as long as an unpruned version references it.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,20 @@ use uuid::Uuid;
 use super::{ApplyTransaction, ClusterState};
 use crate::{CommandError, CommandOutput, Digest, FleetName, Millis, RecordKey};
 
-/// Of all fleets together, compressed.
+/// Maximum compressed size of the bundle files of all fleets combined.
 const MAX_TOTAL_BYTES: u64 = 1 << 30;
 const MAX_FILES: usize = 100_000;
 
-/// One content.
+/// The stored content of one bundle file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredBundleFile {
-    /// Compressed with zstd.
+    /// The file's content, compressed with zstd.
     pub body: Bytes,
     pub stored_ms: Millis,
 }
 
 impl StoredBundleFile {
-    /// So long it waits for a version that names it.
+    /// How long a newly stored file is retained while no version references it.
     pub const UNREFERENCED_TTL_MS: u64 = 3_600_000;
 }
 
@@ -31,7 +31,7 @@ impl ClusterState {
         self.files.get(&(fleet.clone(), *sha256))
     }
 
-    /// `None` for a version that is a plain document.
+    /// Returns the digests of a version's bundle files, or `None` if the version is a plain document.
     pub fn files_of(&self, fleet: &FleetName, version: u64) -> Option<&[Digest]> {
         self.bundles
             .get(&(fleet.clone(), version))
@@ -40,7 +40,8 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// The body is in the pieces of `upload`, if there is one. Without any, a known file just waits anew.
+    /// Stores a file from `body`, or from the chunks of `upload` if that is set. A file that is already stored needs no body, and
+    /// only has its time to live renewed.
     pub(super) fn apply_store_file(
         &mut self,
         (fleet, sha256): (&FleetName, Digest),
@@ -82,7 +83,7 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// Runs a publication whose document names these files.
+    /// Checks that all `files` are stored, runs `publish`, and links the files to the new version.
     pub(super) fn publish_with_files(
         &mut self,
         fleet: &FleetName,
@@ -104,7 +105,7 @@ impl ApplyTransaction<'_> {
         Ok(published)
     }
 
-    /// With each tick, and when a fleet is removed.
+    /// Removes unreferenced files and the file lists of pruned versions. Runs on every tick, and when a fleet is removed.
     pub(super) fn prune_files(&mut self) {
         let state = &*self.state;
         let (mut referenced, mut dropped) = (BTreeSet::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! The state's time: how stamps move it, and how an operator does.
+//! Advances the state's time from entry timestamps, and applies the operator's clock commands.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use crate::{
     SeatStatus, advance_time, format_duration,
 };
 
-/// The longest that a seat is held for a node that stopped.
+/// The longest time for which a stopped node's seat is reserved.
 const MAX_SEAT_HOLD_MS: Millis = 5 * 60_000;
 
-/// Managers whose clocks are told of; a group has few.
+/// Maximum number of managers tracked as having a skewed clock. Real groups are far smaller.
 const MAX_SKEWED_CLOCKS: usize = 64;
 
 impl ApplyTransaction<'_> {
-    /// Believes the entry's stamp, or holds it for an operator.
+    /// Accepts the entry's timestamp, or, if it jumps too far ahead, starts a clock hold for an operator to resolve.
     pub(super) fn advance_clock(&mut self, command: &Command) {
         let before = self.state.meta.time_ms;
         let hold = self.state.clock.hold.as_ref();
@@ -67,7 +67,7 @@ impl ApplyTransaction<'_> {
         };
         let from_ms = self.now;
         self.set_time(self.entry_time_ms.max(from_ms));
-        // What happened while it was held has kept its distance to now.
+        // Shift the timestamps recorded during the hold too, so that their age stays the same.
         let shift_ms = self.now - from_ms;
         self.adjust_node_timestamps(|at| match at >= hold.from_ms {
             true => at.saturating_add(shift_ms),
@@ -91,7 +91,7 @@ impl ApplyTransaction<'_> {
         self.state.clock.hold = None;
         self.set_time(self.entry_time_ms);
         let now = self.now;
-        // Whatever lies in the future now would wait for it.
+        // Clamp timestamps that now lie in the future, or their timeouts would stall until that time.
         self.adjust_node_timestamps(|at| at.min(now));
         self.clamp_idempotency_timestamps();
         self.mark_changed(RecordKey::Clock);
@@ -159,7 +159,7 @@ impl ApplyTransaction<'_> {
         self.state.meta.time_ms = now;
     }
 
-    /// Moves the stamps by which nodes are judged.
+    /// Applies `adjust` to the timestamps that drive each node's life cycle and seat reservation.
     fn adjust_node_timestamps(&mut self, adjust: impl Fn(Millis) -> Millis) {
         let max_held_until = self.now.saturating_add(MAX_SEAT_HOLD_MS);
         let mut changed = Vec::new();
@@ -181,7 +181,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Keys stamped in the future would outlive their day.
+    /// Moves idempotency keys with a future timestamp to the present, or they would outlive their 24-hour retention.
     fn clamp_idempotency_timestamps(&mut self) {
         let from = (self.now.saturating_add(1), 0);
         let future_keys: Vec<_> = self.state.idempotency_age.range(from..).collect();

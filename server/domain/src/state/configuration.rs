@@ -1,4 +1,4 @@
-//! Configuration versions and what nodes did with them.
+//! Stores configuration versions, and records which nodes applied or refused them.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// Makes the fleet's next version. Its number and generation.
+    /// Creates the fleet's next version, and returns its number and generation.
     pub(super) fn create_version(&mut self, publication: &VersionPublication) -> (u64, u64) {
         let number = self
             .state
@@ -104,7 +104,7 @@ impl ApplyTransaction<'_> {
         let order = (*epoch, *generation);
         let is_stale =
             (before.applied.as_ref()).is_some_and(|it| order < (it.epoch, it.generation));
-        // After a restore, a node may name a number that is another version's here.
+        // Compare digests too, because after a restore the node's version number may refer to different content here.
         let is_known =
             (self.state.version(&before.fleet, *number)).is_some_and(|it| it.digest == *digest);
         if is_known && !is_stale {

@@ -1,4 +1,4 @@
-//! The end of one group and the beginning of the next with the same state.
+//! Starts a new epoch, in which a new group continues with the state of a restored or recovered one.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
@@ -7,15 +7,15 @@ use crate::{
 };
 
 impl ClusterState {
-    /// Log index at which the group began to go on with another one's state; 0 where it never did. Who has read that one
-    /// below this index may have seen what is not in the state.
+    /// The log index at which this group inherited another group's state, or 0 if it never did. A client that read from the
+    /// former group, at a lower index, may have seen changes that this state lacks.
     pub fn epoch_start_index(&self) -> u64 {
         self.lineage.last().map_or(0, |former| former.index + 1)
     }
 }
 
 impl ApplyTransaction<'_> {
-    /// Every order is newer than any of the former group's: orders are compared by epoch first.
+    /// Starts the new epoch. Orders are compared by epoch first, so every new order supersedes all orders of the former group.
     pub(super) fn apply_begin_epoch(
         &mut self,
         new: &NewEpoch,
@@ -39,7 +39,7 @@ impl ApplyTransaction<'_> {
                 least: self.state.meta.epoch + 1,
             });
         }
-        // An operator is at work, and the state may be days old: the stamp is believed.
+        // Accept the timestamp even if it jumps: an operator issued this command, and the state may be days old.
         self.state.clock.hold = None;
         self.set_time(self.entry_time_ms.max(self.now));
         self.mark_changed(RecordKey::Clock);
@@ -58,7 +58,7 @@ impl ApplyTransaction<'_> {
         self.state.meta.group_id = Some(new.group_id);
         self.state.meta.epoch = new.epoch;
         self.state.meta.leader = None;
-        // The state may be older than the last rotation, and the secret that it names may be gone for good.
+        // Reset the secret in use. The state may predate the last rotation and refer to a secret that no longer exists.
         if self.state.secret != SecretRecord::default() {
             self.state.secret = SecretRecord::default();
             self.mark_changed(RecordKey::Secret);
@@ -112,7 +112,7 @@ mod tests {
         state.apply(index, &entry).result
     }
 
-    /// Each group takes its own number as epoch.
+    /// Builds a `BeginEpoch` command that uses `group` as both the group id and the epoch.
     fn begin_epoch(group: u128) -> Command {
         Command::BeginEpoch(NewEpoch {
             group_id: Uuid::from_u128(group),

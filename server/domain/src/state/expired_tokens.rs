@@ -1,16 +1,16 @@
-//! Tokens that have ended. They are kept for a while: lists show them, and whoever still comes with one is told what became
-//! of it.
+//! Prunes expired and used-up tokens. They are retained for a while, so that listings show them and a client that presents one
+//! gets a specific error.
 
 use super::ApplyTransaction;
 use crate::{Millis, RecordKey, TokenId};
 
-/// How long a token is kept after its time has run out. One that was used up before that is kept as long.
+/// How long a token is retained after its expiry time, even if it was used up earlier.
 const RETENTION_MS: Millis = 7 * 86_400_000;
-/// At most so many of a kind go with one tick.
+/// Maximum number of tokens of each kind that one tick removes.
 const MAX_PRUNED_PER_TICK: usize = 256;
 
 impl ApplyTransaction<'_> {
-    /// With each tick, so within a minute.
+    /// Removes tokens whose retention has passed. Runs on every tick, so at least once a minute.
     pub(super) fn prune_expired_tokens(&mut self) {
         if self.state.is_forming() {
             return;
@@ -36,8 +36,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// The join token that gives way where there are as many as may be: of those that let nobody in any more the one whose time
-    /// runs out first.
+    /// Returns the join token to evict when the limit is reached: the unusable one with the earliest expiry.
     pub(super) fn evictable_join_token(&self) -> Option<TokenId> {
         if self.state.is_forming() {
             return None;
@@ -48,7 +47,7 @@ impl ApplyTransaction<'_> {
         first.map(|token| token.id)
     }
 
-    /// The same for API tokens.
+    /// Returns the API token to evict when the limit is reached: the one that expired first.
     pub(super) fn evictable_token(&self) -> Option<TokenId> {
         if self.state.is_forming() {
             return None;
@@ -59,7 +58,7 @@ impl ApplyTransaction<'_> {
         first.map(|(_, id)| id)
     }
 
-    /// Whether there was one.
+    /// Removes a join token, and returns whether it existed.
     pub(super) fn remove_join_token(&mut self, id: TokenId) -> bool {
         let existed = self.state.join_tokens.remove(&id).is_some();
         if existed {
@@ -68,7 +67,7 @@ impl ApplyTransaction<'_> {
         existed
     }
 
-    /// With what narrowed it.
+    /// Removes an API token and its scope.
     pub(super) fn remove_token(&mut self, id: TokenId) {
         if self.state.tokens.remove(&id).is_some() {
             self.mark_changed(RecordKey::Token(id));

@@ -1,4 +1,4 @@
-//! What rollouts go by: a fleet's policy, its freeze, and its nodes' labels.
+//! The settings that govern rollouts: a fleet's policy, its freeze, and its nodes' labels.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
@@ -19,7 +19,8 @@ impl ClusterState {
         self.labels.get(&node)
     }
 
-    /// A misspelt label would quietly make for one canary. A fleet without nodes may yet get it.
+    /// Rejects a canary label that no node has, because a misspelt label would silently select a single canary. A fleet without
+    /// nodes passes, since its future nodes may have the label.
     pub(super) fn ensure_canary_label(
         &self,
         fleet: &FleetName,
@@ -39,7 +40,8 @@ impl ClusterState {
         )))
     }
 
-    /// Another node must not silently take the place of a chosen canary.
+    /// Rejects a canary name or label that matches no active node, so that another node does not silently replace the chosen
+    /// canary.
     pub(super) fn ensure_canary_matches(
         &self,
         fleet: &FleetName,
@@ -103,7 +105,7 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// A rollout that is under way keeps the rules that it began with.
+    /// Sets or removes a fleet's policy. A rollout in progress keeps the rules that it started with.
     pub(super) fn apply_set_policy(
         &mut self,
         fleet: &FleetName,
@@ -184,7 +186,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// For a fleet that is removed.
+    /// Deletes the policy, freeze, judge settings, orders and rollouts of a fleet that is being removed.
     pub(super) fn remove_rollout_state(&mut self, fleet: &FleetName) {
         if self.state.policies.remove(fleet).is_some() {
             self.mark_changed(RecordKey::Policy(fleet.clone()));

@@ -1,4 +1,4 @@
-//! The end of a fleet, and for which gateway it is meant.
+//! Removes fleets, and declares which gateway kind a fleet runs.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
@@ -6,18 +6,18 @@ use crate::{
     SeriesKey, WindowTier,
 };
 
-/// Names that a refusal tells.
+/// Maximum number of node names that a `FleetInUse` error lists.
 const MAX_NAMES_IN_ERROR: usize = 5;
 
 impl ClusterState {
-    /// Which gateway the fleet is meant for, if anybody said so.
+    /// The gateway kind that was declared for the fleet, if any.
     pub fn declared_gateway(&self, name: &FleetName) -> Option<GatewayKind> {
         self.fleet_gateways.get(name).copied()
     }
 }
 
 impl ApplyTransaction<'_> {
-    /// Of a fleet that is there it changes the word alone.
+    /// Creates the fleet if necessary. For an existing fleet, only the declared gateway changes.
     pub(super) fn apply_declare_fleet(
         &mut self,
         name: &FleetName,
@@ -33,7 +33,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Its versions and join tokens go with it. Windows of statistics run out by themselves.
+    /// Removes a fleet with its versions and join tokens. Its statistics windows are left to expire.
     pub(super) fn apply_remove_fleet(
         &mut self,
         name: &FleetName,
@@ -53,7 +53,7 @@ impl ApplyTransaction<'_> {
         }
         self.remove_rollout_state(name);
         let versions = self.state.versions.remove(name).unwrap_or_default();
-        // Each is named once: nothing to look for among thousands.
+        // Each key occurs once, so skip the duplicate check, which is slow for thousands of keys.
         for number in versions.keys() {
             self.mark_changed_unique(RecordKey::Version(name.clone(), *number));
             self.remove_history(name, *number);
@@ -74,7 +74,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// A node that was stopped a moment ago, and keeps its seat, is on its way back.
+    /// Fails if the fleet has nodes. A recently stopped node whose seat is reserved counts too, because it is expected to return.
     fn ensure_no_nodes(&self, name: &FleetName) -> Result<(), CommandError> {
         let now = self.state.decision_time(self.now);
         let nodes = self.state.nodes_of(name);
@@ -89,8 +89,8 @@ impl ApplyTransaction<'_> {
         Err(CommandError::FleetInUse { nodes, total })
     }
 
-    /// What a fleet has ever counted is kept for as long as there is one. With each tick, because minutes that are folded
-    /// after its removal begin a new sum.
+    /// Drops the all-time statistics totals of fleets that no longer exist. Runs on every tick, because minutes that are rolled
+    /// up after a fleet's removal recreate its total.
     pub(super) fn prune_orphaned_totals(&mut self) {
         let totals = self.state.windows_from(WindowTier::FleetTotal, 0);
         let orphaned = totals.filter(|(key, _)| !self.state.fleets.contains_key(&key.fleet));

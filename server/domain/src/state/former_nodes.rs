@@ -1,23 +1,23 @@
-//! Who removed nodes were: a node's record goes a day after its removal, its figures stay for a month.
+//! Retains the names of removed nodes. A node's record is deleted a day after its removal, but its statistics stay for a month.
 
 use super::ApplyTransaction;
 use crate::{ClusterState, FormerNode, NodeId, NodeRecord, RecordKey, WindowTier};
 
-/// Beyond it the one that was removed first is forgotten.
+/// Maximum number of former nodes. The one that was removed first is evicted first.
 pub(super) const MAX_FORMER_NODES: usize = 4_096;
 
 impl ClusterState {
-    /// Who a removed node was, as long as there may be figures of it.
+    /// Returns the identity of a removed node, for as long as its statistics may exist.
     pub fn former_node(&self, id: NodeId) -> Option<&FormerNode> {
         self.former_nodes.get(&id)
     }
 
-    /// All of them, by id.
+    /// All former nodes, ordered by id.
     pub fn former_nodes(&self) -> impl Iterator<Item = &FormerNode> {
         self.former_nodes.values()
     }
 
-    /// The name of a node, also of one whose record is gone.
+    /// Returns a node's name, even if its record has been deleted.
     pub fn node_name(&self, id: NodeId) -> Option<&str> {
         let former = || Some(self.former_node(id)?.name.as_str());
         let node = self.node(id).map(|node| node.name.as_str());
@@ -26,7 +26,8 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// A node is removed. Of one that never reported there is nothing that would need its name.
+    /// Retains the identity of a node that is being removed. Skips a node that never reported statistics, because nothing needs
+    /// its name.
     pub(super) fn record_former_node(&mut self, node: &NodeRecord, reason: &str) {
         if self.state.is_forming() || node.reported_until_ms.is_none() {
             return;
@@ -49,21 +50,22 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// The record of a removed node goes. One that was removed while the group formed is remembered now; why it went, nobody knows any more.
+    /// Called when a removed node's record is deleted. A node that was removed while the group was forming has no `FormerNode`
+    /// yet, and gets one with an empty reason.
     pub(super) fn backfill_former_node(&mut self, node: &NodeRecord) {
         if !self.state.former_nodes.contains_key(&node.id) {
             self.record_former_node(node, "");
         }
     }
 
-    /// It is back, or its figures have run out.
+    /// Deletes a former node's entry, when the node has returned or its statistics have expired.
     pub(super) fn remove_former_node(&mut self, id: NodeId) {
         if self.state.former_nodes.remove(&id).is_some() {
             self.mark_changed(RecordKey::FormerNode(id));
         }
     }
 
-    /// With each tick.
+    /// Deletes the former nodes whose statistics have expired. Runs on every tick.
     pub(super) fn prune_former_nodes(&mut self) {
         let retention_ms = WindowTier::NodeHour.retention_ms().unwrap_or(0);
         let cutoff = self.now.saturating_sub(retention_ms);

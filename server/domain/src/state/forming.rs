@@ -1,9 +1,9 @@
-//! Groups below the level of the first release.
+//! Compatibility for groups that are still *forming*, meaning below the first release's feature level.
 //!
-//! Every group begins at level 1, and its leader raises it within its first entries. Where a leader of the first release ended
-//! in between, the group stayed there until an operator raised it, and wrote what it had to write. That is in logs, and
-//! whoever reads them must come to the state that the others have: without audit trail, notices and records that came to the
-//! program later, and with statistics in windows of their own.
+//! Every group starts at level 1, and its leader raises the level within its first entries. If a first-release leader died before
+//! doing so, the group kept operating at level 1 until an operator raised it. Such logs exist, and replaying them must produce
+//! the same state as on the other managers: no audit trail, no notices or records of later levels, and statistics in a legacy
+//! window format.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::{
     FleetName, NodeId, PackedWindow, RELEASED_LEVEL, RecordKey, StatisticsSample, WindowKey,
 };
 
-/// Windows that are taken over by each entry that concerns statistics.
+/// Maximum number of legacy windows that each statistics entry or tick migrates.
 const MAX_MIGRATED_PER_ENTRY: usize = 32;
 
 impl ClusterState {
-    /// Whether the group has not been raised to the level of a release yet.
+    /// Whether the group is still below the first release's feature level.
     pub fn is_forming(&self) -> bool {
         self.meta.feature_level < RELEASED_LEVEL
     }
@@ -39,7 +39,7 @@ impl ApplyTransaction<'_> {
         self.mark_changed(RecordKey::Window(key));
     }
 
-    /// Once the group is raised its windows become those that all groups have, some at a time.
+    /// Migrates one batch of legacy windows to the current format, once the feature level has been raised.
     pub(super) fn migrate_legacy_windows(&mut self) {
         if self.state.is_forming() || self.state.legacy_windows.is_empty() {
             return;

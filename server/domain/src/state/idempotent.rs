@@ -1,4 +1,4 @@
-//! A retry after a time-out does not do it twice.
+//! Applies a command at most once per idempotency key, so that retrying after a timeout is safe.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl ApplyTransaction<'_> {
                 });
             }
         }
-        // Commands do not nest: a wrapped wrapper is answered as its inner command.
+        // `Idempotent` wrappers do not nest: an inner wrapper is ignored, and its command runs directly.
         let caller_key = key
             .split_once(':')
             .map_or(key, |(_, caller_key)| caller_key);

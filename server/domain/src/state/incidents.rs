@@ -1,4 +1,5 @@
-//! The state knows which troubles have begun, so that each has one event for its beginning and one for its end, whoever leads.
+//! Tracks open incidents in the replicated state, so that each emits exactly one start event and one end event, even across
+//! leader changes.
 
 use super::ApplyTransaction;
 use crate::{
@@ -41,7 +42,7 @@ impl ApplyTransaction<'_> {
     }
 
     fn report_manager_reachability(&mut self, id: ManagerId, reason: Option<&str>) {
-        // The silence of a manager that was removed ends without its coming back.
+        // Removing a manager also ends its incident, but must not report it as reachable again.
         let member = self
             .state
             .manager(id)

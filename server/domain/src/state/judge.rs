@@ -23,7 +23,7 @@ impl ClusterState {
         &self.rollout_judge(rollout).options
     }
 
-    /// Of the rollout's latest comparison, with the position of its batch.
+    /// Returns the batch index and the details of the rollout's latest comparison.
     pub fn comparison_details(&self, rollout: &Rollout) -> Option<&(usize, ComparisonDetails)> {
         self.rollout_judge(rollout).details.as_ref()
     }
@@ -35,7 +35,7 @@ impl ClusterState {
         stored.map_or(&DEFAULT_ROLLOUT_JUDGE, Arc::as_ref)
     }
 
-    /// With the fleet's settings where `asked` has none.
+    /// Fills the settings that `requested` leaves unset with the fleet's settings.
     pub(super) fn effective_judge_options(
         &self,
         fleet: &FleetName,
@@ -62,7 +62,7 @@ impl ApplyTransaction<'_> {
         self.run(command)
     }
 
-    /// A rollout that is under way keeps the settings that it began with.
+    /// Sets a fleet's judge settings. A rollout in progress keeps the settings that it started with.
     pub(super) fn apply_set_judge_settings(
         &mut self,
         fleet: &FleetName,
@@ -76,7 +76,8 @@ impl ApplyTransaction<'_> {
         self.change_fleet_judge(fleet, text, |it| it.settings = settings.clone())
     }
 
-    /// Holds for a rollout that is under way too, so that a wrong check can be corrected while it pauses one.
+    /// Sets or removes an external check. This also affects a rollout in progress, so that a faulty check can be corrected while
+    /// it is pausing the rollout.
     pub(super) fn apply_set_external_check(
         &mut self,
         fleet: &FleetName,
@@ -120,7 +121,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// For a rollout that begins with this entry.
+    /// Stores the judge options of a rollout that starts with this entry.
     pub(super) fn store_judge_options(&mut self, rollout: &Rollout) {
         let requested = std::mem::take(&mut self.judge_options);
         let judge = RolloutJudgeRecord {

@@ -1,4 +1,4 @@
-//! Changes of the gossip key ring, and which nodes have taken them over.
+//! Applies changes to the gossip key ring, and tracks which nodes have acknowledged them.
 
 use super::ApplyTransaction;
 use crate::{
@@ -6,23 +6,23 @@ use crate::{
     GossipKeyring, NodeId, NodeState, RecordKey,
 };
 
-/// Nodes that are named in a refusal.
+/// Maximum number of node names that a `GossipKeyNotDistributed` error lists.
 const MAX_NAMES_IN_ERROR: usize = 20;
 
 impl ClusterState {
-    /// Which keys authenticate gossip.
+    /// The keys that authenticate gossip.
     pub fn keyring(&self) -> &GossipKeyring {
         &self.keyring
     }
 
-    /// The newest revision of the ring that a node says it holds; 0 before the first.
+    /// The latest key ring revision that a node has acknowledged, or 0 if there is none.
     pub fn acked_keyring_revision(&self, node_id: NodeId) -> u64 {
         self.keyring_acks.get(&node_id).copied().unwrap_or(0)
     }
 
-    /// Living nodes that have not acknowledged a revision of the ring. Who is away fetches the ring when it is back. One
-    /// that is unreachable may only be cut off from the managers, and gossip with the others: within the grace time it
-    /// is back or down.
+    /// Returns the live nodes that have not acknowledged this key ring revision. Down and removed nodes are ignored, because they
+    /// fetch the ring when they return. An unreachable node counts, because it may be cut off from the managers only and still
+    /// gossip with other nodes; within the grace period it either returns or is marked down.
     pub fn nodes_without_keyring(&self, revision: u64) -> Vec<NodeId> {
         let live = [NodeState::Active, NodeState::Unreachable];
         let live = self.nodes().filter(|it| live.contains(&it.state));
@@ -105,7 +105,7 @@ impl ApplyTransaction<'_> {
         if ring.in_use == id {
             return Err(CommandError::GossipKeyInUse);
         }
-        // Who still signs with the old key would be silent for the others.
+        // A node that still signs with the removed key would appear dead to the others.
         self.ensure_keyring_acked(ring.in_use_revision)?;
         let ring = &mut self.state.keyring;
         ring.revision += 1;
@@ -173,7 +173,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     fn apply(state: &mut ClusterState, command: Command) -> Result<CommandOutput, CommandError> {
-        // Events are kept by index, so each entry has its own.
+        // Events are stored by log index, so each entry needs a unique one.
         static INDEX: AtomicU64 = AtomicU64::new(1);
         let entry = LogEntry {
             time_ms: NOW,

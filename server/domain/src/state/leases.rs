@@ -1,18 +1,21 @@
-//! Nodes whose lease has ended while nobody heard of them: they have gone to the free version.
+//! Reports nodes whose lease expired while they were out of contact, and which have therefore fallen back to the free version.
 
 use std::collections::BTreeSet;
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{EventKind, Millis, NodeId, NodeRecord, NodeState};
 
-/// An end that is longer ago is no news. Within this time the events themselves remember what was told, so no record has to.
+/// Lease expiries older than this are not reported. Within this window, the event history shows which ones were already reported,
+/// so no separate record is needed.
 const REPORT_WINDOW_MS: Millis = 6 * 3_600_000;
-/// A node leaves gossip up to this long before its lease has ended by the group's reckoning, because it charges more time.
+/// A node may leave gossip up to this long before its lease expires by the group's clock, because the node counts more elapsed
+/// time against the lease.
 const EARLY_LEAVE_MARGIN_MS: Millis = 120_000;
 
 impl ClusterState {
-    /// Since when a node that is not here serves with the free limits, as far as the group knows: the end of its lease. None for
-    /// one that is here, whose lease goes on, or that was removed before that: such a one was stopped, and serves nothing.
+    /// Returns the time since which an out-of-contact node presumably serves with the free limits, which is the expiry of its
+    /// lease. Returns `None` if the node is active, if its lease is still valid, or if it was removed before the expiry, since it
+    /// was then stopped and serves nothing.
     pub fn free_version_since(&self, node: &NodeRecord, now: Millis) -> Option<Millis> {
         let end_ms = node.lease_until_ms;
         let expired = end_ms > 0 && end_ms <= self.decision_time(now);
@@ -28,7 +31,7 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// With each tick, so within a minute; once for each end.
+    /// Emits one event for each expired lease. Runs on every tick, so at least once a minute.
     pub(super) fn report_expired_leases(&mut self) {
         if self.state.is_forming() {
             return;
@@ -60,7 +63,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Ends of leases of which there are events. A lease that was renewed after its event ends at a later time than that.
+    /// Returns the lease expiries that already have an event since `cutoff`. A lease that expires after its node's event has been
+    /// renewed since, and does not count as reported.
     fn reported_lease_expiries(&self, cutoff: Millis) -> BTreeSet<(NodeId, Millis)> {
         let events = self.state.events.iter().rev().map(|(_, event)| event);
         let events = events.take_while(|event| event.time_ms >= cutoff);
@@ -73,7 +77,8 @@ impl ApplyTransaction<'_> {
             .collect()
     }
 
-    /// What is to be said of a node that comes back.
+    /// Returns the suffix for a returning node's event message if the node had fallen back to the free version, or else an empty
+    /// string.
     pub(super) fn free_version_suffix(&self, before: &NodeRecord) -> &'static str {
         let since = self.state.free_version_since(before, self.now);
         match since {

@@ -1,4 +1,4 @@
-//! The licence as installed, and telling when its state changes.
+//! Installs and removes the licence, and emits events when its state changes.
 
 use super::ApplyTransaction;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     ManagerId, RecordKey, WatchTopic,
 };
 
-/// Managers whose checks are kept; a group has few.
+/// Maximum number of managers whose verification results are stored. Real groups are far smaller.
 const MAX_CHECKS: usize = 64;
 
 impl ApplyTransaction<'_> {
@@ -64,7 +64,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Whether a further notice has been reached, which then counts as told.
+    /// Marks the reached expiry threshold as notified, and returns whether it calls for a new notice.
     fn record_expiry_notice(&mut self, reached: Option<u32>) -> bool {
         let notified = self.state.license_tracking.notified_days;
         if self.state.is_forming() || notified == reached {
@@ -87,7 +87,7 @@ impl ApplyTransaction<'_> {
     ) -> Result<CommandOutput, CommandError> {
         let managers = &self.state.managers;
         let checks = &mut self.state.license_tracking.checks;
-        // Those who left have no say.
+        // Discard the results of managers that have left the group.
         let current = checks.iter().filter(|(id, _)| managers.contains_key(*id));
         *checks = current.map(|(id, check)| (*id, check.clone())).collect();
         if checks.len() >= MAX_CHECKS && !checks.contains_key(&manager_id) {

@@ -1,4 +1,5 @@
-//! The group itself: its beginning, its managers, its leader, its time.
+//! Applies the group-level commands: bootstrap, manager and leader changes, fleet creation, the feature level and the periodic
+//! tick.
 
 use uuid::Uuid;
 
@@ -8,7 +9,7 @@ use crate::{
     ManagerRecord, Millis, NodeRecord, NodeState, RecordKey, TokenRecord, WatchTopic,
 };
 
-/// How long minute windows are kept.
+/// How long one-minute statistics windows are retained.
 pub(super) const WINDOW_RETENTION_MS: Millis = 24 * 3_600_000;
 const MAX_FLEETS: usize = 1_000;
 
@@ -98,7 +99,7 @@ impl ApplyTransaction<'_> {
             ManagerChange::MadeLeader => (EventKind::LeadershipTransferred, "was given the lead"),
         };
         let legacy_text = format!("{name} {description}: {by}");
-        // `by` is the name of a token, or the leader's own reason.
+        // `by` is either the name of the caller's token or the leader's reason for an automatic change.
         let is_caller = self.state.tokens().any(|token| token.name == by);
         let text = match (change, is_caller) {
             (ManagerChange::Promoted, true) => format!("{by} promoted {name} to voter"),
@@ -193,9 +194,10 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// A removed node's record goes when its last minute has run out, and much sooner if the node is ephemeral.
+    /// Deletes a removed node's record once its last one-minute statistics window has expired, or much sooner if the node is
+    /// ephemeral.
     fn prune_removed_nodes(&mut self) {
-        /// Long enough for a restarted container to find its sample sequences again.
+        /// Long enough that a restarted container's sample sequence numbers are still on record.
         const EPHEMERAL_RETENTION_MS: u64 = 60_000;
         let cutoff = |node: &NodeRecord| {
             let retention_ms = if self.state.is_ephemeral(node.id) {

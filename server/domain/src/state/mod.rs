@@ -82,17 +82,17 @@ pub struct ClusterState {
     pub(crate) nodes: NodeTable,
     pub(crate) recent_samples: OrdMap<NodeId, Vector<SampleSummary>>,
     pub(crate) fleets: OrdMap<FleetName, FleetRecord>,
-    /// By fleet, then by number: a map of all would compare names at every step.
+    /// Versions by fleet, then by number. A single flat map would compare fleet names at every step of a lookup.
     pub(crate) versions: OrdMap<FleetName, OrdMap<u64, Arc<VersionRecord>>>,
     pub(crate) license: Option<LicenseRecord>,
     pub(crate) tokens: OrdMap<TokenId, TokenRecord>,
     pub(crate) join_tokens: OrdMap<TokenId, JoinTokenRecord>,
-    /// Of a group that forms.
+    /// Statistics recorded while the group was below the first release's feature level.
     pub(crate) legacy_windows: OrdMap<WindowKey, Arc<LegacyNodeWindow>>,
     pub(crate) events: OrdMap<(u64, u32), Arc<ClusterEvent>>,
     pub(crate) idempotency: OrdMap<Arc<str>, Arc<IdempotencyRecord>>,
     pub(crate) idempotency_age: OrdMap<(Millis, u64), Arc<str>>,
-    /// Oldest first.
+    /// The former groups that this state belonged to, oldest first.
     pub(crate) lineage: Vector<FormerGroup>,
     pub(crate) backup: BackupStatus,
     pub(crate) clock: ClockRecord,
@@ -106,23 +106,23 @@ pub struct ClusterState {
     pub(crate) keyring: GossipKeyring,
     pub(crate) keyring_acks: OrdMap<NodeId, u64>,
     pub(crate) series: WindowStore,
-    /// What `series` takes; follows from it.
+    /// The size of `series` in bytes. Derived from it, and not persisted.
     pub(crate) series_bytes: u64,
     pub(crate) series_meta: SeriesMeta,
     pub(crate) metrics_addresses: OrdMap<NodeId, String>,
-    /// By log index.
+    /// The audit trail, by log index.
     pub(crate) audit: OrdMap<u64, Arc<AuditRecord>>,
     pub(crate) audit_anchor: AuditAnchor,
     pub(crate) token_scopes: OrdMap<TokenId, TokenScope>,
     pub(crate) drains: OrdMap<NodeId, DrainOrder>,
     pub(crate) drifts: OrdMap<NodeId, FileDrift>,
-    /// Oldest first.
+    /// The ids of removed managers, oldest first.
     pub(crate) removed_managers: Vector<ManagerId>,
     pub(crate) address_changes: OrdMap<NodeId, NodeAddressChange>,
     pub(crate) former_nodes: OrdMap<NodeId, FormerNode>,
-    /// As operators declared them.
+    /// The gateway kind that operators declared for each fleet.
     pub(crate) fleet_gateways: OrdMap<FleetName, GatewayKind>,
-    /// Those whose beginning was an event, and whose end was not yet.
+    /// The open incidents: their start has been reported as an event, but their end has not.
     pub(crate) incidents: OrdSet<ClusterIncident>,
     pub(crate) policies: OrdMap<FleetName, RolloutPolicy>,
     pub(crate) freezes: OrdMap<FleetName, RolloutFreeze>,
@@ -130,7 +130,7 @@ pub struct ClusterState {
     pub(crate) rollouts: OrdMap<(FleetName, u64), Arc<Rollout>>,
     pub(crate) labels: OrdMap<NodeId, NodeLabels>,
     pub(crate) files: OrdMap<(FleetName, Digest), StoredBundleFile>,
-    /// The files that each version names.
+    /// The bundle files that each version references.
     pub(crate) bundles: OrdMap<(FleetName, u64), Vec<Digest>>,
     pub(crate) node_profiles: OrdMap<NodeId, NodeProfile>,
     pub(crate) version_histories: OrdMap<(FleetName, u64), VersionHistory>,
@@ -139,20 +139,20 @@ pub struct ClusterState {
     pub(crate) rollout_judges: OrdMap<(FleetName, u64), Arc<crate::rollout::RolloutJudgeRecord>>,
 }
 
-/// Facts about the state as a whole.
+/// Cluster-wide metadata of the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMeta {
     /// `None` until the first leader has written its first entry.
     pub group_id: Option<Uuid>,
-    /// Highest time stamp believed. Only an operator sets it back.
+    /// The state's time, which is the highest accepted timestamp. Only an operator can set it back.
     pub time_ms: Millis,
     /// Grows with each restore or recovery.
     pub epoch: u64,
     /// Grows with each change of any fleet's desired state.
     pub generation: u64,
-    /// Commands and formats up to this level may be used; grows only.
+    /// Commands and formats up to this level may be used. The level never decreases.
     pub feature_level: u32,
-    /// Last state of the licence that was told as an event.
+    /// The licence state as of the last check, so that each change emits one event.
     pub license_state: Option<LicenseState>,
     pub leader: Option<(ManagerId, u64)>,
 }
@@ -163,7 +163,7 @@ pub struct FleetRecord {
     pub name: FleetName,
     /// Number of the newest version; 0 before the first.
     pub newest: u64,
-    /// Of the newest publication. Unless rollouts are staged, that is the order that stands.
+    /// The generation of the newest publication. Unless rollouts are staged, it is also the generation of the current order.
     pub generation: u64,
 }
 
@@ -179,7 +179,7 @@ impl ClusterState {
 impl ApplyTransaction<'_> {
     fn run(&mut self, command: &Command) -> Result<CommandOutput, CommandError> {
         if self.state.meta.group_id.is_none() && !matches!(command, Command::Bootstrap { .. }) {
-            // A new group's first leader may register managers before its first own command.
+            // A new group's first leader may register managers before it proposes `Bootstrap`.
             if !matches!(
                 command,
                 Command::RegisterManager(_) | Command::LeaderElected { .. } | Command::Tick

@@ -1,16 +1,16 @@
-//! Nodes that leave. A goodbye may be late: a manager that stood still finds it in a socket, still believes that it leads, and passes
-//! it on to who does. A node that has come back meanwhile is not sent away by it.
+//! Removes nodes that leave. A leave message can be delayed: a paused manager that still considers itself the leader may read it
+//! from a socket and forward it to the real leader. Such a message must not remove a node that has registered again since.
 
 use super::ApplyTransaction;
 use crate::{
     CommandError, CommandOutput, EventKind, Millis, NodeId, NodeRecord, NodeState, SeatStatus,
 };
 
-/// How long a seat is kept for a node that stopped cleanly.
+/// How long the seat of a cleanly stopped node stays reserved.
 const SEAT_HOLD_MS: Millis = 5 * 60_000;
 
 impl ApplyTransaction<'_> {
-    /// Each registration gives a lease that ends later than the one before, so that its end names it.
+    /// Makes each registration's lease expire later than the previous one, so that the expiry time identifies the lease.
     pub(super) fn make_lease_unique(&self, before: Option<&NodeRecord>, node: &mut NodeRecord) {
         if let Some(before) = before.filter(|_| !self.state.is_forming()) {
             let min_until_ms = before.lease_until_ms.saturating_add(1);

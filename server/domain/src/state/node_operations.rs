@@ -1,4 +1,4 @@
-//! Draining, restarts and drift of single nodes.
+//! Applies the commands for draining, gateway restarts and file drift on individual nodes.
 
 use imbl::OrdMap;
 
@@ -8,22 +8,22 @@ use crate::{
     NodeId, NodeRecord, RecordKey,
 };
 
-/// Words on draining that are kept of nodes whose records are gone.
+/// Maximum number of drain orders retained for nodes whose records have been deleted.
 pub(super) const MAX_ORPHANED_DRAINS: usize = 4_096;
 
 impl ClusterState {
-    /// The newest word on whether a node shall take traffic; `None` before the first.
+    /// The latest order to drain or undrain a node, or `None` if there never was one.
     pub fn drain_order(&self, id: NodeId) -> Option<&DrainOrder> {
         self.drains.get(&id)
     }
 
-    /// Log index of the newest word on whether any node shall take traffic; 0 before the first.
+    /// Log index of the latest drain or undrain order for any node, or 0 if there is none.
     pub fn newest_drain_order(&self) -> u64 {
         let indices = self.drains.values().map(|order| order.index);
         indices.max().unwrap_or(0)
     }
 
-    /// Since when and by whose word a node takes no new traffic.
+    /// Returns when and by whom the node was drained, if it is drained now.
     pub fn draining(&self, id: NodeId) -> Option<&ActiveDrain> {
         self.drains.get(&id)?.draining.as_ref()
     }
@@ -131,8 +131,8 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// For a node that is gone for good. The word that it may take traffic stays: should it come back, it may still
-    /// believe the older one.
+    /// Clears the drift, address change and drain of a permanently removed node. The drain is replaced by an explicit undrain
+    /// order, because a node that returns may still consider itself drained.
     pub(super) fn clear_node_operations(&mut self, node_id: NodeId) {
         if self.state.drifts.remove(&node_id).is_some() {
             self.mark_changed(RecordKey::Drift(node_id));
@@ -150,8 +150,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// What was said of nodes goes with their records. Of words on draining the newest stay: who was drained may come back,
-    /// and still believes it.
+    /// Deletes the per-node data of nodes whose records are gone. The newest drain orders are retained, because a drained node
+    /// may return and still consider itself drained.
     pub(super) fn prune_orphaned_node_data(&mut self) {
         for id in self.orphaned_ids(&self.state.drifts) {
             self.state.drifts.remove(&id);

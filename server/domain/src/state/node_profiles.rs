@@ -1,4 +1,4 @@
-//! Stores node profiles, and answers which capabilities a node has.
+//! Stores node profiles, and determines which capabilities a node has.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::{
@@ -15,7 +15,8 @@ impl ClusterState {
         self.node_profile(node).is_some_and(|it| it.ephemeral)
     }
 
-    /// Empty for a node that is not active, whose last report may be long out of date.
+    /// Returns the backend hosts that a node has ejected. Empty unless the node is active, because its last report may otherwise
+    /// be stale.
     pub fn ejected_hosts(&self, node: &NodeRecord) -> &[crate::EjectedHost] {
         let profile = self
             .node_profile(node.id)
@@ -23,7 +24,7 @@ impl ClusterState {
         profile.map_or(&[], |it| &it.ejected_hosts)
     }
 
-    /// No profile is stored below its feature level. Then the program's version decides.
+    /// Whether a node has a capability. Below `PROFILE_LEVEL` no profile is stored, so the node's release version decides.
     pub fn has_capability(&self, node: &NodeRecord, capability: NodeCapability) -> bool {
         match self.node_profile(node.id) {
             Some(profile) => profile.capabilities.contains(capability.name()),
@@ -31,7 +32,7 @@ impl ClusterState {
         }
     }
 
-    /// The names of the node's capabilities that this program knows.
+    /// The names of the node's capabilities, limited to those that this binary knows.
     pub fn capabilities(&self, node: &NodeRecord) -> Vec<String> {
         let all = NodeCapability::ALL.into_iter();
         all.filter(|it| self.has_capability(node, *it))

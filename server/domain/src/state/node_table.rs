@@ -1,3 +1,5 @@
+//! The table of registered nodes, with an index by fleet and a running count of seats.
+
 use std::ops::{Deref, DerefMut};
 
 use imbl::{OrdMap, OrdSet};
@@ -5,8 +7,8 @@ use imbl::{OrdMap, OrdSet};
 use super::seat_count::SeatCount;
 use crate::{FleetName, Millis, NodeId, NodeRecord, SeatStatus};
 
-/// The registered nodes, which of them a fleet has, and how many seats they take: neither what is asked of one fleet nor the
-/// question for a free seat must cost a look at all nodes.
+/// The registered nodes, with a fleet index and a seat count, so that neither a query for one fleet nor a check for a free seat
+/// has to scan all nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeTable {
     by_id: OrdMap<NodeId, NodeRecord>,
@@ -14,7 +16,7 @@ pub(crate) struct NodeTable {
     seats: SeatCount,
 }
 
-/// One node, to be changed in place. The end of it counts its seat anew.
+/// Mutable access to one node's record. Dropping the guard updates the seat count.
 pub(crate) struct NodeRecordGuard<'t> {
     node: &'t mut NodeRecord,
     seats: &'t mut SeatCount,
@@ -22,7 +24,7 @@ pub(crate) struct NodeRecordGuard<'t> {
 }
 
 impl NodeRecordGuard<'_> {
-    /// Ends the change; the node as it is now.
+    /// Releases the guard, and returns a copy of the updated record.
     pub(crate) fn finish(self) -> NodeRecord {
         self.node.clone()
     }
@@ -66,13 +68,13 @@ impl NodeTable {
         self.by_id.values()
     }
 
-    /// The nodes of a fleet, by id.
+    /// The nodes of a fleet, ordered by id.
     pub(crate) fn of_fleet<'s>(
         &'s self,
         fleet: &FleetName,
     ) -> impl Iterator<Item = &'s NodeRecord> {
         let ids = self.by_fleet.get(fleet);
-        // To find each of many takes longer than to walk past the others.
+        // If the fleet has a large share of all nodes, one scan is faster than a lookup per node.
         let should_scan = ids.is_some_and(|ids| ids.len() > self.by_id.len() / 4);
         let scanned = should_scan.then(|| self.by_id.values().filter(move |it| it.fleet == *fleet));
         let looked_up = ids.filter(|_| !should_scan).into_iter().flatten();
@@ -98,7 +100,7 @@ impl NodeTable {
         }
     }
 
-    /// To change a node in place. Its fleet changes by [`Self::insert`] only.
+    /// Borrows a node for modification in place. Its fleet must only be changed through [`Self::insert`].
     pub(crate) fn get_mut(&mut self, id: &NodeId) -> Option<NodeRecordGuard<'_>> {
         let node = self.by_id.get_mut(id)?;
         Some(NodeRecordGuard {
@@ -108,7 +110,7 @@ impl NodeTable {
         })
     }
 
-    /// Seats that are taken at `now`.
+    /// The number of seats that are taken at `now`.
     pub(crate) fn seats_taken(&self, now: Millis) -> u32 {
         self.seats.taken(now)
     }
@@ -165,13 +167,13 @@ mod tests {
             table.insert(node(id, fleet));
         }
         assert_eq!(in_fleet(&table, "a"), [1, 3]);
-        // Few among many are found, and not walked to.
+        // Add many other nodes, so that fleet `a` is read through the index instead of a scan.
         for id in 4..30 {
             table.insert(node(id, "c"));
         }
         assert_eq!(in_fleet(&table, "a"), [1, 3]);
         assert_eq!(in_fleet(&table, "c"), (4..30).collect::<Vec<_>>());
-        // It registers again, in another fleet.
+        // Node 1 registers again, in another fleet.
         table.insert(node(1, "b"));
         assert_eq!(in_fleet(&table, "a"), [3]);
         assert_eq!(in_fleet(&table, "b"), [1, 2]);

@@ -1,4 +1,4 @@
-//! Nodes: enrolment, seats, life cycle.
+//! Applies the commands for node enrolment, registration, seats and life-cycle transitions.
 
 use imbl::Vector;
 
@@ -27,7 +27,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Takes one use off a token that is valid for the role. The fleet that it names.
+    /// Consumes one use of a join token that is valid for `role`, and returns the token's fleet.
     fn spend_join_token(
         &mut self,
         token_id: TokenId,
@@ -90,7 +90,7 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// A node that has its seat keeps it; any other needs a free one.
+    /// Fails unless the node already has a seat or a free seat is available.
     fn ensure_seat_available(&self, before: Option<&NodeRecord>) -> Result<(), CommandError> {
         let decision_time = self.state.decision_time(self.now);
         if before.is_some_and(|node| node.seat.is_taken(decision_time)) {
@@ -216,7 +216,7 @@ impl ApplyTransaction<'_> {
             return Ok(CommandOutput::Done);
         }
         self.state.gossip_blockages.remove(&node_id);
-        // Of one that is silent as a whole there is more to say than this.
+        // Emit no event for an inactive node: it is out of contact altogether, which its state change reports.
         if node.state == NodeState::Active {
             let text = format!("gossip reaches {name} again");
             self.emit(EventKind::GossipOpen, text).node(&node);

@@ -1,4 +1,5 @@
-//! Which node is to serve what. Every change of an order takes a new generation, also the way back.
+//! Maintains the orders that determine which version each node serves. Every change of an order, including a rollback, gets a new
+//! generation.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The order that stands for a node.
+    /// The node's current order: its individual order if it has one, otherwise the fleet's.
     pub fn order(&self, node: &NodeRecord) -> NodeOrder {
         let own = self.own_order(node);
         own.unwrap_or_else(|| self.base_order(&node.fleet))
@@ -20,7 +21,7 @@ impl ClusterState {
         self.orders.get(&node.fleet)?.nodes.get(&node.id).copied()
     }
 
-    /// The order of every node that has none of its own.
+    /// The fleet-wide order, which applies to every node without an individual order.
     pub fn base_order(&self, fleet: &FleetName) -> NodeOrder {
         match (self.orders.get(fleet), self.fleets.get(fleet)) {
             (Some(orders), _) => orders.base,
@@ -35,7 +36,8 @@ impl ClusterState {
 }
 
 impl ApplyTransaction<'_> {
-    /// Changes a fleet's orders, which from here on do not follow its newest version by themselves. `change` gets a fresh generation.
+    /// Modifies a fleet's orders, passing a new generation to `change`. From then on the orders are stored explicitly, and no
+    /// longer follow the newest version automatically.
     pub(super) fn change_orders(
         &mut self,
         fleet: &FleetName,
@@ -51,7 +53,8 @@ impl ApplyTransaction<'_> {
         generation
     }
 
-    /// For a node whose record goes. Should it come back, the fleet's order must be newer than the one that it had.
+    /// Removes the individual order of a node whose record is being deleted. In case the node returns, the fleet's order must be
+    /// newer than the removed one.
     pub(super) fn remove_own_order(&mut self, node: &NodeRecord) {
         let Some(own) = self.state.own_order(node) else {
             return;
@@ -64,7 +67,7 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// All nodes at once.
+    /// Orders all nodes of the fleet to serve `version` at once.
     pub(super) fn order_all(&mut self, fleet: &FleetName, version: u64) {
         self.change_orders(fleet, |orders, generation| {
             orders.base.version = version;
@@ -74,10 +77,10 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// Tells nodes to make the rollout's change. The generation of their order.
+    /// Orders these nodes to apply the rollout's change, and returns the order's generation.
     pub(super) fn order_switch(&mut self, rollout: &Rollout, nodes: &[NodeId]) -> u64 {
         for id in nodes {
-            // An earlier attempt's refusal is no answer to this order.
+            // Clear any refusal from an earlier attempt, so that it is not mistaken for a response to this order.
             let has_refused = self.state.node(*id).is_some_and(|it| it.refusal.is_some());
             if has_refused && let Ok(mut node) = self.node_mut(*id) {
                 node.refusal = None;
@@ -97,7 +100,7 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// Returns the nodes that `is_meant` names to what they had before the rollout.
+    /// Orders the members that match `is_selected` back to the version and gateway that they had before the rollout.
     pub(super) fn order_rollback(
         &mut self,
         rollout: &Rollout,
@@ -123,8 +126,8 @@ impl ApplyTransaction<'_> {
         });
     }
 
-    /// Makes the rollout's change, or what was before it, that of the whole fleet. Nodes that have it keep their order, so they are
-    /// not asked again.
+    /// Makes the rollout's change the fleet-wide order, or reverts it if `is_rollback` is set. Nodes whose individual order
+    /// already matches keep that order, so they do not apply it again.
     pub(super) fn order_fleet(&mut self, rollout: &Rollout, is_rollback: bool) {
         let fleet = &rollout.fleet;
         let gateway = match rollout.change {
@@ -144,7 +147,8 @@ impl ApplyTransaction<'_> {
             self.set_version_status(fleet, rollout.version, status);
         }
         let registered = self.state.nodes.clone();
-        // Nodes that missed a restart, such as unreachable ones, would keep their old secrets. They get it with the fleet's order.
+        // Nodes that missed a restart, such as unreachable ones, would keep their old secrets. The fleet-wide order therefore
+        // restarts them.
         let is_restart = rollout.change == RolloutChange::Restart
             && !is_rollback
             && self.state.meta.feature_level >= MEMBERSHIP_LEVEL;

@@ -1,4 +1,4 @@
-//! The state as records, for the store behind it and for snapshots.
+//! Converts the state to and from records, for the write-behind store and for snapshots.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The record's bytes, or `None` when it is gone.
+    /// Encodes the record with this key, or returns `None` if it does not exist.
     pub fn encode_record(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
             RecordKey::Meta => Some(encode(&self.meta)),
@@ -50,7 +50,7 @@ impl ClusterState {
             RecordKey::StagedChunk(upload, part) => {
                 self.upload_chunks.get(&(*upload, *part)).map(encode)
             }
-            // Of what nothing was said there is no record.
+            // A value that still has its default is not stored as a record.
             RecordKey::Secret => {
                 (self.secret != SecretRecord::default()).then(|| encode(&self.secret))
             }
@@ -225,7 +225,7 @@ impl ClusterState {
         })
     }
 
-    /// The state that these records hold, in whatever order they come; each of them once.
+    /// Rebuilds a state from its records. They may come in any order, but each must occur only once.
     pub fn from_records(
         records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
     ) -> Result<Self, RecordDecodeError> {

@@ -1,5 +1,5 @@
-//! How many versions of a fleet are kept. Documents are what takes the room, so they go first; what is left of a version
-//! tells who published what and when, for as long as ten thousand others.
+//! Prunes a fleet's old versions. Documents take most of the space, so they are dropped first. A version's metadata, such as its
+//! author and time, stays until there are ten thousand newer versions.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,18 +12,19 @@ use crate::{
     VersionRecord, VersionStatus,
 };
 
-/// Documents that a fleet keeps where nothing else is said.
+/// The default number of documents that a fleet retains.
 pub const DEFAULT_KEEP_VERSIONS: u32 = 100;
-/// The newest, and the one to go back to.
+/// The minimum number of retained documents: the newest, and one to roll back to.
 pub const MIN_KEEP_VERSIONS: u32 = 2;
-/// Versions of a fleet that are known at all.
+/// Maximum number of version records per fleet, with or without their documents.
 pub const MAX_VERSION_RECORDS: u64 = 10_000;
-/// Below it versions are counted whatever they hold, and all managers must drop the same.
+/// The feature level from which `keep` counts distinct documents instead of versions. The rule depends on the level because all
+/// managers must prune the same versions.
 const DISTINCT_LEVEL: u32 = 11;
-/// At most so many are dropped by one entry.
+/// Maximum number of documents, and of version records, that one log entry drops.
 const MAX_PRUNED_PER_ENTRY: usize = 256;
 
-/// What has to go of one fleet.
+/// The versions of one fleet whose documents or entire records can be dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct PrunableVersions {
     documents: Vec<u64>,
@@ -31,8 +32,8 @@ struct PrunableVersions {
 }
 
 impl ClusterState {
-    /// What is due where each fleet keeps the documents of its newest `keep` versions. A tenth more may gather before, so that
-    /// not every publication is followed by an entry and an event of its own.
+    /// Returns the prune commands that are due if each fleet retains the documents of its newest `keep` versions. An excess of 10
+    /// % is tolerated, so that not every publication causes an extra log entry and event.
     pub fn plan_pruning(&self, keep: u32) -> Vec<Command> {
         let slack = u64::from(keep) / 10;
         let fleets = self.fleets.values().filter(|fleet| {
@@ -69,7 +70,8 @@ impl ClusterState {
         prunable
     }
 
-    /// The newest versions of as many different documents: who publishes one again and again has the others to go back to.
+    /// Returns the newest version of each of the last `keep` distinct documents, so that publishing one document repeatedly does
+    /// not evict the other rollback targets.
     fn newest_distinct(&self, versions: &OrdMap<u64, Arc<VersionRecord>>, keep: u64) -> Vec<u64> {
         if self.meta.feature_level < DISTINCT_LEVEL {
             return Vec::new();
@@ -89,7 +91,8 @@ impl ClusterState {
         is_unconfirmed.then(|| self.last_served_before(fleet, serving))?
     }
 
-    /// Versions that a node serves or has refused, as far as it may come back, and those that a rollout may go back to.
+    /// Returns the versions that must not be pruned: those that a node which is not removed serves, has refused or is ordered to
+    /// serve, and those that the fleet may roll back to.
     fn needed_versions(&self, fleet: &FleetName) -> BTreeSet<u64> {
         let nodes = self.nodes_of(fleet);
         nodes
@@ -118,7 +121,7 @@ impl ApplyTransaction<'_> {
         if !self.state.fleets.contains_key(fleet) {
             return Err(CommandError::NoSuchFleet(fleet.clone()));
         }
-        // Seen anew: a node may have come back to an old version since this was proposed.
+        // Recompute the list, because a node may have returned to an old version since this command was proposed.
         let mut prunable = self.state.prunable(fleet, keep);
         prunable.documents.truncate(MAX_PRUNED_PER_ENTRY);
         prunable.records.truncate(MAX_PRUNED_PER_ENTRY);

@@ -1,4 +1,4 @@
-//! Questions to the state.
+//! Read-only queries on the cluster state.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ impl ClusterState {
         self.nodes.values()
     }
 
-    /// The nodes of one fleet, without a look at the others.
+    /// The nodes of one fleet, found through the fleet index.
     pub fn nodes_of<'s>(&'s self, fleet: &FleetName) -> impl Iterator<Item = &'s NodeRecord> {
         self.nodes.of_fleet(fleet)
     }
 
-    /// Whether the fleet has a node that counts time-outs. Windows hold a zero where nobody did.
+    /// Whether any node of the fleet counts backend timeouts. If none does, the windows hold zero instead of a measurement.
     pub fn counts_timeouts(&self, fleet: &FleetName) -> bool {
         self.nodes_of(fleet)
             .any(|node| node.gateway.counts_timeouts())
@@ -38,7 +38,7 @@ impl ClusterState {
         self.nodes.get(&id)
     }
 
-    /// Newest samples of a node in short, oldest first.
+    /// Summaries of a node's most recent samples, oldest first.
     pub fn recent_samples(&self, id: NodeId) -> Option<&Vector<SampleSummary>> {
         self.recent_samples.get(&id)
     }
@@ -59,7 +59,8 @@ impl ClusterState {
         self.fleets.get(name)
     }
 
-    /// What the next publication builds on. Nodes may serve another: see [`Self::order`].
+    /// The fleet's newest version, which is the parent of the next publication. Nodes may serve a different one; see
+    /// [`Self::order`].
     pub fn newest_version(&self, fleet: &FleetName) -> Option<&Arc<VersionRecord>> {
         self.version(fleet, self.fleets.get(fleet)?.newest)
     }
@@ -77,7 +78,7 @@ impl ClusterState {
             .versions(fleet)
             .filter(|version| version.digest == *digest);
         let newest = matching.next()?;
-        // The document of an older one with the same content may outlive this one's.
+        // An older version with the same digest may still have its document after the newest one's was pruned.
         match newest.has_document() {
             true => Some(newest),
             false => matching.find(|it| it.has_document()).or(Some(newest)),
@@ -94,13 +95,13 @@ impl ClusterState {
         self.license.as_ref()
     }
 
-    /// Where the licence stands; while a jump of the clock is held, where it stood before.
+    /// The licence status at `now`. During a clock hold, it is evaluated at the time before the jump.
     pub fn license_status(&self, now: Millis) -> LicenseStatus {
         let now = self.decision_time(now);
         LicenseStatus::at(self.license.as_ref().map(|license| &license.claims), now)
     }
 
-    /// Seats that count against the limit.
+    /// The number of seats that count against the licence's node limit.
     pub fn seats_used(&self, now: Millis) -> u32 {
         self.nodes.seats_taken(self.decision_time(now))
     }
@@ -109,7 +110,7 @@ impl ClusterState {
         self.tokens.get(&id)
     }
 
-    /// What narrows a token's role, if anything.
+    /// The scope that restricts a token's role, if it has one.
     pub fn token_scope(&self, id: TokenId) -> Option<&TokenScope> {
         self.token_scopes.get(&id)
     }
@@ -126,14 +127,14 @@ impl ClusterState {
         self.join_tokens.values()
     }
 
-    /// The token's name and role while it is valid.
+    /// Looks up an API token by its hash, and returns it with its role unless it has expired.
     pub fn authenticate(&self, sha256: &Digest, now: Millis) -> Option<(&TokenRecord, TokenRole)> {
         let token = self.tokens.values().find(|token| token.sha256 == *sha256)?;
         let valid = token.expires_ms.is_none_or(|expires| now < expires);
         valid.then_some((token, token.role))
     }
 
-    /// The groups that this state has been, oldest first.
+    /// The former groups that this state belonged to, oldest first.
     pub fn lineage(&self) -> impl Iterator<Item = &FormerGroup> {
         self.lineage.iter()
     }
@@ -142,24 +143,25 @@ impl ClusterState {
         &self.backup
     }
 
-    /// Newest first.
+    /// All retained events, newest first.
     pub fn events(&self) -> impl Iterator<Item = &ClusterEvent> {
         self.events.iter().rev().map(|(_, event)| event.as_ref())
     }
 
-    /// Events after `(index, position)`, oldest first. Complete unless [`Self::is_forgotten`].
+    /// The events after `(index, position)`, oldest first. The result is complete unless [`Self::has_pruned_events_after`] is
+    /// true for that index.
     pub fn events_after(&self, after: (u64, u32)) -> impl Iterator<Item = &ClusterEvent> {
         use std::ops::Bound;
         let range = (Bound::Excluded(after), Bound::Unbounded);
         self.events.range(range).map(|(_, event)| event.as_ref())
     }
 
-    /// Whether events after `index` are gone already, so that nobody can go on from there.
+    /// Whether events after `index` have been pruned, so that a stream cannot resume from there.
     pub fn has_pruned_events_after(&self, index: u64) -> bool {
         index < self.changes.events_pruned_through
     }
 
-    /// Oldest index after which nothing has been forgotten.
+    /// The lowest log index after which all events are still retained.
     pub fn oldest_event_index(&self) -> u64 {
         self.changes.events_pruned_through
     }
@@ -169,7 +171,7 @@ impl ClusterState {
         self.changes.modified.get(&topic).copied().unwrap_or(0)
     }
 
-    /// Which secret the group uses.
+    /// Identifies the group secret in use.
     pub fn secret(&self) -> &SecretRecord {
         &self.secret
     }
@@ -179,19 +181,19 @@ impl ClusterState {
         self.certificates.get(&node_id)
     }
 
-    /// What was told of the licence, and who verified it.
+    /// The last licence expiry notice, and the managers' verification results.
     pub fn license_tracking(&self) -> &LicenseTracking {
         &self.license_tracking
     }
 
-    /// Whether the licence has come to a state or a notice that was not told yet: a tick tells it.
+    /// Whether the licence has reached a state or an expiry threshold that has no event yet. The next tick emits that event.
     pub fn has_unreported_license_change(&self, now: Millis) -> bool {
         let status = self.license_status(now);
         let reported = self.meta.license_state.unwrap_or(LicenseState::Free);
         status.state != reported || status.notice_days != self.license_tracking.notified_days
     }
 
-    /// What is wrong with a node's ways to the group.
+    /// Returns a record if the node has a session but gossip cannot reach it.
     pub fn gossip_blockage(&self, id: NodeId) -> Option<&GossipBlockage> {
         self.gossip_blockages.get(&id)
     }
@@ -204,27 +206,28 @@ impl ClusterState {
             || self.seats_used(now) < self.license_status(now).limits.max_nodes
     }
 
-    /// A jump of the clock that waits for an operator.
+    /// The clock jump that awaits an operator's decision, if any.
     pub fn clock_hold(&self) -> Option<&ClockHold> {
         self.clock.hold.as_ref()
     }
 
-    /// Managers whose clocks are off, and how far ahead they were, in milliseconds.
+    /// The managers whose clocks are skewed, and how far ahead each was, in milliseconds.
     pub fn skewed_clocks(&self) -> &OrdMap<ManagerId, i64> {
         &self.clock.skewed
     }
 
-    /// The first answer to an idempotency key that is not forgotten yet.
+    /// The stored result for an idempotency key, unless it has been pruned.
     pub fn idempotency_record(&self, key: &str) -> Option<&IdempotencyRecord> {
         self.idempotency.get(key).map(Arc::as_ref)
     }
 
-    /// What the state's time would be with a stamp of `wall`: the clock to decide by, on every manager.
+    /// Returns the time that the state would have after an entry timestamped `wall_ms`. Every manager bases its decisions on this
+    /// time.
     pub fn time_at(&self, wall_ms: Millis) -> Millis {
         advance_time(self.meta.time_ms, self.clock.hold.as_ref(), wall_ms).now
     }
 
-    /// The time for lease, licence and reap decisions: it stands still while a jump is held.
+    /// The time to use for lease, licence and reap decisions. It is frozen during a clock hold.
     pub fn decision_time(&self, now: Millis) -> Millis {
         self.clock.hold.as_ref().map_or(now, |hold| hold.from_ms)
     }

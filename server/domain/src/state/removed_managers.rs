@@ -1,15 +1,15 @@
-//! Managers that were members and are none any more. A member's id ends with its membership: a question for admission that was
-//! asked before the removal, and is answered after it, must not bring it back.
+//! Tracks the managers that were removed from the group. Their ids are retired permanently, so that a join request that was sent
+//! before the removal but is handled after it cannot add the manager again.
 
 use super::{ClusterState, ManagerId};
 use crate::RecordKey;
 
-/// Beyond it the oldest are forgotten: nobody asks for so long.
+/// Maximum number of retained ids. The oldest are evicted, because no join request is delayed for that long.
 pub const MAX_REMOVED_MANAGERS: usize = 4_096;
 
 impl ClusterState {
-    /// What an entry of the log that changes the group's members does to the state: `gone` were members before it and are not with
-    /// it. The record that changed, if one did.
+    /// Applies a Raft membership entry to the state. `removed` are the members that the entry dropped. Returns the key of the
+    /// changed record, if any.
     pub fn record_removed_managers(
         &mut self,
         removed: impl IntoIterator<Item = ManagerId>,
@@ -34,7 +34,7 @@ impl ClusterState {
         Some(RecordKey::RemovedManagers)
     }
 
-    /// Whether this manager was a member and was removed, which is for good.
+    /// Whether this manager was removed from the group. Removal is permanent.
     pub fn is_removed_manager(&self, id: ManagerId) -> bool {
         self.removed_managers.contains(&id)
     }

@@ -8,7 +8,7 @@ use crate::{EventKind, NodeId, Rollout, RolloutPhase, plan_batches};
 impl ApplyTransaction<'_> {
     pub(super) fn join_rollout(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
         if rollout.phase == RolloutPhase::Preparing && rollout.members().all(|it| !it.carried) {
-            // Nothing has switched, so the plan can fit the fleet as it is now.
+            // No node has switched yet, so the batches can be planned again for the current fleet.
             let plan = plan_batches(
                 self.state,
                 (&rollout.fleet, rollout.change),
@@ -22,8 +22,8 @@ impl ApplyTransaction<'_> {
         rollout.fill_vacancies(self.state, rollout.first_open_batch());
     }
 
-    /// For nodes that stopped, fell silent or were drained. Unless their batch has passed, they go back to the serving version,
-    /// and may join again.
+    /// Takes nodes that stopped, went silent or were drained out of the rollout. Unless their batch has passed, they return to
+    /// the serving version and may join again.
     pub(super) fn release_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
         if rollout.tracks_membership(self.state) {
             let open = rollout
@@ -44,7 +44,8 @@ impl ApplyTransaction<'_> {
         self.exclude_members(rollout, nodes);
     }
 
-    /// The nodes neither count nor block any more. Those that were told to switch keep that order.
+    /// Excludes nodes, so that they neither count towards the rollout nor block it. Nodes that were already ordered to switch
+    /// keep that order.
     pub(super) fn exclude_members(&mut self, rollout: &mut Rollout, nodes: &[NodeId]) {
         self.order_rollback(rollout, |it| it.ordered.is_none() && nodes.contains(&it.id));
         let current = rollout.batches.get(rollout.batch_index);
@@ -73,7 +74,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// A new canary is judged for a whole window and approved again. A later batch that is being judged goes on with its other members.
+    /// Fills the vacancies that excluded nodes leave. A replacement canary is judged for a whole window and must be approved
+    /// again. A later batch that is being judged continues with its remaining members.
     fn replace_members(&mut self, rollout: &mut Rollout, leaves_current: bool) {
         let is_empty = |rollout: &Rollout| {
             (rollout.batches.get(rollout.batch_index))
@@ -99,7 +101,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// Without a canary, a whole batch would be the first to try the change.
+    /// Moves a node from a later batch into an emptied canary batch. Otherwise a whole batch would be the first to try the
+    /// change.
     fn replace_last_canary(&mut self, rollout: &mut Rollout) {
         let [first, later @ ..] = rollout.batches.as_mut_slice() else {
             return;

@@ -1,4 +1,4 @@
-//! A rollout's steps: those that the leader plans, and those that people ask for.
+//! Applies a rollout's steps: those that the leader plans, and the actions that operators request.
 
 use super::{ApplyTransaction, plural};
 use crate::rollout::WATCH_MS;
@@ -8,7 +8,7 @@ use crate::{
     TrafficComparison,
 };
 
-/// Findings that one rollout can be told to live with.
+/// Maximum number of findings that operators can accept for one rollout.
 const MAX_ACCEPTED_FINDINGS: usize = 100;
 
 impl ApplyTransaction<'_> {
@@ -16,7 +16,8 @@ impl ApplyTransaction<'_> {
         self.state.ensure_fleet(fleet)?;
         let found = self.state.rollout(fleet, id);
         let mut rollout = Rollout::clone(found.ok_or(CommandError::NoSuchRollout(id))?);
-        // Nodes forget it with their next order.
+        // Copy the time at which each member switched into the rollout, because the node's next order overwrites it in the node's
+        // record.
         let (stored, epoch) = (rollout.clone(), self.state.meta.epoch);
         for member in rollout.batches.iter_mut().flat_map(|it| &mut it.members) {
             let node = self
@@ -123,7 +124,7 @@ impl ApplyTransaction<'_> {
                 self.next_batch(it);
             }
             RolloutAction::Abort => {
-                // A pipeline aborts when its time is over, which says nothing about the content.
+                // A pipeline aborts when it times out, which does not mean that the content is faulty.
                 let is_judgement = attended || it.phase == RolloutPhase::Complete;
                 self.fail_rollout(it, RolloutReason::Aborted { by }, is_judgement);
             }
@@ -146,10 +147,10 @@ impl ApplyTransaction<'_> {
 
     fn pass_batch(&mut self, rollout: &mut Rollout) {
         let is_last = rollout.members().all(|it| it.ordered.is_some());
-        // Nodes that join later would take the version without anybody's approval.
+        // Require approval even for the last batch if nodes can join later, or they would get an unapproved version.
         let has_more = !is_last || rollout.tracks_membership(self.state);
         if rollout.batch_index == 0 && rollout.rules.approval && has_more {
-            // The comparison goes on while people think.
+            // Leave `since_ms` unchanged, so that the comparison continues while approval is pending.
             rollout.phase = RolloutPhase::AwaitingApproval;
             rollout.batches[0].passed = true;
             let text = format!(
@@ -260,7 +261,7 @@ impl ApplyTransaction<'_> {
             EventKind::RolloutRolledBack,
             format!("{text}: {reason}"),
         );
-        // Whoever aborts a halted rollout does so for the reason of the halt.
+        // When a halted rollout is aborted, keep the reason for the halt, which is the real cause.
         if rollout.phase != RolloutPhase::Halted {
             rollout.reason = Some(reason);
         }
@@ -268,7 +269,7 @@ impl ApplyTransaction<'_> {
         self.enter(rollout, RolloutPhase::RollingBack);
     }
 
-    /// Whoever resumes has seen the reason: it does not stop the rollout again.
+    /// Resumes a paused or halted rollout. The operator has seen why it stopped, so the same reason does not stop it again.
     fn resume_rollout(&mut self, rollout: &mut Rollout) {
         let reason = rollout.reason.take();
         if rollout.phase == RolloutPhase::Halted {

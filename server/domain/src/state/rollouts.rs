@@ -1,4 +1,4 @@
-//! How rollouts begin, and how many are kept.
+//! Publishes versions, starts and supersedes rollouts, and limits how many rollouts are retained.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::{
     RolloutPhase, RolloutReason, VersionHistory, VersionPublication, VersionStatus, plan_batches,
 };
 
-/// Of each fleet. Up to half of them are kept beyond their turn, because their content is refused.
+/// Maximum number of rollouts retained per fleet. The oldest is evicted first, but up to half of the slots are spared for failed
+/// rollouts that bar their content from being published again.
 const MAX_ROLLOUTS_PER_FLEET: usize = 50;
 
 fn failed_content_error(failed: &Rollout) -> CommandError {
@@ -46,7 +47,8 @@ impl ClusterState {
             .find(|it| it.change == RolloutChange::Version && it.version == version)
     }
 
-    /// Where a staged rollout would go back to, or has: always possible, whatever a check would say today.
+    /// The version that the latest staged rollout would roll back to, or has rolled back to. Returning to it is always allowed,
+    /// even if it would fail validation today.
     pub fn rollback_target(&self, fleet: &FleetName) -> Option<u64> {
         let latest = self.latest_rollout(fleet)?;
         let serving = self.serving_version(fleet);
@@ -63,7 +65,8 @@ impl ClusterState {
             .map(|it| &**it)
     }
 
-    /// The rejection that this content gets if it is published with the options that it failed with, and with `expected`.
+    /// Returns the error, if any, for publishing previously failed content again with the same options plus the expectations in
+    /// `expected`.
     pub fn rejection_of_failed_content(
         &self,
         fleet: &FleetName,
@@ -81,7 +84,7 @@ impl ClusterState {
         failed.filter(is_barred).map(failed_content_error)
     }
 
-    /// Whether a publication goes to all nodes at once, or why it goes nowhere.
+    /// Returns whether a publication goes to all nodes at once instead of in stages, or an error if it is not allowed.
     fn is_all_at_once(
         &self,
         publication: &VersionPublication,
@@ -104,7 +107,8 @@ impl ClusterState {
         {
             return Ok(true);
         }
-        // What failed on requests for the endpoints that it removes is another matter once that is confirmed.
+        // Content that failed because clients requested the endpoints that it removes may be published again once the removals
+        // are confirmed.
         let is_overridden = |it: &Rollout| {
             let is_new = options.removals_confirmed && !it.options.removals_confirmed;
             (is_new && matches!(it.reason, Some(RolloutReason::ClientErrors { .. })))
@@ -125,7 +129,8 @@ impl ClusterState {
         Ok(serving.is_none() || !is_staged)
     }
 
-    /// Whether a publisher has reacted to a failure. A pipeline that merely runs again has the same options as before.
+    /// Whether the publisher has changed the options in response to the failure, which allows the barred content again. A
+    /// pipeline that merely reruns has the same options as before.
     fn overrides_bar(
         &self,
         failed: &Rollout,
@@ -182,7 +187,7 @@ impl ApplyTransaction<'_> {
             is_rollback: options.rollback_to.is_some(),
         };
         if !at_once {
-            // So that the nodes stay where they are.
+            // Pin the current orders, so that nodes do not follow the new version before the rollout reaches them.
             self.change_orders(fleet, |_, _| {});
             let (number, _) = self.create_version(publication);
             self.store_history(fleet, number, history);
@@ -235,7 +240,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// From here on the new attempt decides about this content.
+    /// Clears the bars that earlier failed rollouts put on this content, because the outcome of the new attempt replaces theirs.
     fn lift_bars(&mut self, fleet: &FleetName, digest: Digest) {
         let barred = self.state.rollouts(fleet);
         let barred = barred.filter(|it| it.barred && it.digest == digest);
@@ -246,7 +251,8 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// The rollouts' part in a version that goes to all nodes at once. Who goes back has a reason, which a repeated pipeline must not undo.
+    /// Updates the existing rollouts when a version goes to all nodes at once. A rollback bars the content of the rollout that it
+    /// interrupts, so that a pipeline rerun cannot undo the rollback.
     fn supersede_rollouts(
         &mut self,
         publication: &VersionPublication,
@@ -303,8 +309,8 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Rollout { id })
     }
 
-    /// Takes the place of the rollout before. Of that one's nodes all but the canaries go back first, so that there are never orders
-    /// for three versions.
+    /// Starts a rollout that supersedes the previous one, and returns its id. The previous rollout's nodes, except its canaries,
+    /// are rolled back first, so that there are never orders for three versions.
     pub(super) fn begin_rollout(
         &mut self,
         fleet: &FleetName,
@@ -416,7 +422,7 @@ impl ApplyTransaction<'_> {
     }
 }
 
-/// Those that have an order for another version than the last completed one.
+/// Returns the rollout's canaries that are ordered to serve a version other than the last completed one.
 fn switched_canaries(rollout: &Rollout) -> Vec<NodeId> {
     let first = rollout.batches.first().filter(|_| rollout.rules.has_canary);
     let members = first.into_iter().flat_map(|it| it.members());

@@ -1,4 +1,4 @@
-//! Statistics: each sample once, by stream and sequence.
+//! Records the nodes' statistics samples exactly once, deduplicating by stream and sequence number.
 
 use super::ApplyTransaction;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     SampleSummary, StatisticsSample,
 };
 
-/// Samples in short that are kept for the sparkline: five minutes.
+/// The number of sample summaries retained per node for the sparkline, which covers five minutes.
 const MAX_RECENT_SAMPLES: usize = 30;
 
 impl ApplyTransaction<'_> {
@@ -43,7 +43,7 @@ impl ApplyTransaction<'_> {
                 node.reported_until_ms = reported;
                 update_stream_seq(&mut node, stream, through_seq);
             }
-            // Whoever waits for nodes is not woken by each batch.
+            // Do not wake the watchers of the nodes topic for every batch of samples.
             self.mark_changed_quietly(RecordKey::Node(node_id));
         }
         self.migrate_legacy_windows();
@@ -55,7 +55,7 @@ impl ApplyTransaction<'_> {
 
     fn push_recent_sample(&mut self, node_id: NodeId, sample: SampleSummary) {
         let recent = self.state.recent_samples.entry(node_id).or_default();
-        // A resent older run must not push the newest figures out.
+        // Samples resent from an earlier run of the node must not evict the newest ones.
         if recent
             .back()
             .is_some_and(|last| last.end_ms > sample.start_ms)

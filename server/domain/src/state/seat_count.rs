@@ -1,17 +1,19 @@
+//! Counts the occupied licence seats incrementally.
+
 use imbl::OrdMap;
 
 use crate::{Millis, SeatStatus};
 
-/// How many seats are taken, kept up to date with each change of a node. Derived from the nodes: no record of its own.
+/// The number of occupied seats, updated on every change of a node. It is derived from the nodes and not persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SeatCount {
     held: u32,
-    /// Seats kept for nodes that were stopped, by the time at which they get free.
+    /// The number of seats reserved for stopped nodes, by the time at which the reservation expires.
     held_until: OrdMap<Millis, u32>,
 }
 
 impl SeatCount {
-    /// A node's seat before and after a change; none where there is no node.
+    /// Updates the count when a node's seat changes from `before` to `after`. `None` means that the node does not exist.
     pub(crate) fn replace(&mut self, before: Option<SeatStatus>, after: Option<SeatStatus>) {
         if before == after {
             return;
@@ -34,7 +36,8 @@ impl SeatCount {
         }
     }
 
-    /// Looks at the seats of stopped nodes only, of which there are those of the last minutes.
+    /// Returns the number of seats taken at `now`. This is cheap, because it iterates only over the reservations of nodes that
+    /// stopped in the last few minutes.
     pub(crate) fn taken(&self, now: Millis) -> u32 {
         let after = now.saturating_add(1);
         let reserved: u32 = self.held_until.range(after..).map(|(_, count)| count).sum();

@@ -1,10 +1,10 @@
-//! The group's secret by name, and what nodes' certificates stand on.
+//! Records the id of the group secret in use, and which secret's CA signed each node's certificate.
 
 use super::ApplyTransaction;
 use crate::{CommandError, CommandOutput, EventKind, NodeCertificate, NodeId, RecordKey, SecretId};
 
 impl ApplyTransaction<'_> {
-    /// The leader has made sure that every voter holds it.
+    /// Switches to another group secret. The leader has already checked that every voter has it.
     pub(super) fn apply_use_secret(
         &mut self,
         id: SecretId,
@@ -16,7 +16,7 @@ impl ApplyTransaction<'_> {
         }
         self.state.secret = self.state.secret.rotated_to(id, self.now, by);
         self.mark_changed(RecordKey::Secret);
-        // The first word on it is no change.
+        // Recording the secret for the first time is not a rotation, and emits no event.
         if let Some(before) = before {
             let text = format!("{by} rotated the group secret from {before} to {id}");
             self.emit(EventKind::SecretRotated, text);

@@ -1,5 +1,5 @@
-//! Windows of statistics: each sample is added to the node's and the fleet's minute at once; a tick folds closed minutes
-//! into hours, drops what is too old, and makes room. All of it in steps that are bounded.
+//! Maintains the statistics windows. Each sample is added immediately to the node's and the fleet's minute window. A tick folds
+//! closed minutes into hourly windows, drops expired windows and enforces the size limit. The work per entry is bounded.
 
 use super::{ApplyTransaction, ClusterState};
 use crate::series::{
@@ -9,9 +9,10 @@ use crate::series::{
 };
 use crate::{CommandError, CommandOutput, FleetName, Millis, NodeId, RecordKey};
 
-/// Minutes that one tick folds; an idle group ticks once a minute, so it catches up.
+/// Maximum number of minute windows that one tick folds into hours. Even an idle group ticks once a minute, so a backlog always
+/// shrinks.
 const MAX_FOLDED_PER_TICK: usize = 16;
-/// Windows that one tick drops.
+/// Maximum number of windows that one tick drops.
 const MAX_DROPPED_PER_TICK: usize = 5_000;
 
 impl ApplyTransaction<'_> {
@@ -57,7 +58,8 @@ impl ApplyTransaction<'_> {
         self.state.series.compact_some(folded_until_ms);
     }
 
-    /// The fleet's last minutes in steps of ten seconds. A longer sample counts where it began.
+    /// Adds a sample to the fleet's ten-second windows, which cover the last few minutes. A longer sample counts in the window in
+    /// which it began.
     pub(super) fn add_live(&mut self, fleet: &FleetName, start_ms: Millis, sample: &PackedWindow) {
         let start_ms = align_down(effective_start_ms(start_ms, self.now), LIVE_WINDOW_MS);
         if self.is_within_retention(WindowTier::FleetLive, start_ms) {
@@ -81,7 +83,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// A window, in place of one of that length.
+    /// Stores a window and updates the size accounting. `previous_bytes` is the size of the window that it replaces.
     pub(super) fn put_series(&mut self, key: SeriesKey, previous_bytes: u64, window: PackedWindow) {
         self.state.series_bytes += window.len();
         self.state.series_bytes -= previous_bytes;
@@ -92,12 +94,12 @@ impl ApplyTransaction<'_> {
     pub(super) fn drop_series(&mut self, key: SeriesKey) {
         if let Some(freed_bytes) = self.state.series.remove(&key) {
             self.state.series_bytes -= freed_bytes + WINDOW_OVERHEAD_BYTES;
-            // Every key is dropped once: nothing to look for among thousands.
+            // Each key is dropped once, so skip the duplicate check, which is slow for thousands of keys.
             self.mark_changed_unique(RecordKey::Series(key));
         }
     }
 
-    /// Whoever passes windows on has to do this one again.
+    /// Marks a minute that received late samples, so that the exporter sends it again.
     fn mark_for_reexport(&mut self, minute: Millis) {
         let (index, meta) = (self.index, &mut self.state.series_meta);
         if meta.exported_until_ms == 0 {
@@ -130,7 +132,7 @@ impl ApplyTransaction<'_> {
             if from == 0 || from >= until {
                 return;
             }
-            // Straight to the next minute that has data: a group may have been off for days.
+            // Skip to the next minute that has data, because the group may have been offline for days.
             let first = SeriesKey::for_fleet(WindowTier::FleetMinute, from, &FleetName::lowest());
             let next = self.state.series.iter_from(first).next();
             let next = next.filter(|(key, _)| key.tier == WindowTier::FleetMinute);
@@ -184,7 +186,7 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// In their turn the oldest go first; of one age those that tell the most.
+    /// Evicts windows until the statistics fit their size limit: by eviction rank, then oldest first, then most detailed first.
     fn enforce_statistics_limit(&mut self) {
         let mut evicted = 0;
         while self.state.series_bytes > self.state.series_meta.max_bytes
@@ -208,8 +210,9 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// A month of hours takes less room than a day of minutes, so minutes go before them, down to the newest. `None`: not yet,
-    /// because the total would lack it.
+    /// Returns a window's eviction rank; lower ranks are evicted first. A month of hourly windows takes less space than a day of
+    /// minute windows, so all but the most recent minutes go before any hours. `None` means that the window must stay, because it
+    /// has not been folded into the total yet.
     fn eviction_rank(&self, key: &SeriesKey) -> Option<u8> {
         let recent_cutoff = self.now.saturating_sub(PROTECTED_RECENT_MS);
         match key.tier {
@@ -245,7 +248,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// What changed after the index that was looked at is to be passed on once more.
+    /// Records the progress of an export. Minutes that changed after `exported_index` remain marked to be exported again.
     pub(super) fn apply_report_export(
         &mut self,
         until_ms: Millis,
@@ -263,7 +266,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Where a node's own figures can be read.
+    /// Records the address of a node's own metrics endpoint.
     pub(super) fn apply_set_metrics_address(
         &mut self,
         node_id: NodeId,
@@ -282,38 +285,38 @@ impl ApplyTransaction<'_> {
 }
 
 impl ClusterState {
-    /// How far windows have been folded, and how much room they have.
+    /// The rollup progress and the size limit of the statistics windows.
     pub fn series_meta(&self) -> &SeriesMeta {
         &self.series_meta
     }
 
-    /// Where a node's own figures can be read, `host:port`.
+    /// The address of a node's own metrics endpoint, as `host:port`.
     pub fn metrics_address(&self, node_id: NodeId) -> Option<&str> {
         let address = self.metrics_addresses.get(&node_id);
         address.map(String::as_str)
     }
 
-    /// What the windows take, keys and maps included.
+    /// The size of all statistics windows in bytes, including the overhead of keys and maps.
     pub fn series_bytes(&self) -> u64 {
         self.series_bytes
     }
 
-    /// Number of windows.
+    /// The number of stored statistics windows.
     pub fn series_count(&self) -> usize {
         self.series.len()
     }
 
-    /// One window.
+    /// Returns the statistics window with this key.
     pub fn series(&self, key: &SeriesKey) -> Option<PackedWindow> {
         self.series.get(key)
     }
 
-    /// The same, for who does not need it whole.
+    /// Like [`Self::series`], but borrows the stored form, for callers that do not need the whole window.
     pub(crate) fn window_ref(&self, key: &SeriesKey) -> Option<WindowRef<'_>> {
         self.series.window_ref(key)
     }
 
-    /// All windows of a tier that start then.
+    /// All windows of a tier that start at `start_ms`.
     pub fn windows_at(
         &self,
         tier: WindowTier,
@@ -323,7 +326,7 @@ impl ClusterState {
             .take_while(move |(key, _)| key.start_ms == start_ms)
     }
 
-    /// A tier's windows from then on, oldest first.
+    /// A tier's windows that start at or after `start_ms`, oldest first.
     pub fn windows_from(
         &self,
         tier: WindowTier,
@@ -333,7 +336,7 @@ impl ClusterState {
         windows.map(|(key, window)| (key, window.packed()))
     }
 
-    /// The same, for who does not need all of them whole.
+    /// Like [`Self::windows_from`], but borrows the stored form, for callers that do not need every window in full.
     pub(crate) fn window_refs_from(
         &self,
         tier: WindowTier,
@@ -344,7 +347,7 @@ impl ClusterState {
         windows.take_while(move |(key, _)| key.tier == tier)
     }
 
-    /// Whether an hour from then on is left whose minutes went for lack of room.
+    /// Whether there is an hourly window at or after `from` whose minute windows were evicted by the size limit.
     pub(crate) fn has_evicted_minutes(&self, from: Millis) -> bool {
         let oldest = self.window_refs_from(WindowTier::FleetMinute, 0).next();
         let minutes = oldest.map_or(Millis::MAX, |(key, _)| key.start_ms);

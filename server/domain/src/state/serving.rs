@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl ClusterState {
-    /// The version of every node that has no order of its own; 0 before the first.
+    /// The version served by every node without an individual order, or 0 before the first publication.
     pub fn serving_version(&self, fleet: &FleetName) -> u64 {
         self.base_order(fleet).version
     }
@@ -45,7 +45,7 @@ impl ClusterState {
             .is_some_and(|it| it.is_rollback)
     }
 
-    /// The version with other content that the rollback `number` was to end.
+    /// If version `number` is a rollback, returns the version that it replaced, unless both have the same content.
     fn rolled_back_by(&self, fleet: &FleetName, number: u64) -> Option<u64> {
         let history = self
             .stored_history(fleet, number)
@@ -54,8 +54,8 @@ impl ClusterState {
         (replaced.digest != self.version(fleet, number)?.digest).then_some(replaced.number)
     }
 
-    /// The versions that a rollback may choose by itself, newest first: other content than the serving one, never rolled back,
-    /// and not refused by half of the nodes.
+    /// The versions that a rollback without an explicit target may choose, newest first. Their content differs from the serving
+    /// version, was never rolled back, and was refused by fewer than half of the nodes.
     pub fn rollback_candidates<'s>(
         &'s self,
         fleet: &'s FleetName,
@@ -76,7 +76,8 @@ impl ClusterState {
         })
     }
 
-    /// By each node's last response to the version, as far as the events still show.
+    /// Whether at least half of the responding nodes refused the version, going by each node's last response in the retained
+    /// events.
     fn was_widely_refused(&self, fleet: &FleetName, number: u64) -> bool {
         let mut responses = BTreeMap::new();
         for event in self.events().filter(|it| it.version == Some(number)) {
@@ -94,7 +95,7 @@ impl ClusterState {
         !responses.is_empty() && 2 * refusals.count() >= responses.len()
     }
 
-    /// Whether a node without a seat may stay on this version. It gets no new versions, but it follows every way back.
+    /// Whether a node without a seat may stay on this version. Such a node gets no new versions, but it follows every rollback.
     pub fn may_keep_version(&self, fleet: &FleetName, number: u64, digest: &Digest) -> bool {
         let serving = self.serving_version(fleet);
         let is_known = (self.version(fleet, number)).is_some_and(|it| it.digest == *digest);
@@ -110,7 +111,7 @@ impl ClusterState {
                     && !is_followed_by_rollback()))
     }
 
-    /// The running nodes that had a failed rollout's change and have not confirmed the way back.
+    /// The running nodes that received a failed rollout's change and have not confirmed the rollback.
     pub fn unconfirmed_rollbacks(&self, rollout: &Rollout) -> Vec<&NodeRecord> {
         let is_rollback = matches!(
             rollout.phase,
@@ -123,7 +124,7 @@ impl ClusterState {
         let ordered: BTreeSet<_> = members.filter_map(|it| it.ordered.map(|_| it.id)).collect();
         let has_change = |node: &&NodeRecord| match rollout.change {
             RolloutChange::Gateway(kind) => ordered.contains(&node.id) && node.gateway == kind,
-            // An unreachable node may have switched without saying so.
+            // An unreachable node may have switched without reporting it.
             _ => {
                 node.applied
                     .as_ref()
@@ -147,7 +148,8 @@ impl ClusterState {
         served.map(|it| it.number)
     }
 
-    /// Whether the node gets version `number` only because it refused the newest, which stays its answer to that one.
+    /// Whether the node gets version `number` only because it refused the newest version. In that case its refusal stays on
+    /// record.
     pub(super) fn is_fallback(&self, node: &NodeRecord, number: u64) -> bool {
         let newest = self.fleet(&node.fleet).map_or(0, |it| it.newest);
         self.tracks_serving()
@@ -164,7 +166,8 @@ impl ClusterState {
         self.version_histories.get(&(fleet.clone(), number))
     }
 
-    /// For a version that was published below [`SERVING_LEVEL`]: from its rollout, its nodes and the events that are left.
+    /// Infers the status of a version that was published below [`SERVING_LEVEL`] from its rollout, the fleet's nodes and the
+    /// retained events.
     fn inferred_status(&self, fleet: &FleetName, number: u64) -> VersionStatus {
         if let Some(rollout) = self.rollout_of(fleet, number) {
             return match rollout.phase {
@@ -276,8 +279,9 @@ impl ApplyTransaction<'_> {
         }
     }
 
-    /// New nodes and failed canaries must not get a version that no node accepts. Nodes that serve the version before keep their
-    /// order, because they may still apply it, or do so after a restart. Those with an outdated version get the one before.
+    /// Reverts the serving version if it was refused, because new nodes and failed canaries must not get a version that no node
+    /// accepts. Nodes that serve the previous version keep their order, because they may still apply it, possibly after a
+    /// restart. Nodes with an older version get the previous one.
     pub(super) fn fall_back_if_refused(&mut self, fleet: &FleetName) {
         let refused = self.state.serving_version(fleet);
         if self.state.version_status(fleet, refused) != VersionStatus::Refused
@@ -285,7 +289,7 @@ impl ApplyTransaction<'_> {
         {
             return;
         }
-        // A rollback that no node accepts has ended nothing.
+        // If no node accepts a rollback, the version that it was meant to replace still counts as served.
         if let Some(replaced) = self.state.rolled_back_by(fleet, refused) {
             let serves_it = |node: &NodeRecord| {
                 node.applied
@@ -314,7 +318,8 @@ impl ApplyTransaction<'_> {
         self.update_rollback_target(fleet);
     }
 
-    /// A restart or a change of engine carries the version with which it began.
+    /// Whether the serving version may change now. It may not during a restart or gateway-change rollout, whose orders carry the
+    /// version that it started with.
     fn may_change_serving_version(&self, fleet: &FleetName) -> bool {
         let latest = self.state.latest_rollout(fleet);
         latest.is_none_or(|it| {
@@ -322,7 +327,7 @@ impl ApplyTransaction<'_> {
         })
     }
 
-    /// Keeps an unfinished rollout's way back on the serving version.
+    /// Sets an unfinished rollout's rollback target to the current serving version.
     fn update_rollback_target(&mut self, fleet: &FleetName) {
         let latest = self.state.latest_rollout(fleet);
         if let Some(rollout) =

@@ -1,11 +1,11 @@
-//! A state from records, beside the one that it replaces.
+//! Builds a state from records while sharing memory with the state that it replaces.
 
 use super::ClusterState;
 use crate::{RecordDecodeError, RecordKey};
 
 impl ClusterState {
-    /// The state that these records hold. What this one holds as well is in memory once for both: readers keep this one
-    /// until the other is whole, and it may be as large.
+    /// Builds a new state from `records`, sharing unchanged records with `self`. Readers use the old state until the new one is
+    /// complete, so memory use could otherwise double.
     pub fn rebuild_from_records(
         &self,
         records: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -21,9 +21,10 @@ impl ClusterState {
         Ok(state)
     }
 
-    /// Takes a record over from `other`. `None`: it is not the same there, or too small to be kept behind a pointer.
+    /// Reuses the allocation of a record in `other`. Returns `None` if the record differs there, or is of a kind too small to be
+    /// reference-counted.
     fn share_record(&mut self, other: &Self, key: &RecordKey, value: &[u8]) -> Option<()> {
-        // Compared as bytes, because bytes are what managers compare.
+        // Compare the encoded bytes, because those are what the managers' divergence check compares.
         let is_equal = || other.encode_record(key).as_deref() == Some(value);
         match key {
             RecordKey::Version(fleet, number) => {

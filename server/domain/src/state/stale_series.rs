@@ -1,5 +1,5 @@
-//! The sum of what a fleet has ever counted has room for so many names. Those that no window has any more are summed as
-//! `(other)` where new ones need their places.
+//! Evicts stale series from a fleet's all-time total, which holds a limited number of series. When new series need slots, those
+//! that no longer occur in any window are merged into `(other)`.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,12 @@ use crate::series::{
 };
 use crate::{ClusterState, FleetName, Millis};
 
-/// Where room is so short that hours reach back no further, a name that is not in them is not old.
+/// The minimum span of hourly windows needed to declare a series stale. If the size limit has left less history, absence from it
+/// proves nothing.
 const MIN_HISTORY_MS: u64 = 24 * HOUR_MS;
 
 impl ApplyTransaction<'_> {
-    /// Before a minute is folded.
+    /// Evicts stale series from each fleet total that this minute would overflow. Call it before the minute is rolled up.
     pub(super) fn reclaim_series_slots(&mut self, minute: Millis) {
         let windows = self.state.window_refs_from(WindowTier::FleetMinute, minute);
         let windows = windows.take_while(|(key, _)| key.start_ms == minute);
@@ -44,8 +45,8 @@ impl ApplyTransaction<'_> {
         if stale.is_empty() {
             return;
         }
-        // Whoever reads the total adds the open minutes to it. What of them found no place was shown as `(other)`, and would be
-        // missing there from now on: a counter must not go back.
+        // Readers add the open minutes to the total, so series in those minutes that had no slot were already shown under
+        // `(other)`. Move them there permanently, or freeing slots would make that counter decrease.
         let visible = open_minutes
             .iter()
             .fold(total.clone(), |sum, (_, it)| sum.merge(it));
@@ -62,8 +63,8 @@ impl ApplyTransaction<'_> {
 }
 
 impl ClusterState {
-    /// Whether this minute is the first of its hour that has a name for which the total has no place. A look through all hours
-    /// takes long, and a second one would find the same.
+    /// Whether this is the first minute in its hour with a series that does not fit into the total. Scanning all hourly windows
+    /// is slow, and a second scan in the same hour would give the same result.
     pub(crate) fn is_first_overflow_in_hour(
         &self,
         fleet: &FleetName,
@@ -78,7 +79,7 @@ impl ClusterState {
             && !overflows(WindowTier::FleetHour, align_down(minute, HOUR_MS))
     }
 
-    /// Names of the total that are neither in these minutes nor in any hour that is kept.
+    /// Returns the series in `total` that occur neither in `open_minutes` nor in any retained hourly window.
     fn stale_series_names<'a>(
         &self,
         fleet: &FleetName,
@@ -96,7 +97,7 @@ impl ClusterState {
         let names = names.filter(|name| name.0 != SeriesKind::Total && name.1 != OTHER_SERIES);
         let mut remaining: Vec<_> = names.enumerate().map(|(at, name)| (name, at)).collect();
         let mut seen = vec![false; remaining.len()];
-        // The newest first: there are the names that are in use, and where no other is left it is done soon.
+        // Scan the newest windows first. They contain the active series, so the loop ends early if none is stale.
         for (_, window) in open_minutes.iter().chain(hours.iter().rev()) {
             for (at, _) in window.select(&remaining) {
                 seen[at] = true;

@@ -1,4 +1,4 @@
-//! What a command does, in words: the subject before and after it, in one line each and without secrets.
+//! Describes commands for the audit trail: the subject before and after the command, in one line each and without secrets.
 
 use super::ClusterState;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     NodeRecord, RolloutOptions, RolloutPolicy, TokenRecord, TokenRole, VersionRecord, format_date,
 };
 
-/// One write in words.
+/// The human-readable part of an audit record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AuditSummary {
     pub action: String,
@@ -40,7 +40,7 @@ impl AuditSummary {
         self
     }
 
-    /// Adds what can be said only when it is done.
+    /// Adds the details that are known only after the command has been applied.
     pub fn complete(
         mut self,
         state: &ClusterState,
@@ -98,7 +98,7 @@ impl AuditSummary {
     }
 }
 
-/// What a command is about to do.
+/// Starts the summary of a command, from the state before the command is applied.
 pub(super) fn summarize(state: &ClusterState, command: &Command) -> AuditSummary {
     match command {
         Command::Publish(publication)

@@ -1,3 +1,5 @@
+//! Tests of `ClusterState::apply`, and the helpers that the test modules share.
+
 mod address_changes;
 mod bundle_files;
 mod expired_tokens;
@@ -44,7 +46,7 @@ impl TestCluster {
         group
     }
 
-    /// Before it is raised for the first time.
+    /// A bootstrapped cluster whose feature level has not been raised yet.
     fn forming() -> Self {
         let mut group = Self {
             state: ClusterState::default(),
@@ -72,7 +74,7 @@ impl TestCluster {
         self.apply(command).expect("applied")
     }
 
-    /// Lets time pass as an idle group does: with a tick now and then.
+    /// Advances the time with periodic ticks, as in an idle group.
     fn advance(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {

@@ -1,4 +1,4 @@
-//! API tokens and join tokens.
+//! Creates and revokes API tokens and join tokens.
 
 use super::ApplyTransaction;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     TokenId, TokenRecord, TokenRole, TokenScope,
 };
 
-/// Of either kind.
+/// Maximum number of API tokens and, separately, of join tokens.
 pub(super) const MAX_TOKENS: usize = 10_000;
 
 impl ApplyTransaction<'_> {

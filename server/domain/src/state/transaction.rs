@@ -1,3 +1,5 @@
+//! The context in which one log entry is applied.
+
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -8,23 +10,23 @@ use crate::{
     LogEntry, Millis, NodeRecord, RecordKey, WatchTopic, topic::TopicSet,
 };
 
-/// Newest events kept for history and for resuming the stream.
+/// Maximum number of events retained for the history and for resuming event streams.
 const MAX_EVENTS: usize = 5_000;
 
-/// One entry being applied: collects what changed and what happened.
+/// The application of one log entry. Collects the changed record keys, the affected topics and the emitted events.
 pub(super) struct ApplyTransaction<'a> {
     pub(super) state: &'a mut ClusterState,
     pub(super) index: u64,
-    /// The state's time, at least the entry's stamp.
+    /// The state's time after the entry's timestamp has been taken into account.
     pub(super) now: Millis,
-    /// What the entry says, believed or not.
+    /// The entry's raw timestamp, whether or not it was accepted.
     pub(super) entry_time_ms: Millis,
     events: Vec<ClusterEvent>,
     changed: Vec<RecordKey>,
     touched_topics: TopicSet,
-    /// The caller's own part of the idempotency key that the command came under.
+    /// The caller-supplied part of the command's idempotency key, for the audit record.
     pub(super) idempotency_key: Option<String>,
-    /// For the rollout that the command begins, if it does.
+    /// The judge options for the rollout that the command starts, if it starts one.
     pub(super) judge_options: JudgeOptions,
 }
 
@@ -45,7 +47,7 @@ impl<'a> ApplyTransaction<'a> {
         tx
     }
 
-    /// The record differs, and whoever waits for its topic is to know.
+    /// Marks a record as changed, so that it is persisted and the watchers of its topic are woken.
     pub(super) fn mark_changed(&mut self, key: RecordKey) {
         if let Some(topic) = WatchTopic::for_record(&key) {
             self.touch_topic(topic);
@@ -53,14 +55,14 @@ impl<'a> ApplyTransaction<'a> {
         self.mark_changed_quietly(key);
     }
 
-    /// The record differs in what nobody waits for.
+    /// Marks a record as changed without waking any watchers.
     pub(super) fn mark_changed_quietly(&mut self, key: RecordKey) {
         if !self.changed.contains(&key) {
             self.changed.push(key);
         }
     }
 
-    /// As [`Self::changed`], for a record that no other step of this entry names.
+    /// Like [`Self::mark_changed`], but skips the duplicate check. Use it for a record that no other step of this entry marks.
     pub(super) fn mark_changed_unique(&mut self, key: RecordKey) {
         if let Some(topic) = WatchTopic::for_record(&key) {
             self.touch_topic(topic);
@@ -119,7 +121,8 @@ impl<'a> ApplyTransaction<'a> {
         }
     }
 
-    /// Events of one index go together, so that an index from which a stream may go on is whole.
+    /// Prunes the oldest events beyond the limit, and returns whether there were any. The events of one log entry are pruned
+    /// together, so that a stream never resumes in a partly pruned entry.
     fn prune_events(&mut self) -> bool {
         let mut has_pruned = false;
         while self.state.events.len() > MAX_EVENTS {

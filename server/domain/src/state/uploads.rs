@@ -1,7 +1,7 @@
-//! Bodies that are too large for one entry: their pieces, and how they become a version.
+//! Collects the chunks of bodies that are too large for one log entry, and assembles them into versions.
 //!
-//! A whole body is one record like any other. Files named by their digests would have to be fsynced, counted and collected apart
-//! from state, snapshot and backup, and 16 MiB is still a small record for all three.
+//! An assembled body is stored as an ordinary record. Content-addressed files would have to be fsynced, reference-counted and
+//! garbage-collected separately from the state, snapshots and backups, and all three handle a 16 MiB record easily.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -51,7 +51,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// All pieces become the body of a version, and are forgotten. A rejection leaves them.
+    /// Publishes the assembled chunks as a version and deletes them. If the publication is rejected, the chunks remain.
     pub(super) fn apply_publish_upload(
         &mut self,
         upload: Uuid,
@@ -89,7 +89,7 @@ impl ApplyTransaction<'_> {
         Ok(CommandOutput::Done)
     }
 
-    /// Uploads that nobody finished in time.
+    /// Deletes the uploads that were not completed within the timeout.
     pub(super) fn prune_abandoned_uploads(&mut self) {
         let cutoff = self.now.saturating_sub(PendingUpload::TIMEOUT_MS);
         let expired: Vec<Uuid> = self
@@ -160,9 +160,9 @@ mod tests {
             self.state.records().collect()
         }
 
-        /// Applies it, and sees that the changed keys name every record that differs.
+        /// Applies a command, and asserts that the changed keys list every modified record.
         fn apply(&mut self, command: Command) -> Result<CommandOutput, CommandError> {
-            // Reading all of a full state for each of many pieces would take minutes.
+            // Verify only small states. Encoding a large state after each of many chunks would take minutes.
             let should_verify = self.state.upload_chunks.len() < 8;
             let mut persisted = if should_verify {
                 self.records()

@@ -5,7 +5,8 @@ use super::ClusterState;
 const REWORDED_LEVEL: u32 = 11;
 
 impl ClusterState {
-    /// `text`, or what the first release stores while one of its managers may be in the group.
+    /// Returns `text`, or the first release's `legacy_text` while the feature level still allows managers of that release in the
+    /// group.
     pub(super) fn text_for_level<T>(&self, text: T, legacy_text: T) -> T {
         match self.meta.feature_level >= REWORDED_LEVEL {
             true => text,
@@ -18,7 +19,7 @@ impl ClusterState {
     }
 }
 
-/// `1 node`, `2 nodes`.
+/// Formats a count with its noun, such as `1 node` or `2 nodes`.
 pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
     match count.to_string().as_str() {
         "1" => format!("1 {noun}"),

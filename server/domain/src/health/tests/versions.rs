@@ -1,11 +1,11 @@
-//! What a version did to the requests.
+//! Tests of the health findings that are attributed to a version, and of the rollback target.
 
 use std::sync::Arc;
 
 use super::*;
 use crate::{Command, Digest, VersionPublication, VersionRecord};
 
-/// Versions serve these endpoints, by the first byte of their digest.
+/// The endpoints of a test version, selected by the first byte of its digest.
 fn endpoints(version: &VersionRecord) -> Option<Arc<EndpointSet>> {
     let paths: &[&str] = match version.digest.0[0] {
         1 => &["/a", "/b"],
@@ -23,7 +23,7 @@ fn health(group: &TestCluster) -> HealthReport {
     check_health(&group.state, &limits, &endpoints, group.now)
 }
 
-/// Version with which it began, and what.
+/// Each finding's symptom, with the version that introduced it.
 fn symptoms(group: &TestCluster) -> Vec<(Option<u64>, HealthSymptom)> {
     let all = health(group).findings.into_iter();
     all.map(|it| (it.version, it.symptom)).collect()
@@ -33,12 +33,12 @@ fn rollback_target(group: &TestCluster) -> Option<u64> {
     health(group).rollback_targets.values().next().copied()
 }
 
-/// Whether the newest version serves well.
+/// Whether the newest version is healthy.
 fn is_healthy(group: &TestCluster) -> bool {
     !health(group).healthy_fleets.is_empty()
 }
 
-/// Publishes this content, which node 1 takes or refuses; minutes begin with it.
+/// Publishes `content` at the start of a minute. Node 1 applies it, or refuses it with `refusal`.
 fn publish(group: &mut TestCluster, content: u8, refusal: Option<&str>) {
     let fleet = FleetName::default_fleet();
     let newest = group.state.newest_version(&fleet);
@@ -65,7 +65,7 @@ fn publish(group: &mut TestCluster, content: u8, refusal: Option<&str>) {
     });
 }
 
-/// Both nodes count so in each of some minutes.
+/// Both nodes report `rows` (path, status, count) once a minute for `minutes` minutes.
 fn serve(group: &mut TestCluster, minutes: u64, rows: &[(&str, u16, u64)]) {
     for _ in 0..minutes {
         for node in 1..=2 {
@@ -78,7 +78,7 @@ fn serve(group: &mut TestCluster, minutes: u64, rows: &[(&str, u16, u64)]) {
     }
 }
 
-/// v1 has answered for some minutes.
+/// A cluster in which v1 has served successfully for several minutes.
 fn with_healthy_v1() -> TestCluster {
     let mut group = TestCluster::bootstrapped();
     publish(&mut group, 1, None);
@@ -103,7 +103,7 @@ fn a_version_without_the_endpoints_in_use_is_an_outage_and_the_one_before_is_off
     assert_eq!(symptoms(&group), [(Some(2), removed(120))]);
     assert_eq!(rollback_target(&group), Some(1));
 
-    // An attempt to mend it that mends nothing is no version to go back to.
+    // An unsuccessful fix must not become the rollback target.
     publish(&mut group, 4, None);
     serve(&mut group, 3, &[("/a", 404, 50), ("/b", 404, 10)]);
     assert!(matches!(
@@ -128,7 +128,7 @@ fn a_version_without_the_endpoints_in_use_is_an_outage_and_the_one_before_is_off
     );
 }
 
-/// Nodes that are started anew have forgotten what an earlier version had, and an operator starts them anew first of all.
+/// Restarted nodes have forgotten the endpoints of earlier versions, and a restart is the first thing that an operator tries.
 #[test]
 fn an_outage_is_still_reported_after_the_nodes_restart() {
     let mut group = with_healthy_v1();
@@ -198,7 +198,7 @@ fn a_few_requests_for_a_removed_endpoint_are_reported_for_an_hour() {
 fn rejections_are_reported_if_a_version_causes_them_and_not_if_an_attacker_does() {
     let mut group = with_healthy_v1();
     publish(&mut group, 5, None);
-    // Somebody tries passwords and paths, and everybody else is served.
+    // An attacker guesses passwords and paths, while all other clients are served.
     let attack = [
         ("/a", 200, 50),
         ("/b", 200, 10),
@@ -232,7 +232,7 @@ fn a_drop_in_steady_traffic_since_a_version_is_reported() {
         current: 0,
     };
     assert_eq!(symptoms(&group), [(Some(2), dropped)]);
-    // It served for long before anybody went home.
+    // Here the traffic ends only long after the publication, so the version is not the cause.
     let mut group = with_healthy_v1();
     publish(&mut group, 7, None);
     serve(&mut group, 10, &[("/a", 200, 50), ("/b", 200, 10)]);
@@ -293,7 +293,7 @@ fn the_newest_version_serves_well_once_it_has_answered_and_while_nothing_is_wron
     serve(&mut group, 6, &[("/a", 503, 50), ("/b", 200, 10)]);
     assert!(!is_healthy(&group), "it fails, whoever is to blame");
 
-    // Few of the requests are for what is gone, and somebody misses it.
+    // A small share of the requests is still for the removed endpoint.
     let mut group = with_healthy_v1();
     publish(&mut group, 3, None);
     serve(&mut group, 5, &[("/a", 404, 3), ("/b", 200, 1_000)]);

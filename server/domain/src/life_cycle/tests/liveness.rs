@@ -1,4 +1,4 @@
-//! What counts as a sign of life, and what a silence is put down to.
+//! Tests which signals prove that a node is alive, and which reason is recorded when it goes silent.
 
 use super::*;
 

@@ -1,3 +1,5 @@
+//! Tests the reason that is recorded when a node is removed after being down for too long.
+
 use super::*;
 
 #[test]

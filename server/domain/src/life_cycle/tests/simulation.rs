@@ -1,21 +1,21 @@
-//! Random lives: nodes that die, come back, flap and say goodbye under leaders that change.
+//! A randomised simulation in which nodes crash, return, flap and leave while the leader changes.
 
 use super::*;
 
-/// What a node does in a random life.
+/// The real state of a simulated node, which the recorded state should converge to.
 #[derive(Clone, Copy, PartialEq)]
 enum ActualNodeState {
     Running,
     Silent,
     LeftGossip,
-    /// Its lease has ended.
+    /// The node's lease has expired.
     Withdrawn,
 }
 
 struct SeededRng(u64);
 
 impl SeededRng {
-    /// SplitMix64.
+    /// Returns a pseudo-random number less than `below`, using SplitMix64.
     fn next(&mut self, below: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -32,7 +32,7 @@ struct LifeCycleSimulation {
     ever_seen: Vec<bool>,
     flaps: Vec<FlapHistory>,
     elected_ms: u64,
-    /// Until then the leader's gossip is as it was before those died who are silent.
+    /// Until this time, the leader's gossip view is stale and still shows silent nodes as alive.
     stale_until: u64,
     limit: u32,
 }
@@ -55,7 +55,7 @@ impl LifeCycleSimulation {
         index as u128 + 1
     }
 
-    /// Each 250 ms: sessions register, the leader looks and writes, all steps must be legal.
+    /// Advances by 250 ms: running nodes register, then the leader plans and applies transitions, all of which must be legal.
     fn step(&mut self) {
         self.group.now += 250;
         let now = self.group.now;
@@ -123,7 +123,7 @@ impl LifeCycleSimulation {
         }
     }
 
-    /// Everybody is what they are said to be.
+    /// Asserts that every node's recorded state matches its actual state.
     fn assert_converged(&self, seed: u64) {
         let running = self
             .actual
@@ -183,7 +183,7 @@ fn whatever_happens_states_converge_to_the_truth_and_seats_stay_within_the_limit
                     .actual
                     .iter_mut()
                     .for_each(|it| *it = ActualNodeState::Running),
-                // A new leader knows nothing.
+                // Elect a new leader, which starts without any observations.
                 2 => {
                     simulation.elected_ms = simulation.group.now;
                     simulation.stale_until = simulation.group.now + rng.next(8_000);
@@ -202,7 +202,7 @@ fn whatever_happens_states_converge_to_the_truth_and_seats_stay_within_the_limit
             }
             simulation.run(rng.next(40_000));
         }
-        // The longest way there: patience, grace, and five minutes of a held seat.
+        // Allow for the slowest convergence: the flap delay, the grace period and a five-minute seat reservation.
         simulation.run(500_000);
         simulation.assert_converged(seed);
         for events in simulation
@@ -227,7 +227,7 @@ fn event_kinds(group: &TestCluster, node: &NodeRecord) -> Vec<EventKind> {
     kinds
 }
 
-/// It joins first; nothing is told twice in a row; nobody is down who was not unreachable.
+/// Whether a node's events start with its joining, never repeat back to back, and reach `down` only through `unreachable`.
 fn is_valid_sequence(events: &[EventKind]) -> bool {
     use EventKind::{NodeActive, NodeDown, NodeJoined, NodeRemoved, NodeUnreachable};
     let follows = |pair: &[EventKind]| {

@@ -1,80 +1,86 @@
-//! Decides whether one share, such as an endpoint's 5xx, is higher on the switched nodes than both baselines explain.
+//! Decides whether a share, such as an endpoint's 5xx rate, is higher on the switched nodes than both baselines explain. The
+//! requests that the share counts are called cases.
 
 use super::significance::dispersion;
 use crate::rollout::RequestShare;
 
-/// The score from which a difference is confirmed, before the correction for the number of tests.
+/// The z-score at which a difference is confirmed, before the correction for the number of tests.
 const CONFIRMED_Z: f64 = 3.3;
-/// Every sample is another chance for a false finding, so one that can wait for more samples needs this score (Haybittle and Peto).
+/// The z-score required while the window can still collect more samples. It is higher because every interim test is another
+/// chance of a false finding (Haybittle-Peto boundary).
 const EARLY_Z: f64 = 4.2;
-/// The score from which a window is extended to learn more.
+/// The z-score at which a window is extended to collect more samples.
 const SUSPECTED_Z: f64 = 1.5;
-/// Added to both where the change does not touch the subject, and so is an unlikely cause.
+/// Raises the z-scores required to confirm and to suspect a difference if the change does not touch the subject, and so is an
+/// unlikely cause.
 const UNTOUCHED_Z: f64 = 1.5;
-/// The change must also multiply the odds by this much more there.
+/// Multiplies the required odds ratio if the change does not touch the subject.
 const UNTOUCHED_ODDS: f64 = 3.0;
-/// The score of a difference that only supports or qualifies another.
+/// The z-score required of a difference that only supports or qualifies another.
 const SUPPORTING_Z: f64 = 2.0;
-/// The score from which an interval of the old nodes, or their past, counts as an incident.
+/// The z-score at which an interval of the old nodes, or their history, counts as an incident.
 const INCIDENT_Z: f64 = 4.0;
-/// Fewer cases beyond the expected ones confirm nothing.
+/// Minimum number of cases above the expected count to confirm a difference.
 const MIN_EXCESS: f64 = 5.0;
-/// When a window can be extended no more, so many cases at such odds need only a supporting score.
+/// When a window cannot be extended any more, this many excess cases at `BLATANT_ODDS` need only `SUPPORTING_Z`.
 const BLATANT_EXCESS: f64 = 20.0;
 const BLATANT_ODDS: f64 = 5.0;
-/// Nodes differ by zone and by client. Without a past that shows by how much, the odds must be at least these.
+/// Minimum odds ratio if no history shows how much the nodes differ by zone and by client.
 const UNKNOWN_NODE_ODDS: f64 = 2.5;
-/// A baseline in which the new share would mean this many more cases is large enough to veto.
+/// A baseline is large enough to veto a finding if, at the new share, it would have this many more cases.
 const INFORMATIVE_EXCESS: f64 = 10.0;
-/// A smaller past vetoes if the new share explains it better than the baseline does, by this logarithm of the likelihood ratio.
+/// A smaller history still vetoes a finding if the new share explains it better than the baseline does, by this log-likelihood
+/// ratio.
 const VETO_LOG_RATIO: f64 = 2.0;
-/// The score from which the last minutes before the switch differ from the earlier ones, and stand for the past alone.
+/// The z-score at which the last minutes before the switch differ from the earlier ones. Only those last minutes are then used as
+/// the history.
 const SHIFT_Z: f64 = 3.0;
-/// An increase by this share from the first sample on counts at once.
+/// An increase of the share by this much, present from the first sample on, need not outlast a burst.
 const GROSS_INCREASE: f64 = 0.2;
-/// An increase by this share counts as soon as it outlasts a burst, however long all went well before.
+/// An increase of the share by this much counts as soon as it outlasts a burst, however long the window was healthy before.
 const COLLAPSE_INCREASE: f64 = 0.5;
 /// Smaller increases must outlast a burst of this length.
 const BURST_MS: u64 = 20_000;
-/// Without old nodes, a backend's incident looks like a fault that begins late. So that must outlast this time.
+/// Without old nodes, a backend incident looks like a fault with a late onset. A late increase must then outlast this duration.
 const INCIDENT_MS: u64 = 120_000;
 /// With fewer requests a baseline counts as missing.
 pub(super) const MIN_BASELINE: u64 = 10;
 
-/// One interval on both sides.
+/// The shares of the old and the switched nodes in one interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SharePair {
     pub old: RequestShare,
     pub new: RequestShare,
 }
 
-/// One share over the window and before it.
+/// One share, such as the 5xx rate, over time: during the verification window and before it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShareSeries {
     pub intervals: Vec<SharePair>,
-    /// The switched nodes before their switch, minute by minute.
+    /// The switched nodes' share before their switch, minute by minute.
     pub past: Vec<RequestShare>,
-    /// The switched nodes before the latest batch, when the earlier ones had the change already.
+    /// The switched nodes' share before the latest batch, when earlier batches already had the change.
     pub latest_past: RequestShare,
-    /// The old nodes at that time.
+    /// The old nodes' share before the latest batch.
     pub peers_past: RequestShare,
-    /// Whether it has kept a past that the other series have lost, and that would then stand for a whole pool.
+    /// Set if this series has retained a history that other series have dropped. If pooled, that history would represent the
+    /// whole pool.
     pub skip_pooling: bool,
 }
 
-/// How large a difference must be.
+/// How large a difference must be to become a finding.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FindingThreshold {
     pub odds: f64,
-    /// The increase of the share.
+    /// Minimum absolute increase of the share over the baseline.
     pub margin: f64,
-    /// The share itself.
+    /// Minimum share on the switched nodes.
     pub floor: f64,
     /// Whether the change touches the subject.
     pub is_touched: bool,
-    /// Whether single clients cause the cases, and can take them to another node.
+    /// Whether individual clients cause the cases, so that the cases move when a client connects to another node.
     pub follows_clients: bool,
-    /// Whether the first sample follows the switch directly, so that a gross increase in it is no coincidence.
+    /// Whether the first sample directly follows the switch, so that a large increase in it is not a coincidence.
     pub starts_at_switch: bool,
 }
 
@@ -88,11 +94,11 @@ pub(super) enum FindingCertainty {
 pub(super) struct ShareIncrease {
     pub certainty: FindingCertainty,
     pub new: RequestShare,
-    /// The higher one of the two.
+    /// The higher of the two baselines.
     pub baseline: RequestShare,
 }
 
-/// The circumstances that all assessments of one judgement share.
+/// Parameters that are common to all assessments of one judgement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AssessmentContext {
     pub interval_ms: u64,
@@ -121,7 +127,7 @@ impl ShareSeries {
         self.past.iter().copied().sum()
     }
 
-    /// The last two intervals.
+    /// The sum of the last two intervals.
     pub fn recent(&self) -> SharePair {
         sum(&self.intervals[self.intervals.len().saturating_sub(2)..])
     }
@@ -144,7 +150,8 @@ impl ShareSeries {
         self.peers_past = self.peers_past + other.peers_past;
     }
 
-    /// Whether the past holds an incident that all nodes had, and that the old ones show to be over. It then explains nothing.
+    /// Whether the history contains an incident that affected all nodes and is over on the old nodes. Such a history is useless
+    /// as a baseline.
     pub fn has_past_incident(&self) -> bool {
         let (old, peers) = (self.old_total(), self.peers_past);
         let is_over = peers.has_odds_ratio(2.0, old) && peers.z_score(old) >= INCIDENT_Z;
@@ -157,7 +164,8 @@ impl ShareSeries {
         own.has_odds_ratio(1.3, peers) && own.z_score(peers) >= SUPPORTING_Z
     }
 
-    /// Whether clients have brought the cases with them: the old nodes lost many, or the switched ones had them before this batch.
+    /// Whether clients that moved between nodes explain the cases: the old nodes have lost many cases, or the switched nodes had
+    /// them before this batch.
     fn have_clients_moved(&self, overall: &SignificanceTest) -> bool {
         let old = self.old_total();
         let lost = -old.excess_over(self.peers_past);
@@ -172,8 +180,8 @@ impl ShareSeries {
             || self.is_within_node_spread(overall)
     }
 
-    /// Whether new nodes differ no more than the node that lent them its past did from the others. A client on that node is in both
-    /// baselines, and never reached the new ones.
+    /// Whether newly joined nodes differ no more than the node whose history they borrowed differed from its peers. A client of
+    /// that node appears in both baselines, but never reached the new nodes.
     fn is_within_node_spread(&self, overall: &SignificanceTest) -> bool {
         let (borrowed, peers) = (self.past_total(), self.peers_past);
         let increase = overall.new.fraction() - overall.baseline.fraction();
@@ -201,7 +209,7 @@ impl ShareSeries {
         is_shifted && first.fraction() >= self.at_switch().fraction() / 2.0
     }
 
-    /// The minutes that show the state at the switch: none of an incident that is over, and none from before an increase.
+    /// The minutes that represent the state at the switch. Excludes an incident that is over, and the minutes before an increase.
     fn relevant_past(&self) -> &[RequestShare] {
         if self.has_past_incident() {
             return &[];
@@ -223,8 +231,8 @@ impl ShareSeries {
         }
     }
 
-    /// Whether a gross increase just before the switch hit the old nodes too, and is over for them. Their past is one sum, which
-    /// dilutes a short outage too much for [`Series::has_past_incident`].
+    /// Whether a large increase just before the switch also hit the old nodes, and is over for them. Their history is a single
+    /// sum, which dilutes a short outage too much for [`ShareSeries::has_past_incident`].
     fn was_short_outage(&self, recent: RequestShare) -> bool {
         let (total, peers, old) = (self.past_total(), self.peers_past, self.old_total());
         let midpoint = (total - recent).fraction().midpoint(total.fraction());
@@ -235,7 +243,7 @@ impl ShareSeries {
             && recent.z_score(old) >= INCIDENT_Z
     }
 
-    /// Without the intervals in which the old nodes had an incident, which would drown a smaller difference.
+    /// The intervals except those in which the old nodes had an incident, which would mask a smaller difference.
     fn incident_free_intervals(&self) -> Vec<SharePair> {
         self.calm_indexes().map(|it| self.intervals[it]).collect()
     }
@@ -251,7 +259,7 @@ impl ShareSeries {
         (0..self.intervals.len()).filter(move |it| is_incident_free(self.intervals[*it].old))
     }
 
-    /// `None` where the switched nodes are not worse, or there is no baseline.
+    /// Tests for an increase. Returns `None` if the switched nodes are not worse, or there is no baseline.
     pub fn assess(
         &self,
         threshold: FindingThreshold,
@@ -296,7 +304,7 @@ impl ShareSeries {
             && is_large
             && !self.has_current_incident();
         let is_ongoing = is_high(&self.recent());
-        // A short past limits the score for ever, however many requests fail.
+        // A short history caps the z-score, however many requests fail.
         let is_blatant =
             excess >= BLATANT_EXCESS && overall.new.has_odds_ratio(BLATANT_ODDS, overall.baseline);
         let required_z = if context.is_final_test && is_blatant {
@@ -326,7 +334,8 @@ impl ShareSeries {
     }
 }
 
-/// Looks at the last intervals alone, because a long good window would dilute them and make them look like noise.
+/// Tests only the last intervals for a sudden collapse, because a long healthy window would dilute them and make them look like
+/// noise.
 fn detect_collapse(
     intervals: &[SharePair],
     past: &[RequestShare],
@@ -354,17 +363,17 @@ fn detect_collapse(
     })
 }
 
-/// Some intervals against both baselines.
+/// The result of testing a set of intervals against both baselines.
 struct SignificanceTest {
     new: RequestShare,
     baseline: RequestShare,
-    /// As if requests failed independently.
+    /// The z-score under the assumption that requests fail independently.
     unadjusted_z: f64,
     z: f64,
 }
 
 impl SignificanceTest {
-    /// `None` unless the difference reaches the threshold.
+    /// Returns `None` unless the difference reaches the threshold.
     fn new(
         intervals: &[SharePair],
         past: &[RequestShare],
@@ -375,7 +384,8 @@ impl SignificanceTest {
         let lowest = [old, before].into_iter().filter(|it| it.total > 0);
         let lowest = lowest.min_by(|a, b| a.fraction().total_cmp(&b.fraction()))?;
         let agree = old.z_score(before).max(before.z_score(old)) < SUPPORTING_Z;
-        // Baselines that agree are one larger sample. A small one alone could never be exceeded, and would excuse anything.
+        // Baselines that agree are pooled into one larger sample. A small baseline alone could never be exceeded significantly,
+        // and would veto every finding.
         let can_veto = |it: &RequestShare| {
             let expected = it.total as f64 * (new.fraction() - lowest.fraction());
             it.total > 0 && (expected >= INFORMATIVE_EXCESS || (!agree && *it != lowest))
@@ -401,7 +411,7 @@ impl SignificanceTest {
             && !is_as_before
             && new.fraction() >= threshold.floor.max(baseline.fraction() + threshold.margin);
         let reference = if agree { old + before } else { baseline };
-        // A single baseline need not carry the whole proof, but must support it.
+        // The difference need not be fully significant against each baseline alone, but each must support it.
         let allowance = CONFIRMED_Z - SUPPORTING_Z;
         let supports = vetoes.iter().map(|it| new.z_score(*it) + allowance);
         let unadjusted_z = supports.fold(new.z_score(reference), f64::min);
@@ -425,7 +435,7 @@ fn sum(intervals: &[SharePair]) -> SharePair {
     }
 }
 
-/// Without the `length` adjacent intervals that hold the most excess.
+/// Removes the `length` adjacent intervals that have the most excess cases.
 fn without_worst(intervals: &[SharePair], baseline: RequestShare, length: usize) -> Vec<SharePair> {
     let stretches = intervals.windows(length).enumerate();
     let excesses = stretches.map(|(start, it)| (start, sum(it).new.excess_over(baseline)));

@@ -1,4 +1,5 @@
-//! Findings about 4xx. Only a changed endpoint can reject other requests than before; on the others, clients are the cause.
+//! Findings about 4xx. Only a changed endpoint can reject different requests than before. On unchanged endpoints, clients are the
+//! cause.
 
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries,
@@ -15,7 +16,7 @@ use crate::series::PackedSeries;
 
 /// The status of a request whose client gave up.
 const CLIENT_CLOSED_STATUS: u64 = 499;
-/// With this share of 404 and 405, a backend lacks the path that it is called with.
+/// At this share of 404 and 405 responses, the backend is assumed to be called with a wrong path.
 const WRONG_PATH_SHARE: f64 = 0.9;
 
 /// Judges each changed endpoint, then all of them together, then the listener.
@@ -67,14 +68,15 @@ fn judge_endpoint(
     findings: &mut FindingCollector,
 ) -> Option<ShareSeries> {
     let impact = &target.impact;
-    // Requests that fail outright before a fix may well get 4xx after it. Unrouted ones fail only while a node starts.
+    // Requests that got 5xx before a fix may legitimately get 4xx after it. Unrouted requests are exempt, because they get 5xx
+    // only while a node starts.
     let errors = target.statistics.series(&server_errors);
     let fixed_share = baseline(&errors).fraction() - errors.new_total().fraction();
     let is_fix = fixed_share >= FAILING_SHARE && !target.is_unrouted();
     if is_fix {
         threshold.margin += fixed_share;
     }
-    // A refilled quota must not move the share.
+    // Ignore 429 unless the rate limit changed, so that a refilled quota does not affect the share.
     let counts = |status: u64| status != 429 || impact.limit_changed;
     let share_of = |is_wanted: fn(u64) -> bool| {
         move |cells: &PackedSeries<'_>| RequestShare {
@@ -115,7 +117,8 @@ fn judge_endpoint(
     (!is_expected && !is_fix && !impact.is_added && !impact.has_cache).then_some(all)
 }
 
-/// An added endpoint fails if it hangs. A mistyped `url_pattern` cannot be told from a lookup that seldom finds anything.
+/// An added endpoint fails if it hangs. Mostly 4xx only yields a note, because a mistyped `url_pattern` is indistinguishable from
+/// a lookup that rarely finds anything.
 fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut FindingCollector) {
     let subject = target.subject.clone();
     let unserved = target.failures(&admitted_share(|it| it >= CLIENT_CLOSED_STATUS));
@@ -136,7 +139,8 @@ fn judge_added(input: &JudgeInput<'_>, target: &JudgeTarget<'_>, findings: &mut 
     }
 }
 
-/// The declaration for a new check or limit must not excuse a mistyped `url_pattern` behind it, so that counts as `errors`.
+/// Declaring the 4xx of a new access check or rate limit must not hide a mistyped `url_pattern` behind it, so a wrong path is
+/// reported as `errors`.
 fn judge_admitted(
     input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,
@@ -156,7 +160,8 @@ fn judge_admitted(
     }
 }
 
-/// The rejected handshakes and oversized heads among all requests. They belong to no endpoint, and ordinary 4xx would hide them.
+/// The share of rejected handshakes and oversized headers among all requests. They belong to no endpoint, and ordinary 4xx would
+/// hide them.
 fn lockouts(targets: &[JudgeTarget<'_>]) -> ShareSeries {
     let mut all = ShareSeries::default();
     for target in targets {

@@ -1,4 +1,4 @@
-//! The figures and notes that are stored with a rollout, so that operators see what was compared.
+//! The metrics and notes that are stored with a rollout, so that operators can see what was compared.
 
 use std::fmt;
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use crate::Millis;
 use crate::rollout::{FindingSubject, RequestShare, RolloutReason};
 
-/// The responses of one side.
+/// Response counts and latency of either the switched nodes or a baseline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResponseMetrics {
     pub requests: u64,
     pub errors: u64,
     pub client_errors: u64,
-    /// 401, 403 and 429.
+    /// Responses with status 401, 403 or 429.
     pub rejections: u64,
     pub p99_us: Option<u64>,
 }
 
-/// One endpoint on both sides.
+/// One endpoint's metrics with and without the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparedEndpoint {
     pub method: String,
@@ -27,12 +27,12 @@ pub struct ComparedEndpoint {
     pub old: ResponseMetrics,
 }
 
-/// What was compared.
+/// The metrics with and without the change over one verification window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficComparison {
     pub since_ms: Millis,
     pub until_ms: Millis,
-    /// No old node gets requests: `old` is the switched nodes before their switch.
+    /// Set if the old nodes get too few requests. `old` then describes the switched nodes before their switch.
     pub against_history: bool,
     /// The window is not judged, for lack of requests or of a baseline.
     pub quiet: bool,
@@ -44,16 +44,16 @@ pub struct TrafficComparison {
 /// The additional parts of a comparison from [`crate::JUDGE_LEVEL`] on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonDetails {
-    /// The switched nodes before their switch, in total and for each of the comparison's endpoints.
+    /// The switched nodes' metrics before their switch, in total and for each of the comparison's endpoints.
     pub before: ResponseMetrics,
     pub endpoints_before: Vec<ResponseMetrics>,
     pub notes: Vec<JudgeNote>,
 }
 
-/// An observation that stops nothing. Append at the end: the position is the stored format.
+/// An observation that does not block the rollout. Append new variants at the end: their index is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JudgeNote {
-    /// A difference that may be chance, for which the window is extended.
+    /// A difference that may be due to chance, for which the window is extended.
     Suspected(RolloutReason),
     /// A finding that was declared or accepted.
     Expected(RolloutReason),
@@ -62,7 +62,7 @@ pub enum JudgeNote {
         new: RequestShare,
         old: RequestShare,
     },
-    /// Some of its requests fail, and there is nothing to compare them with.
+    /// Some of the subject's requests fail, and there is no baseline to compare them with.
     NoBaseline {
         subject: FindingSubject,
         new: RequestShare,
@@ -71,7 +71,7 @@ pub enum JudgeNote {
         name: String,
         text: String,
     },
-    /// Its new failures come on top of its usual successes.
+    /// The subject has new failures but as many successes as usual, which points to a new client.
     AdditionalRequests {
         subject: FindingSubject,
         new: RequestShare,
@@ -86,7 +86,7 @@ impl TrafficComparison {
 }
 
 impl JudgeNote {
-    /// Stable, for programs.
+    /// A stable, machine-readable name for the kind of note.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Suspected(_) => "suspected",

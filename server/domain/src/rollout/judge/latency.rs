@@ -10,21 +10,22 @@ use super::{FindingCollector, JudgeInput};
 use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, RolloutReason};
 use crate::series::{MergedSeries, PackedSeries};
 
-/// The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
+/// The percentiles to compare. The lower ones find a slowdown that a heavy tail or a small sample hides from the p99.
 const PERCENTILES: [u8; 3] = [99, 90, 50];
 const SLOW_ODDS: f64 = 2.0;
 const MIN_MISSES: u64 = 20;
-/// Behind a cache, this quantile of the misses is the baseline, and at least this share of them must exceed its limit.
+/// For a cached endpoint, the baseline is this latency quantile of the cache misses, and at least `SLOW_MISS_SHARE` of the misses
+/// must exceed the limit.
 const MISS_QUANTILE: f64 = 0.95;
 const SLOW_MISS_SHARE: f64 = 0.1;
-/// Failures and rejections are fast. With this much fewer of them, a higher latency means nothing.
+/// Failures and rejections are fast. So if the share of successes rises by this much, a higher latency is not a finding.
 const MAX_SUCCESS_INCREASE: f64 = 0.1;
 /// An endpoint or a backend counts as repaired when the share of its failures falls by this much, which can move the p99.
 const MIN_REPAIRED_SHARE: f64 = 0.01;
-/// The repaired share is an estimate, so twice as many requests may be slow, but at most this share more.
+/// The repaired share is an estimate, so twice that share of requests may be slow. This constant caps the extra allowance.
 const MAX_REPAIR_ALLOWANCE: f64 = 0.2;
 
-/// One percentile of one endpoint.
+/// One latency percentile of one endpoint, with and without the change.
 struct PercentileComparison {
     series: ShareSeries,
     /// The share of requests that may exceed the limit.
@@ -46,7 +47,8 @@ pub(super) fn check(
     for target in targets {
         let (impact, latencies) = (&target.impact, target.statistics.latencies());
         let has_control = latencies.old.latency_count() >= MIN_BASELINE;
-        // A cold cache is slow. Without old nodes, so may be the backend of an untouched endpoint.
+        // Skip a cached endpoint, because a cold cache is slow. Without old nodes, also skip an unchanged endpoint, because its
+        // backend may be the cause.
         if (impact.has_cache && !impact.backends_changed) || !(impact.is_changed || has_control) {
             continue;
         }
@@ -124,9 +126,10 @@ fn repaired_backends<'a>(backends: &[JudgeTarget<'a>]) -> BTreeMap<(&'a str, &'a
     shares
 }
 
-/// The share of an endpoint's requests that fail only without the change. These may take any time; the others must stay as fast.
+/// The share of an endpoint's requests that fail only without the change. These may take any time, while the others must not get
+/// slower.
 ///
-/// A timeout that was too short has cut the baseline's slowest requests off. An endpoint with several backends responds quickly, and
+/// A timeout that was too short cuts off the baseline's slowest requests. An endpoint with several backends responds quickly, and
 /// with 200, while one of them is down or exceeds that timeout.
 fn repaired_requests(
     target: &JudgeTarget<'_>,
@@ -141,7 +144,8 @@ fn repaired_requests(
     backend_shares.chain(own).reduce(f64::max)
 }
 
-/// By how much the share of failures has fallen, if to a third and by [`MIN_REPAIRED_SHARE`] against both baselines.
+/// The decrease in the share of failures. Returns `None` unless the share fell to a third, and by at least
+/// [`MIN_REPAIRED_SHARE`], against both baselines.
 fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option<f64> {
     let series = target.statistics.series(failures);
     let new = series.new_total();
@@ -156,7 +160,7 @@ fn repaired_share(target: &JudgeTarget<'_>, failures: ShareMetric<'_>) -> Option
     is_repaired.then_some(highest - new.fraction())
 }
 
-/// `None` where this percentile cannot be compared.
+/// Returns `None` if this percentile cannot be compared.
 fn measure(
     input: &JudgeInput<'_>,
     target: &JudgeTarget<'_>,
@@ -175,7 +179,8 @@ fn measure(
     if baselines.any(|it| successes(new) >= successes(it) + tolerance) {
         return None;
     }
-    // The nodes of a distant zone make up the fleet's p99, but not its median. Only a node's own past shows where it stands.
+    // The nodes of a distant zone determine the fleet's p99, but not its median. So lower percentiles need the node's own history
+    // as a baseline.
     let has_own_past = past.latency_count() >= MIN_BASELINE && !input.history.is_borrowed;
     let can_be_stored = input.state.meta().feature_level >= JUDGE_LEVEL;
     if percentile < 99 && !(has_own_past && can_be_stored) {
@@ -238,7 +243,8 @@ fn measure(
     })
 }
 
-/// Misses are the slowest requests of a warm cache, and all requests of a cold one. A few of them understate their spread.
+/// Estimates the latency of cache misses, which are the slowest requests of a warm cache and all requests of a cold one. Returns
+/// `None` for too few misses, which would understate the spread.
 fn miss_latency_ms(latencies: &MergedSeries) -> Option<f64> {
     let misses = cache_misses(latencies);
     let miss_share = misses as f64 / latencies.latency_count().max(1) as f64;

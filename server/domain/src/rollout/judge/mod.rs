@@ -1,11 +1,11 @@
-//! Whether switched nodes serve worse than they should.
+//! Decides whether the switched nodes serve worse than they should.
 //!
-//! There are two baselines: the old nodes in the same window, which share the backends' moods, and the switched nodes before their
-//! switch, which share their zone and their clients. A finding must exceed both, or the one that exists. With neither, only a version
-//! that fails most of its requests is found bad, and any other is not judged.
+//! There are two baselines: the old nodes in the same window, which see the same backend fluctuations, and the switched nodes
+//! before their switch (the "past"), which had the same zone and clients. A finding must exceed both baselines, or the only one
+//! that exists. With neither, a version is found bad only if most of its requests fail, and is otherwise not judged.
 //!
-//! A difference that may still be chance extends the window instead of being guessed at. `cargo xtask bench judge` measures the
-//! thresholds in this folder: run it after changing one.
+//! A difference that may still be due to chance extends the window. `cargo xtask bench judge` measures the thresholds in this
+//! folder: run it after changing one.
 
 mod assessment;
 mod client_errors;
@@ -34,10 +34,10 @@ use statistics::TargetStatistics;
 pub(super) use statistics::total_requests;
 use target::JudgeTarget;
 
-/// Of the endpoints whose figures are stored with the rollout, and of its notes.
+/// Limits on the per-endpoint metrics and on the notes that are stored with a rollout.
 const MAX_STORED_ENDPOINTS: usize = 5;
 const MAX_NOTES: usize = 10;
-/// A suspicion extends a window by twice its length, within these bounds.
+/// A suspected finding extends a window by twice its length, within these bounds.
 const MIN_EXTENSION_MS: u64 = 180_000;
 const MAX_EXTENSION_MS: u64 = 600_000;
 
@@ -49,13 +49,14 @@ pub enum JudgeVerdict {
     Healthy,
     /// Not judged, for lack of requests or of a baseline.
     Quiet,
-    /// The window must go on: a difference may be chance, responses are missing, or no sample counts for latency yet.
+    /// The window must continue: a difference may be due to chance, responses are missing, or the warm-up is not over.
     Undecided,
-    /// Counts at once.
+    /// The switched nodes serve worse. This verdict takes effect immediately.
     Worse(RolloutReason),
-    /// A node has no requests, or none for a removed endpoint that others serve, which counts at the window's end.
+    /// A switched node gets no requests, or none for a removed endpoint that old nodes still serve. This verdict takes effect at
+    /// the window's end.
     Idle(RolloutReason),
-    /// Both sides fail, which counts at the window's end.
+    /// Both the switched and the old nodes fail. This verdict takes effect at the window's end.
     Outage(RolloutReason),
 }
 
@@ -67,7 +68,7 @@ pub struct RolloutJudgement {
     pub verdict: JudgeVerdict,
 }
 
-/// Everything that one judgement rests on.
+/// All inputs of one judgement.
 pub(super) struct JudgeInput<'a> {
     pub state: &'a ClusterState,
     pub rollout: &'a Rollout,
@@ -89,7 +90,7 @@ struct FindingCollector {
     has_baseline: bool,
     /// Whether a changed endpoint may hang.
     lacks_responses: bool,
-    /// See [`outage::by_interval`].
+    /// For each interval, whether it had a backend outage. See [`outage::by_interval`].
     outages: Vec<bool>,
     confirmed: Option<RolloutReason>,
     suspected: Option<RolloutReason>,
@@ -131,7 +132,7 @@ impl JudgeInput<'_> {
             || (self.options).expects(FindingKind::Removed, Some((method, path)))
     }
 
-    /// For a finding that is about no single endpoint.
+    /// Whether a finding that concerns no single endpoint was declared or accepted.
     fn accepts(&self, kind: FindingKind, subject: Option<&FindingSubject>) -> bool {
         let is_same =
             |it: &RolloutReason| it.finding_kind() == Some(kind) && it.subject() == subject;
@@ -153,7 +154,7 @@ pub(super) fn judge(input: &JudgeInput<'_>) -> RolloutJudgement {
     let min_requests = input.options.settings.min_requests();
     let has_baseline = old.requests + past.requests >= MIN_BASELINE.min(min_requests);
     let findings = collect_findings(input, &endpoints, &totals, has_baseline);
-    // Scanners and misdirected probes say nothing about the version's endpoints.
+    // Requests from scanners and misdirected probes are no evidence about the version's endpoints.
     let routed = endpoints.iter().filter(|it| !it.is_unrouted());
     let judged: u64 = routed.map(|it| it.statistics.new_requests()).sum();
     let quiet = judged < min_requests || !has_baseline;
@@ -217,7 +218,7 @@ fn collect_findings(
     client_errors::check(input, endpoints, &mut findings);
     statuses::check_redirects(input, endpoints, &mut findings);
     statuses::check_rejections_gone(input, endpoints, &mut findings);
-    // The two engines use memory, and count their backends' errors, each in its own way.
+    // The two engines differ in memory use and in how they count backend errors, so neither is compared across engines.
     let is_same_engine = !matches!(input.rollout.change, RolloutChange::Gateway(_));
     let mut backends = if is_same_engine {
         JudgeTarget::backends(input)
@@ -227,7 +228,7 @@ fn collect_findings(
     latency::check(input, endpoints, &backends, &mut findings);
     let mut node_findings = vec![processes::crashes(input)];
     if is_same_engine {
-        // An endpoint with several backends responds with 200 although one of them fails.
+        // Backends are judged separately, because an endpoint with several backends responds with 200 even if one of them fails.
         backends.retain(|it| {
             !it.is_mirrored_by_callers(input) && !volume::has_usual_failures(it, totals)
         });
@@ -287,7 +288,7 @@ fn verdict(
 }
 
 impl RolloutJudgement {
-    /// Stores the figures of the endpoints that a finding or a note is about, then of the busiest.
+    /// Stores the metrics of the endpoints that a finding or a note is about, followed by the busiest ones.
     fn add_endpoints(&mut self, endpoints: &[JudgeTarget<'_>]) {
         let found = match &self.verdict {
             JudgeVerdict::Worse(reason) => reason.subject(),

@@ -1,4 +1,5 @@
-//! Detects a backend's outage: both sides fail, and did not before. Endpoints that failed all along are no outage.
+//! Detects a backend outage: both the switched and the old nodes fail, and did not before. Endpoints that have always failed do
+//! not count as an outage.
 
 use super::JudgeInput;
 use super::assessment::{MIN_BASELINE, SharePair, ShareSeries};
@@ -6,7 +7,7 @@ use super::statuses::{FAILING_SHARE, failed_alike, mostly_fails, server_errors};
 use super::target::JudgeTarget;
 use crate::rollout::{FindingKind, RequestShare, RolloutReason};
 
-/// With this share of failures, an endpoint shows nothing about its configuration.
+/// At this share of failures, an endpoint's responses give no evidence about its configuration.
 const TOTAL_FAILURE_SHARE: f64 = 0.95;
 
 /// The outage in the last intervals, if there is one.
@@ -25,7 +26,8 @@ pub(super) fn current(
     outage.or_else(|| targets.iter().find_map(|it| masking_outage(input, it)))
 }
 
-/// An outage that would hide a mistyped backend: the endpoint worked until recently, and the change has not served it yet.
+/// Detects an outage that would hide a mistyped backend: the endpoint worked until recently, and has not yet worked with the
+/// change.
 fn masking_outage(input: &JudgeInput<'_>, target: &JudgeTarget<'_>) -> Option<RolloutReason> {
     let has_other_backends = target.impact.backends_changed && !target.impact.backends.is_empty();
     if !has_other_backends || target.is_expected(input, FindingKind::Errors) {
@@ -48,7 +50,8 @@ fn masking_outage(input: &JudgeInput<'_>, target: &JudgeTarget<'_>) -> Option<Ro
     is_hidden.then_some(RolloutReason::Backend { new, old })
 }
 
-/// For each interval, whether the endpoints of both versions had an outage in it. An added one has no baseline that would show that.
+/// For each interval, whether the endpoints common to both versions had an outage. An added endpoint has no baseline that would
+/// reveal one.
 pub(super) fn by_interval(input: &JudgeInput<'_>, targets: &[JudgeTarget<'_>]) -> Vec<bool> {
     let pooled = pooled_errors(input, targets.iter().filter(|it| !it.impact.is_added));
     let has_past = pooled.past_total().total >= MIN_BASELINE;
@@ -67,7 +70,7 @@ fn pooled_errors<'t, 'a: 't>(
     let mut pooled = ShareSeries::default();
     for target in targets {
         let series = target.failures(&server_errors);
-        // Its long healthy past would make an outage that began before the rollout look new.
+        // Skip an endpoint that went down before the rollout, because its long healthy history would make the outage look new.
         let was_down = series.rose_before_switch() && failed_alike(&series).is_some();
         if !was_down && !target.is_expected(input, FindingKind::Errors) {
             pooled.add(&series);

@@ -7,11 +7,11 @@ use crate::rollout::evidence::NodeObservation;
 use crate::rollout::history::NodeHistory;
 
 const MIB: u64 = 1 << 20;
-/// The requests that a node must be expected to get before it counts that it got none.
+/// A node without requests counts as idle only if it was expected to get at least this many.
 const MIN_EXPECTED_REQUESTS: u64 = 20;
-/// A node that had requests in the window must go without for longer than a pause between a client's bursts.
+/// A node that had requests in the window must be idle for this long, which exceeds a pause between a client's bursts.
 const MIN_IDLE_MS: u64 = 55_000;
-/// After completion, fewer crashes in the fleet are put down to the machines.
+/// After completion, fewer crashes than this in the fleet are attributed to the machines rather than the version.
 const MIN_WATCHED_CRASHES: u64 = 3;
 
 fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeHistory {
@@ -19,7 +19,8 @@ fn history(input: &JudgeInput<'_>, node: &NodeObservation) -> NodeHistory {
     known.copied().unwrap_or_default()
 }
 
-/// A canary must not crash at all. Of many nodes a tenth must, and twice as often as the old nodes and as they did before.
+/// Detects crashes. A canary must not crash at all. Among many nodes, a finding needs one crash per ten nodes, and more than
+/// twice the crash rate of both baselines.
 pub(super) fn crashes(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     let sum = |nodes: &[&NodeObservation]| nodes.iter().map(|it| it.crashes).sum::<u64>();
     let (new, old) = (sum(input.new_nodes), sum(input.old_nodes));
@@ -42,7 +43,8 @@ pub(super) fn crashes(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     })
 }
 
-/// Memory that is far above both baselines and still grows. A new process grows for a while, and a larger configuration takes more.
+/// Detects a leak: memory that is far above both baselines and still grows. Both are required, because a new process grows for a
+/// while and a larger configuration needs more memory.
 pub(super) fn memory(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     let old_memory = input
         .intervals
@@ -65,7 +67,7 @@ pub(super) fn memory(input: &JudgeInput<'_>) -> Option<RolloutReason> {
     })
 }
 
-/// A switched node whose requests have ended, although the old nodes have many and it had many before.
+/// Detects a switched node that no longer gets requests, although the old nodes get many and it got many before.
 pub(super) fn idle(input: &JudgeInput<'_>) -> Option<(RolloutReason, FindingCertainty)> {
     let are_all_idle = input.new_nodes.iter().all(|it| it.idle_ms > 0);
     let finding = |it: &&NodeObservation| {
@@ -91,7 +93,7 @@ pub(super) fn idle(input: &JudgeInput<'_>) -> Option<(RolloutReason, FindingCert
     findings.rev().max_by_key(|it| it.1)
 }
 
-/// During the time in which `node` has been idle.
+/// The number of requests that the old nodes served while `node` was idle.
 fn requests_of_old_nodes(input: &JudgeInput<'_>, node: &NodeObservation) -> u64 {
     if node.requests == 0 {
         return input.old_nodes.iter().map(|it| it.requests).sum();

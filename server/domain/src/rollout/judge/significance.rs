@@ -14,7 +14,7 @@ impl RequestShare {
         self.count as f64 / self.total.max(1) as f64
     }
 
-    /// The share of the other cases.
+    /// The complement of this share.
     pub(super) fn inverted(self) -> Self {
         Self {
             count: self.total - self.count,
@@ -27,7 +27,8 @@ impl RequestShare {
         self.count as f64 - self.total as f64 * baseline.fraction()
     }
 
-    /// Whether its odds are at least `times` those of `baseline`. For small shares that is their ratio.
+    /// Whether this share's odds are at least `ratio` times those of `baseline`. For small shares, that is about the ratio of the
+    /// shares.
     pub(super) fn has_odds_ratio(self, ratio: f64, baseline: Self) -> bool {
         let (own, other) = (self.fraction(), baseline.fraction());
         own > other && own * (1.0 - other) >= ratio * other * (1.0 - own)
@@ -43,7 +44,7 @@ impl RequestShare {
         first - second
     }
 
-    /// How far it lies above `baseline`; 0 if it does not.
+    /// By how many standard deviations this share exceeds `baseline`, or 0 if it does not.
     pub(super) fn z_score(self, baseline: Self) -> f64 {
         if self.total == 0 || baseline.total == 0 {
             return 0.0;

@@ -1,4 +1,4 @@
-//! Sorts the statistics of a window and its past by endpoint and by backend, and reads shares from them.
+//! Groups the statistics of a verification window and its history by endpoint and by backend, and computes shares from them.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use super::{JudgeInput, ResponseMetrics};
 use crate::rollout::RequestShare;
 use crate::series::{MergedSeries, PackedSeries, PackedWindow, SeriesKind};
 
-/// In a cache that is of any use, the request at this quantile is a hit.
+/// With any useful cache, the request at this latency quantile is a cache hit.
 const HIT_QUANTILE: f64 = 0.25;
 /// An endpoint or a backend that fails this share of its requests is broken, and not just unlucky with its clients.
 pub(super) const BROKEN_SHARE: f64 = 0.9;
 
-/// The two sides of an interval. A backend has a series for each of its hosts.
+/// The series of the old and the switched nodes in one interval. A backend has a series for each of its hosts.
 #[derive(Clone, Default)]
 struct IntervalSeries<'a> {
     old: Vec<PackedSeries<'a>>,
@@ -35,21 +35,22 @@ pub(super) struct TargetStatistics<'a> {
 /// Reads one share from a series.
 pub(super) type ShareMetric<'m> = &'m dyn Fn(&PackedSeries<'_>) -> RequestShare;
 
-/// Whole latency distributions.
+/// The latency distributions of the switched nodes and of both baselines.
 pub(super) struct LatencyDistributions {
     pub new: MergedSeries,
     pub old: MergedSeries,
     pub past: MergedSeries,
 }
 
-/// Failures out of cache misses.
+/// The share of cache misses that fail, without and with the change.
 pub(super) struct CacheMissFailures {
     pub baseline: RequestShare,
     pub new: RequestShare,
 }
 
 impl<'a> TargetStatistics<'a> {
-    /// By path and method, or by URL pattern alone for backends, whose hosts may be what has changed.
+    /// Groups endpoints by path and method. Backends are grouped by URL pattern alone, because the change may replace their
+    /// hosts.
     pub fn collect(input: &JudgeInput<'a>, kind: SeriesKind) -> BTreeMap<(&'a str, &'a str), Self> {
         let empty = Self {
             all: vec![IntervalSeries::default(); input.intervals.len()],
@@ -107,7 +108,7 @@ impl<'a> TargetStatistics<'a> {
         self.day.extend_from_slice(&former.day);
     }
 
-    /// Adds another backend's calls on both sides.
+    /// Adds another backend's calls, from both the switched nodes and the baselines.
     pub fn merge(&mut self, other: &Self) {
         self.inherit(other);
         for (own, other) in self.all.iter_mut().zip(&other.all) {
@@ -115,7 +116,8 @@ impl<'a> TargetStatistics<'a> {
         }
     }
 
-    /// For an endpoint that the other version lacks. Nodes that once had it count its 404s under its name, which is no baseline.
+    /// Drops the baselines of an added endpoint. Nodes that once had the endpoint count 404s under its name, and those are not a
+    /// valid baseline.
     pub fn without_baselines(mut self) -> Self {
         let intervals = self.all.iter_mut().chain(&mut self.warm);
         intervals.for_each(|it| it.old.clear());
@@ -134,7 +136,8 @@ impl<'a> TargetStatistics<'a> {
         self.series_of(&self.all, metric)
     }
 
-    /// For a share of failures. The damage that a failed attempt has left on the switched nodes must not excuse the next one.
+    /// Like `series`, for a share of failures. Drops the history if a failed rollout left the switched nodes broken, so that the
+    /// damage does not become the next rollout's baseline.
     pub fn failure_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         let mut series = self.series(metric);
         let last = series.past.iter().find(|it| it.total > 0);
@@ -145,7 +148,7 @@ impl<'a> TargetStatistics<'a> {
         series
     }
 
-    /// Without the warm-up.
+    /// Like `series`, but excludes the warm-up.
     pub fn warm_series(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.series_of(&self.warm, metric)
     }
@@ -163,7 +166,7 @@ impl<'a> TargetStatistics<'a> {
             peers_past: share(&self.fleet_past) - share(&self.switched_past),
             skip_pooling: self.spans_versions,
         };
-        // A share that all nodes had may be that of an earlier version.
+        // Drop the history, because a share that all nodes had may have been caused by an earlier version.
         if self.spans_versions && !series.was_above_peers() {
             let intervals = series.intervals;
             return ShareSeries {
@@ -178,7 +181,7 @@ impl<'a> TargetStatistics<'a> {
         self.day.iter().map(metric).sum()
     }
 
-    /// Without the warm-up.
+    /// The latency distributions, excluding the warm-up.
     pub fn latencies(&self) -> LatencyDistributions {
         LatencyDistributions {
             new: merged(self.warm.iter().flat_map(|it| &it.new)),
@@ -192,7 +195,7 @@ impl<'a> TargetStatistics<'a> {
         merged(indexes.flat_map(|it| &self.warm[it].old))
     }
 
-    /// The failures among the requests that missed a cache, which are told from hits by their latency.
+    /// The share of failures among cache misses, which are distinguished from hits by their latency.
     pub fn failures_of_misses(&self, metric: ShareMetric<'_>) -> CacheMissFailures {
         let old = self.all.iter().flat_map(|it| &it.old);
         let baselines: Vec<_> = old.chain(self.past.iter().flatten()).collect();
@@ -214,7 +217,7 @@ impl<'a> TargetStatistics<'a> {
         }
     }
 
-    /// The switched nodes' cache misses out of their requests, without the warm-up.
+    /// The share of cache misses among the switched nodes' requests, excluding the warm-up.
     pub fn warm_misses(&self) -> RequestShare {
         let LatencyDistributions { new, mut old, past } = self.latencies();
         old.merge(&past);
@@ -229,7 +232,7 @@ impl<'a> TargetStatistics<'a> {
         packed.map(|it| count_responses(it, |_| true)).sum()
     }
 
-    /// Of the switched nodes, the old ones, and the past.
+    /// The metrics of the switched nodes, the old nodes and the history, in that order.
     pub fn metrics(&self) -> [ResponseMetrics; 3] {
         let LatencyDistributions { new, old, past } = self.latencies();
         [
@@ -240,7 +243,7 @@ impl<'a> TargetStatistics<'a> {
     }
 }
 
-/// The responses whose status is wanted.
+/// Counts the responses whose status satisfies `is_wanted`.
 pub(super) fn count_responses(packed: &PackedSeries<'_>, is_wanted: impl Fn(u64) -> bool) -> u64 {
     let statuses = packed
         .counters()
@@ -267,7 +270,7 @@ pub(super) fn merged<'c, 'a: 'c>(
     sum
 }
 
-/// The requests that took several times as long as the fast ones.
+/// Estimates the number of cache misses: the requests that took several times as long as the fast ones.
 pub(super) fn cache_misses(latencies: &MergedSeries) -> u64 {
     slower_than_hits(latencies, latencies.quantile(HIT_QUANTILE).unwrap_or(0.0))
 }

@@ -1,4 +1,4 @@
-//! Findings about status codes: more 5xx, redirects, and rejections that are gone.
+//! Findings about status codes: more 5xx, more redirects, and rejections that have disappeared.
 
 use super::assessment::{
     FindingCertainty, FindingThreshold, MIN_BASELINE, ShareIncrease, ShareSeries,
@@ -10,20 +10,20 @@ use crate::rollout::{FindingKind, FindingSubject, JUDGE_LEVEL, RequestShare, Rol
 use crate::series::PackedSeries;
 
 const ERROR_ODDS: f64 = 1.5;
-/// Backends vary over time. Without old nodes, nothing shows by how much they do now.
+/// A higher odds ratio is required without old nodes, because backends vary over time and no control group shows by how much.
 const UNCONTROLLED_ERROR_ODDS: f64 = 1.8;
 pub(super) const CLIENT_ERROR_ODDS: f64 = 1.8;
-/// Redirects are normal responses, so only a gross increase counts.
+/// Redirects are normal responses, so only a large increase counts.
 const REDIRECT_MARGIN: f64 = 0.2;
-/// Rejections are gone when they fall to a fifth.
+/// Rejections count as gone when they fall to a fifth.
 const GONE_ODDS: f64 = 5.0;
 /// A new route takes only some of an endpoint's requests, and so only some of its rejections.
 const PARTLY_GONE_ODDS: f64 = 1.5;
-/// Fewer can be a single client that has mended its token.
+/// A smaller drop in rejections may be a single client that has fixed its token.
 const GONE_MARGIN: f64 = 0.003;
-/// However much a cold cache may explain, it does not excuse more failures than this.
+/// Upper bound on the share of failures that is attributed to a cold cache.
 const MAX_COLD_SHARE: f64 = 0.9;
-/// From this share on, failures on both sides are worth a note, and such an increase on both sides is an outage.
+/// If old and switched nodes both fail at this share, the judge adds a note. If both increase by this share, it is an outage.
 pub(super) const FAILING_SHARE: f64 = 0.05;
 const MIN_FAILURES: u64 = 5;
 /// A change has repaired an endpoint if this share of its requests succeeds instead of getting 4xx.
@@ -33,7 +33,8 @@ pub(super) fn server_errors(series: &PackedSeries<'_>) -> RequestShare {
     admitted_share(|it| it / 100 == 5)(series)
 }
 
-/// Rejected requests never reach a backend, so a changed validator or limit must not move the share.
+/// The share of matching statuses among requests that were not rejected. Rejected requests never reach a backend, so a changed
+/// validator or rate limit must not affect the share.
 pub(super) fn admitted_share(
     is_wanted: impl Fn(u64) -> bool,
 ) -> impl Fn(&PackedSeries<'_>) -> RequestShare {
@@ -92,7 +93,8 @@ pub(super) fn check_errors(
                 .push(JudgeNote::AdditionalRequests { subject, new });
             continue;
         }
-        // The day includes other versions and failed attempts, so it can show that something worked, but excuses nothing.
+        // The previous day includes other versions and failed rollouts, so it is used only to show that the target worked, never
+        // to tolerate failures.
         let day = target.statistics.day_share(metric);
         if baseline(&series).total < MIN_BASELINE && day.fraction() < FAILING_SHARE {
             series.past.push(day);
@@ -104,7 +106,7 @@ pub(super) fn check_errors(
         let repaired = repaired_client_errors(target);
         threshold.margin += repaired.unwrap_or(0.0);
         if let Some(found) = series.assess(threshold, findings.context) {
-            // Without old nodes, an untouched endpoint that begins to fail is more likely its backend's doing.
+            // Without old nodes, new failures of an unchanged endpoint are more likely caused by its backend.
             if impact.is_changed || (has_control && !impact.has_cache) {
                 let (subject, new, old) = (subject.clone(), found.new, found.baseline);
                 findings.add(
@@ -187,7 +189,8 @@ fn repaired_client_errors(target: &JudgeTarget<'_>) -> Option<f64> {
     (repaired >= MIN_REPAIRED_SHARE).then_some(repaired)
 }
 
-/// The share without the change, if requests fail with it, without it, and before it.
+/// Returns the baseline's failure share if requests fail everywhere: on the switched nodes, on the old nodes, and before the
+/// switch.
 pub(super) fn failed_alike(series: &ShareSeries) -> Option<RequestShare> {
     let baselines = [series.old_total(), series.at_switch()];
     let mut baselines = baselines.into_iter().filter(|it| it.total >= MIN_BASELINE);
@@ -196,13 +199,14 @@ pub(super) fn failed_alike(series: &ShareSeries) -> Option<RequestShare> {
     (is_alike && is_failing(series.new_total())).then_some(reference)
 }
 
-/// A cold cache passes on the failures that a warm one hides.
+/// The share of failures to tolerate because a cold cache exposes backend failures that a warm one hides.
 pub(super) fn cold_cache_floor(target: &JudgeTarget<'_>, metric: ShareMetric<'_>) -> f64 {
     if !target.impact.has_cache {
         return 0.0;
     }
     let CacheMissFailures { baseline, new } = target.statistics.failures_of_misses(metric);
-    // Twice the usual share of the misses may fail. With no miss to go by, that share is a half (Laplace's rule).
+    // Twice the usual share of the misses may fail. If the baseline has no misses, the usual share is taken as one half
+    // (Laplace's rule).
     let tolerated = 2.0 * (baseline.count + 1) as f64 / (baseline.total + 2) as f64;
     let tolerated = if baseline.count == 0 {
         tolerated.min(MAX_COLD_SHARE)
@@ -225,7 +229,8 @@ pub(super) fn mostly_fails(share: RequestShare, min_requests: u64) -> bool {
     share.total >= min_requests && share.fraction() > 0.5
 }
 
-/// A redirect loop, as from `ssl_redirect` behind a balancer that ends TLS, looks healthy otherwise.
+/// Detects an increase in redirects. A redirect loop, such as from `ssl_redirect` behind a load balancer that terminates TLS,
+/// would otherwise look healthy.
 pub(super) fn check_redirects(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
@@ -270,7 +275,8 @@ pub(super) fn check_redirects(
     test(all, &pooled, is_expected);
 }
 
-/// A lost validator or limit looks healthy otherwise. Neither can be lost while its configuration is the same.
+/// Detects a lost validator or rate limit, which would otherwise look healthy. Neither can be lost unless its configuration has
+/// changed.
 pub(super) fn check_rejections_gone(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],
@@ -293,7 +299,7 @@ pub(super) fn check_rejections_gone(
             },
             ..threshold
         };
-        // Lost roles end the 403 and leave the 401.
+        // 403 is also tested alone, because a lost role check removes the 403 responses but not the 401.
         let kinds: [(bool, &[u64]); 3] = [
             (target.impact.access_changed, &[401, 403]),
             (target.impact.access_changed, &[403]),
@@ -313,7 +319,8 @@ pub(super) fn check_rejections_gone(
     }
 }
 
-/// The shares of all rejections, as in the comparison's table. Where other rejections have replaced the lost ones, only the lost kind.
+/// The new and old shares to report. They cover all rejections, as in the comparison's table, or only the lost kind if other
+/// rejections have replaced it.
 fn reported_rejections(
     target: &JudgeTarget<'_>,
     admitted: ShareIncrease,
@@ -327,7 +334,7 @@ fn reported_rejections(
     }
 }
 
-/// An undeclared removal that only clients of the old nodes would notice, as with sticky connections.
+/// Detects an undeclared removal of an endpoint whose clients reach only the old nodes, as with sticky connections.
 pub(super) fn removed_in_use(
     input: &JudgeInput<'_>,
     targets: &[JudgeTarget<'_>],

@@ -9,7 +9,7 @@ use crate::rollout::impact::{UNKNOWN_IMPACT, backend_key};
 use crate::rollout::{EndpointImpact, FindingKind, FindingSubject, RequestShare, RolloutReason};
 use crate::series::{NO_ROUTE, PackedSeries, SeriesKind};
 
-/// From this increase of the rejected share on, the admitted requests are no longer those of the baselines.
+/// If the rejected share increases by this much, the admitted requests are no longer comparable with those of the baselines.
 const MIN_REJECTION_INCREASE: f64 = 0.1;
 
 /// An endpoint or a backend that is judged.
@@ -19,21 +19,22 @@ pub(super) struct JudgeTarget<'a> {
     pub impact: EndpointImpact,
     /// The path and method of the endpoint itself, or of the backend's callers that the change touches most.
     pub endpoints: Vec<(&'a str, &'a str)>,
-    /// The paths, or the keys of the backends, whose requests it gets because of a declared removal.
+    /// The paths or backend keys whose requests this target receives because of a declared removal.
     retired: Vec<String>,
-    /// Whether it is a backend of several endpoints.
+    /// Whether the target is a backend of several endpoints.
     pub is_shared: bool,
-    /// For a backend that takes over calls from others.
+    /// Set for a backend that takes over calls from other backends.
     pub moved_calls: Option<MovedCalls<'a>>,
-    /// Whether it is an endpoint whose changed checks or limits reject clearly more requests.
+    /// Whether the target is an endpoint whose changed access checks or rate limits reject clearly more requests.
     pub rejects_more: bool,
 }
 
 /// The backends between which a change moves calls.
 pub(super) struct MovedCalls<'a> {
-    /// Of all of them together, where each call counts on both sides whichever backend gets it.
+    /// The combined statistics of these backends, so that a call counts on old and switched nodes alike, whichever backend
+    /// receives it.
     pub statistics: TargetStatistics<'a>,
-    /// Whether calls that do not move are among them.
+    /// Whether the statistics also include calls that the change does not move.
     pub has_other_callers: bool,
 }
 
@@ -154,12 +155,13 @@ impl<'a> JudgeTarget<'a> {
         judged.collect()
     }
 
-    /// A share of failures.
+    /// The target's share of failures over time.
     ///
-    /// The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes count them under the wider
-    /// route that gets them. So they count as failures in its baselines too.
+    /// The requests for an endpoint whose removal is declared are meant to fail, and the switched nodes count them under the
+    /// wider route that receives them. So they count as failures in that route's baselines too.
     ///
-    /// Requests that a new check or limit rejects may all have succeeded before. Failures then count out of all requests.
+    /// Requests that a new access check or rate limit rejects may all have succeeded before. The share is then computed over all
+    /// requests.
     pub fn failures(&self, metric: ShareMetric<'_>) -> ShareSeries {
         self.statistics.failure_series(&|packed| {
             let mut share = metric(packed);
@@ -177,7 +179,7 @@ impl<'a> JudgeTarget<'a> {
         })
     }
 
-    /// Whether it stands for the requests that match no endpoint.
+    /// Whether the target represents the requests that match no endpoint.
     pub fn is_unrouted(&self) -> bool {
         matches!(&self.subject, FindingSubject::Endpoint { path, .. } if path == NO_ROUTE)
     }
@@ -197,7 +199,8 @@ impl<'a> JudgeTarget<'a> {
         !self.retired.is_empty()
     }
 
-    /// A backend's calls are not counted by caller. So one caller's excuse must not cover a change to another.
+    /// Whether `exempts` covers the target's endpoints. A backend's calls are not counted per caller, so exempting one caller
+    /// must not hide a change to another.
     fn is_exempt(&self, exempts: impl Fn(&str, &str) -> bool) -> bool {
         let mut exempt = self.endpoints.iter().map(|it| exempts(it.0, it.1));
         if self.impact.is_changed {
@@ -223,7 +226,7 @@ impl<'a> JudgeTarget<'a> {
             input.options.expects_by_name(kind, &method, &path)
                 || accepted.contains(&&FindingSubject::Endpoint { method, path })
         };
-        // A declaration for all endpoints must not excuse a mistyped path.
+        // A declaration for all endpoints does not cover a removed one, or it would hide a mistyped path.
         (input.options.expects(kind, None) && !self.impact.is_removed)
             || accepted.iter().any(covers_target)
             || self.is_exempt(is_named)
@@ -244,7 +247,7 @@ fn is_shared(callers: &[(&str, &str)]) -> bool {
     callers.iter().any(|it| *it != callers[0])
 }
 
-/// The keys of the other backends that its callers give up or take on, where they take on this one in place of any.
+/// The keys of the other backends that are dropped or added by callers which replace a backend with this one.
 fn moved_backends<'i>(
     pattern: &str,
     callers: impl Iterator<Item = &'i EndpointImpact>,
@@ -283,7 +286,8 @@ fn retired_endpoints<'a>(input: &JudgeInput<'a>) -> Vec<RetiredEndpoint<'a>> {
     retired.collect()
 }
 
-/// The callers that would be the cause if a backend began to fail: those with other backends, else the changed ones, else all.
+/// The callers most likely to be the cause if a backend begins to fail: those whose backends changed, else those changed in any
+/// way, else all.
 fn most_changed<'a>(
     input: &JudgeInput<'_>,
     mut callers: Vec<(&'a str, &'a str)>,

@@ -1,4 +1,4 @@
-//! Compares counts with all requests of the same nodes, where a share within one endpoint or backend would mislead.
+//! Relates counts to all requests of the same nodes, for cases in which a share within one endpoint or backend would mislead.
 
 use super::assessment::{MIN_BASELINE, ShareSeries};
 use super::statistics::{BROKEN_SHARE, ShareMetric, TargetStatistics, count_responses};
@@ -7,18 +7,19 @@ use super::target::JudgeTarget;
 use crate::rollout::RequestShare;
 use crate::series::PackedSeries;
 
-/// The score from which a backend has more failures.
+/// The z-score at which a backend counts as having more failures.
 const MORE_FAILURES_Z: f64 = 2.5;
-/// With less than this part of its usual calls, a backend gets other calls than in its baselines.
+/// Below this fraction of its usual call volume, a backend's calls are not comparable with its baselines.
 const FEWER_CALLS_RATIO: f64 = 0.75;
-/// An endpoint is starved with less than this part of the responses that it should have, if those are at least so many.
+/// An endpoint is starved if it has less than this fraction of its expected responses, provided that at least
+/// `MIN_EXPECTED_RESPONSES` are expected.
 const STARVED_RATIO: f64 = 0.25;
 const MIN_EXPECTED_RESPONSES: f64 = 20.0;
-/// Fewer additional failures for each expected success are within the usual shifts of traffic between nodes.
+/// Minimum ratio of additional failures to expected successes. Less is within the usual shifts of traffic between nodes.
 const MIN_ADDITIONAL_RATIO: f64 = 0.15;
 const MIN_ADDITIONAL_FAILURES: f64 = 5.0;
 
-/// A count of the switched nodes, and of each baseline that exists, out of all their requests.
+/// A count as a share of all requests, for the switched nodes and for each available baseline.
 struct RatesPerRequest {
     new: RequestShare,
     baselines: Vec<RequestShare>,
@@ -37,7 +38,7 @@ fn rates(
     metric: ShareMetric<'_>,
     totals: &TargetStatistics<'_>,
 ) -> RatesPerRequest {
-    // Without `some`, which would decide whether the past is used.
+    // Leave `count` at 0, because it would influence whether the history is used.
     let requests = totals.series(&|series| RequestShare {
         count: 0,
         ..responses(series)
@@ -57,8 +58,9 @@ fn rates(
     }
 }
 
-/// Whether a backend gets other calls than before, and they fail no more often for each request to the gateway. Its usual failures,
-/// such as 404, then are a larger share only because healthy calls have gone, or because they have come from another backend.
+/// Whether a backend gets a different mix of calls than before, but no more failures per gateway request. Its usual failures,
+/// such as 404, are then a larger share only because healthy calls have gone, or because the failing calls have moved from
+/// another backend.
 pub(super) fn has_usual_failures(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
     let Some(moved) = &backend.moved_calls else {
         let has_other_calls = backend.is_shared || has_fewer_calls(backend, totals);
@@ -77,7 +79,7 @@ fn has_more_failures(backend: &TargetStatistics<'_>, totals: &TargetStatistics<'
     baselines.is_empty() || (exceeds_each && new.z_score(pooled) >= MORE_FAILURES_Z)
 }
 
-/// As behind a new token check, limit or cache.
+/// Whether the backend gets clearly fewer calls than before, as it does behind a new token check, rate limit or cache.
 fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
     let calls = |series: &PackedSeries<'_>| {
         let total = failed_calls(series).total;
@@ -96,7 +98,8 @@ fn has_fewer_calls(backend: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> 
 
 /// A request is counted when it ends. So a changed endpoint that hangs shows only as missing responses, until its timeout.
 pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'_>) -> bool {
-    // The gateway responds to preflights itself. Those of a removed endpoint move to another route.
+    // Preflights cannot hang, because the gateway responds to them itself. The requests of a removed endpoint move to another
+    // route.
     let is_preflight = endpoint.endpoints.iter().all(|it| it.1 == "OPTIONS");
     let can_hang = !is_preflight && !endpoint.is_unrouted() && !endpoint.impact.is_removed;
     if !endpoint.impact.is_changed || !can_hang {
@@ -111,8 +114,9 @@ pub(super) fn is_starved(endpoint: &JudgeTarget<'_>, totals: &TargetStatistics<'
     expected >= MIN_EXPECTED_RESPONSES && (new.count as f64) < STARVED_RATIO * expected
 }
 
-/// Whether the switched nodes have kept their part of the fleet's successes, so that their new failures are further requests, as of a
-/// scanner. Clients that retry on the same node look alike, so this excuses only a change that is an unlikely cause.
+/// Whether the switched nodes still have their share of the fleet's successes, so that their new failures are additional
+/// requests, such as a scanner's. Clients that retry on the same node look the same, so this applies only if the change is an
+/// unlikely cause.
 pub(super) fn are_failures_additional(series: &ShareSeries) -> bool {
     let successes = |it: RequestShare| it.inverted().count as f64;
     let (new, old) = (series.new_total(), series.old_total());
@@ -128,7 +132,7 @@ pub(super) fn are_failures_additional(series: &ShareSeries) -> bool {
     let additional =
         new.count as f64 - expected * usual_odds(old).max(usual_odds(series.latest_past));
     let lost = expected - successes(new);
-    // With many more successes, the node has other traffic than before, and its part says nothing.
+    // With many more successes than expected, the node's traffic has changed, and its share of the fleet is no evidence.
     additional >= MIN_ADDITIONAL_FAILURES.max(MIN_ADDITIONAL_RATIO * expected)
         && lost.abs() < additional.min(expected) / 2.0
 }

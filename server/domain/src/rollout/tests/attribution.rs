@@ -1,4 +1,4 @@
-//! Whether failures are put down to the version, to its clients, or to its backends.
+//! Tests whether failures are attributed to the version, to its clients, or to its backends.
 
 use super::exemptions::{CHANGED, UNCHANGED, WITH_OTHER_BACKENDS, final_phase, sharing_a_backend};
 use super::*;

@@ -1,8 +1,8 @@
-//! The two baselines, and what the difference between two configurations rules out.
+//! Tests of the judge's two baselines, and of the findings that the configuration diff rules out.
 
 use super::*;
 
-/// A fleet that has served `traffic` for three minutes, and goes on with it through a rollout of v2.
+/// A fleet that has served `traffic` for three minutes, and then throughout a rollout of v2.
 fn rolled_out(
     nodes: usize,
     impact: ChangeImpact,

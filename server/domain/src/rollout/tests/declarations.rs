@@ -1,9 +1,9 @@
-//! Declared and accepted findings, barred content, chosen canaries and external checks.
+//! Tests of declared and accepted findings, barred content, selected canaries and external checks.
 
 use super::*;
 use crate::RolloutRetry;
 
-/// Later versions put a token check before both endpoints.
+/// Traffic in which versions after v1 add a token check to both endpoints.
 fn with_new_validator(version: u64) -> TestTraffic {
     let status = if version == 1 { 200 } else { 401 };
     TestTraffic::new(&[("/orders", status, 100), ("/users", status, 50)])
@@ -249,7 +249,7 @@ impl TestFleet {
         world
     }
 
-    /// The check is asked every ten seconds.
+    /// Runs healthy traffic while the external check returns `outcome` every ten seconds.
     fn run_checked(&mut self, seconds: u64, outcome: CheckOutcome) {
         for _ in 0..seconds / 10 {
             self.run_healthy(10);

@@ -1,4 +1,4 @@
-//! How far an exclusion, a declaration or a repair excuses other figures.
+//! Tests which findings an exclusion, a declaration or a repair suppresses, and which it does not.
 
 use super::*;
 
@@ -218,7 +218,7 @@ fn pauses_between_failed_attempts_do_not_bring_back_an_earlier_version_as_a_base
             ..TestTraffic::healthy()
         }
     };
-    // The second case has one period that is long enough only at the switch, and a canary without requests in it.
+    // In the second case, the only baseline period becomes long enough just at the switch, and the canary has no requests in it.
     for (pauses_s, is_canary_idle) in [(&[10, 10, 10][..], false), (&[20], true)] {
         let mut world = TestFleet::new(3, Some(canary_of_one()));
         world.run(180, traffic);
@@ -244,7 +244,7 @@ fn pauses_between_failed_attempts_do_not_bring_back_an_earlier_version_as_a_base
                 .publish(content, RolloutOptions::default())
                 .expect("published");
         }
-        // The nodes prepare.
+        // Time passes while the nodes prepare.
         world.now += 8_000;
         world.run(300, traffic);
         assert_eq!(
@@ -282,7 +282,7 @@ fn a_client_on_the_node_that_lends_its_past_is_not_expected_on_a_new_canary() {
         let mut world = TestFleet::new(1, None);
         world.join(2);
         world.run_each(180, traffic);
-        // In the zone of the first node.
+        // This node joins the zone of the first node.
         world.join(1);
         let options = RolloutOptions {
             policy,
@@ -332,7 +332,7 @@ fn moving_backends(former: &[&str], added: &[&str]) -> ChangeImpact {
     impact
 }
 
-/// The calls and errors of `/stock`, and those of other backends.
+/// Traffic with the given calls and errors for `/stock` and for other backends.
 fn backend_traffic(stock: (u64, u64), others: &[(&'static str, u64, u64)]) -> TestTraffic {
     TestTraffic {
         backend_calls: Some(stock.0),

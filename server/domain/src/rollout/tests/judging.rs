@@ -1,6 +1,8 @@
+//! Tests of the judge's verdicts on errors, latency, crashes, outages and missing traffic.
+
 use super::*;
 
-/// Four nodes; v2 serves as `new` says, v1 as `old` does.
+/// Runs a rollout on four nodes for `seconds`. Nodes on v1 report `old`, and nodes on v2 report `new`.
 fn run_canary(seconds: u64, old: &TestTraffic, new: &TestTraffic) -> TestFleet {
     let mut world = TestFleet::new(4, Some(canary_of_one()));
     world

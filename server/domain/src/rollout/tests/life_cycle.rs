@@ -1,3 +1,5 @@
+//! Tests of a rollout's life cycle: preparation, operator actions, freezes, deadlines and failover.
+
 use super::*;
 
 fn broken_v2(version: u64) -> TestTraffic {
@@ -252,7 +254,7 @@ fn a_canary_that_is_stopped_gets_a_stand_in_and_one_that_falls_silent_fails() {
         hold_seat: true,
     });
     world.run_healthy(30);
-    // From the zone of the one that stopped.
+    // The replacement comes from the same zone as the stopped canary.
     assert_eq!(world.serving(), [2, 1, 1]);
     world.set_state(1, NodeState::Unreachable);
     world.run_healthy(20);

@@ -1,4 +1,4 @@
-//! A fleet in a test's hand: the real state, planner and judge, with made nodes.
+//! The test harness for rollouts: the real state machine, planner and judge, with simulated nodes.
 
 mod attribution;
 mod baselines;
@@ -33,7 +33,7 @@ const SAMPLE_MS: u64 = 10_000;
 
 struct TestFleet {
     state: ClusterState,
-    /// What was written behind, record by record.
+    /// The records that write-behind would have persisted, by key.
     stored: BTreeMap<Vec<u8>, Vec<u8>>,
     index: u64,
     now: Millis,
@@ -43,11 +43,11 @@ struct TestFleet {
     judgement: Option<RolloutJudgement>,
     prepare_errors: BTreeMap<NodeId, String>,
     live: LiveSeries,
-    /// Of the rollout with this id.
+    /// The traffic history, and the id of the rollout that it belongs to.
     history: (u64, TrafficHistory),
     impact: ChangeImpact,
     checks: BTreeMap<String, CheckResult>,
-    /// Counts the starts of each node's program.
+    /// Counts the starts of each node's process.
     runs: BTreeMap<NodeId, u128>,
 }
 
@@ -68,7 +68,7 @@ fn canary_of_one() -> RolloutPolicy {
 }
 
 impl TestFleet {
-    /// All nodes serve v1, in three zones.
+    /// Creates a fleet in three zones whose nodes all serve v1.
     fn new(nodes: usize, policy: Option<RolloutPolicy>) -> Self {
         let mut world = Self {
             state: ClusterState::default(),
@@ -152,7 +152,7 @@ impl TestFleet {
             registration,
             profile,
         });
-        // Neighbours by name share a zone, so that an order by name would not spread.
+        // Nodes with adjacent names share a zone, so that sorting by name alone would not spread a batch over zones.
         let labels = [("zone".to_owned(), format!("z{}", number / 2 % 3))].into();
         self.apply_ok(Command::SetLabels {
             node_id: id(number),
@@ -269,7 +269,7 @@ impl TestFleet {
         });
     }
 
-    /// A clean stop.
+    /// Stops the node cleanly.
     fn stop(&mut self, number: usize) {
         let node = self.state.node(id(number)).expect("a node");
         self.apply_ok(Command::ReturnLease {
@@ -279,7 +279,8 @@ impl TestFleet {
         });
     }
 
-    /// The node follows its order, or refuses it. It never gets one that is older than what it has acknowledged.
+    /// The node applies its order, or refuses it. Asserts that the order is not older than the last one that the node
+    /// acknowledged.
     fn acknowledge(&mut self, node: &NodeRecord, refusal: Option<&str>) {
         let order = self.state.order(node);
         let acknowledged = node.applied.as_ref().map_or(0, |it| it.generation);
@@ -326,7 +327,7 @@ impl TestFleet {
         (self.live, self.history) = (LiveSeries::new(self.now, u64::MAX), Default::default());
     }
 
-    /// What the leader would propose.
+    /// The command that the leader would propose next.
     fn next_command(&mut self) -> Option<Command> {
         let rollout = self.state.latest_rollout(&fleet())?.clone();
         if (self.evidence)
@@ -367,7 +368,7 @@ impl TestFleet {
         })
     }
 
-    /// Leader and nodes do all that needs no time.
+    /// Runs the leader and the nodes until nothing more happens without advancing the clock.
     fn settle(&mut self) {
         self.acknowledge_all();
         while let Some(step) = self.next_command() {
@@ -400,12 +401,12 @@ impl TestFleet {
         });
     }
 
-    /// Time passes; `traffic` gets the version that a node serves.
+    /// Advances the clock while nodes report samples. `traffic` is called with the version that a node serves.
     fn run(&mut self, seconds: u64, mut traffic: impl FnMut(u64) -> TestTraffic) {
         self.run_each(seconds, |_, version| traffic(version));
     }
 
-    /// The same, where `traffic` also gets the node's position; the first is the canary.
+    /// Like `run`, but `traffic` also gets the node's index. Index 0 is the canary.
     fn run_each(&mut self, seconds: u64, mut traffic: impl FnMut(usize, u64) -> TestTraffic) {
         self.settle();
         for _ in 0..seconds * 1_000 / SAMPLE_MS {

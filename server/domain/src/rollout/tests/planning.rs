@@ -1,3 +1,5 @@
+//! Tests of batch planning and policy parsing.
+
 use super::*;
 
 fn plan(nodes: usize, policy: RolloutPolicy) -> (TestFleet, RolloutPlan) {

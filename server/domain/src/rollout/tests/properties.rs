@@ -1,4 +1,4 @@
-//! Made fleets, policies and mishaps. proptest prints the case that fails.
+//! Property tests with generated fleets, policies and faults. proptest prints the failing case.
 
 use proptest::prelude::*;
 
@@ -73,7 +73,7 @@ impl TestFleet {
         }
     }
 
-    /// Takes the planner's step, and holds it against the rules.
+    /// Executes the planner's next step and asserts that it respects the rules. Returns false if there is no step.
     fn checked_step(&mut self) -> bool {
         let Some(command) = self.next_command() else {
             return false;
@@ -99,7 +99,7 @@ impl TestFleet {
                 );
                 assert!(!before.is_paused());
             }
-            // The traffic is always good, so a node must be to blame, and truly.
+            // The traffic is always healthy, so the reason must name a node that really failed.
             RolloutStep::Fail(reason, _) => match &reason {
                 RolloutReason::Refused { node: it, .. } => assert!(node(it.id).refusal.is_some()),
                 RolloutReason::Lost { node: it } => {
@@ -181,7 +181,7 @@ proptest! {
             versions.insert(world.state.serving_version(&fleet()));
             prop_assert!(versions.len() <= 2, "{versions:?}");
         }
-        // From here on nodes obey, and people let it go on.
+        // From here on, nodes apply their orders, and the operator resumes and approves the rollout.
         for _ in 0..200 {
             world.acknowledge_all();
             let rollout = world.rollout();
@@ -191,7 +191,7 @@ proptest! {
             if world.active().is_empty() {
                 world.join(0);
             } else if rollout.members().next().is_none() {
-                // Its only node was left out, and it never completes on none.
+                // The rollout's only node was excluded, and a rollout never completes without members.
                 world.join(nodes);
             }
             let action = [RolloutAction::Resume, RolloutAction::Approve].into_iter().find(|it| rollout.allows(*it));

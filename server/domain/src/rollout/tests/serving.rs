@@ -1,4 +1,4 @@
-//! The serving version, and the versions to go back to.
+//! Tests of the serving version and of the choice of rollback targets.
 
 use super::*;
 use crate::{HealthLimits, VersionStatus, check_health};

@@ -1,4 +1,4 @@
-//! Made-up statistics of one node.
+//! Synthetic statistics of one node.
 
 use super::SAMPLE_MS;
 use crate::{BackendSample, EndpointSample, LatencySketch, Millis, StatisticsSample};
@@ -8,10 +8,10 @@ use crate::{BackendSample, EndpointSample, LatencySketch, Millis, StatisticsSamp
 pub struct TestTraffic {
     pub responses: Vec<(&'static str, u16, u64, f64)>,
     pub backend: &'static str,
-    /// `None` for one for each request.
+    /// The number of backend calls. `None` means one per request.
     pub backend_calls: Option<u64>,
     pub backend_errors: u64,
-    /// URL pattern, calls and errors.
+    /// The URL pattern, calls and errors of each additional backend.
     pub other_backends: Vec<(&'static str, u64, u64)>,
     pub memory_mib: u64,
     pub restarts: u32,

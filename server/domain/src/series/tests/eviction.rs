@@ -1,4 +1,4 @@
-//! What stays where room is short, and the ten seconds of the last minutes.
+//! Tests of eviction at the size limit, and of the ten-second windows of the last minutes.
 
 use super::*;
 

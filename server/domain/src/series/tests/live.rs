@@ -1,11 +1,11 @@
-//! The last minutes by node, endpoint and backend.
+//! Tests of the leader's live statistics by node, endpoint and backend.
 
 use super::*;
 use crate::series::{LiveSample, LiveSeries};
 
 const MAX_BYTES: u64 = 64 << 20;
 
-/// A leader that hears what the nodes of a group send.
+/// A leader that receives the nodes' samples.
 struct TestLeader {
     group: TestCluster,
     live: LiveSeries,
@@ -18,7 +18,7 @@ impl TestLeader {
         Self { group, live }
     }
 
-    /// A node's sample of ten seconds that end now.
+    /// Receives a node's ten-second sample that ends now.
     fn receive(&mut self, node: u128, seq: u64, endpoints: Vec<EndpointSample>) {
         let sample = StatisticsSample {
             seq,
@@ -35,7 +35,7 @@ impl TestLeader {
         self.live.add(self.group.now, &fleet, stream, &samples);
     }
 
-    /// The last ten minutes, in steps of ten seconds.
+    /// A query for the last ten minutes, in steps of ten seconds.
     fn query(&self) -> StatisticsQuery {
         let now = self.group.now;
         let mut query = self.group.query(HOUR_MS);
@@ -115,7 +115,7 @@ fn a_resent_sample_counts_once() {
 #[test]
 fn a_new_leader_omits_earlier_steps_and_reports_where_its_data_starts() {
     let mut leader = TestLeader::elected(MAX_BYTES);
-    // Elected in the middle of ten seconds, of which another may have heard the first part.
+    // The leader is elected in the middle of a step, whose first part may have gone to its predecessor.
     let elected = leader.group.now + 3_000;
     leader.live = LiveSeries::new(elected, MAX_BYTES);
     for seq in 1..=2 {
@@ -162,7 +162,7 @@ fn the_oldest_steps_are_evicted_by_age_and_by_size() {
     assert_eq!(requests, covered, "what is told is complete");
 }
 
-/// Prints the figure in `server/bench/FIGURES.md`.
+/// Prints the memory use that `server/bench/FIGURES.md` quotes.
 #[test]
 fn ten_minutes_of_a_hundred_nodes_with_two_hundred_endpoints_fit_the_size_limit() {
     let mut leader = TestLeader::elected(MAX_BYTES);

@@ -1,4 +1,4 @@
-//! What is answered from windows.
+//! Tests of statistics queries.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which names the sum of a fleet keeps.
+//! Tests which series a fleet's all-time total retains when it reaches the series limit.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ fn exported_counts(group: &TestCluster) -> BTreeMap<String, u64> {
     .collect()
 }
 
-/// A sample, then a tick. No counter goes back, and none is lost.
+/// Records a sample, then ticks. Asserts that no counter decreases and no request is lost.
 fn record_and_tick(group: &mut TestCluster, ms: u64, endpoints: Vec<EndpointSample>) {
     let before = exported_counts(group);
     let sum_of = |counts: &BTreeMap<String, u64>| counts.values().sum::<u64>();
@@ -54,9 +54,9 @@ fn record_and_tick(group: &mut TestCluster, ms: u64, endpoints: Vec<EndpointSamp
     }
 }
 
-/// One endpoint is asked every five hours.
+/// Advances the clock, while a single endpoint gets one request every five hours.
 fn idle(group: &mut TestCluster, ms: u64) {
-    // More at once would be a clock that jumped.
+    // A larger step would be treated as a clock jump.
     for step in 0..ms / (HOUR_MS / 2) {
         if step % 10 == 0 {
             group.record(1, group.now, numbered_endpoints("old", 1, 1));
@@ -66,7 +66,7 @@ fn idle(group: &mut TestCluster, ms: u64) {
     }
 }
 
-/// A fleet whose total is full of names that nobody has asked for since, but of one.
+/// A fleet whose total is nearly at the series limit. All endpoints but one have had no requests for `silent_ms`.
 fn with_full_total(silent_ms: u64) -> TestCluster {
     let mut group = TestCluster::bootstrapped();
     record_and_tick(&mut group, MINUTE_MS, numbered_endpoints("old", 1_995, 2));

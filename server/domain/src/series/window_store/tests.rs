@@ -1,3 +1,5 @@
+//! Tests that compaction preserves every window and bounds memory use.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -7,7 +9,7 @@ use crate::series::compact::{ShapeDictionary, compact, restore};
 use crate::series::merged::MergedSeries;
 use crate::series::tests::{backend, endpoint, id, sample};
 
-/// A node's window with these endpoints, each with so many requests.
+/// Builds a node's window from pairs of endpoint number and request count.
 fn window(endpoints: &[(u8, u64)]) -> PackedWindow {
     let to_sample = |(name, requests): &(u8, u64)| {
         let status = [(200 + u16::from(name % 3), *requests), (1_000, 1 << 40)];
@@ -29,10 +31,10 @@ fn key(tier: u8, step: u64, node: u128) -> SeriesKey {
 enum StoreOperation {
     Insert(SeriesKey, PackedWindow),
     Remove(SeriesKey),
-    /// Of a tier, before a step.
+    /// Compacts a block of the given tier, before the given step.
     Compact(u8, u64),
     CompactPast,
-    /// With so many hours folded.
+    /// Runs one sweep, with the given number of hours folded.
     CompactNext(u64),
 }
 
@@ -57,7 +59,7 @@ fn window_of(mut endpoints: Vec<(u8, u64)>) -> PackedWindow {
 }
 
 proptest! {
-    /// Managers close at other moments, and must have the same state.
+    /// Managers compact at different times, but must have the same state.
     #[test]
     fn compaction_preserves_every_window_byte_for_byte(operations in operations()) {
         let (mut windows, mut expected) = (WindowStore::default(), BTreeMap::new());
@@ -121,7 +123,7 @@ fn compacted_windows_take_less_than_half_and_share_names_and_nodes() {
     assert!(Arc::ptr_eq(&block(0).nodes, &block(1).nodes));
 }
 
-/// Steps 0 to 5 and 10 to 15, as a store has them that has copied older windows behind newer ones.
+/// Interleaves steps 10 to 15 with steps 0 to 5, like storage that has rewritten older windows after newer ones.
 fn scattered_keys() -> impl Iterator<Item = SeriesKey> {
     let steps = (0..6).flat_map(|step| [10 + step, step]);
     steps.flat_map(|step| (1..=300).map(move |node| key(0, step, node)))
@@ -134,7 +136,7 @@ fn windows_loaded_out_of_order_form_full_blocks() {
         windows.load(key, window(&[(1, 2)]));
     }
     windows.compact_past_steps();
-    // Both of the last steps may go on.
+    // The last step of each run stays open, because more windows may follow.
     assert_eq!((windows.open.len(), windows.compacted), (600, 3_000));
     let block = |step| &windows.blocks.get(&key(0, step, 1)).expect("a row").block;
     assert!(Arc::ptr_eq(&block(0).nodes, &block(4).nodes));
@@ -177,7 +179,7 @@ fn open_windows_stay_within_the_limit_while_loading() {
         assert!(windows.open_bytes <= max_bytes);
     }
     assert_eq!(windows.len(), 3_600);
-    // Few steps were closed before they were whole.
+    // Few steps were compacted before they were complete.
     assert!(windows.blocks.len() < 50, "{} rows", windows.blocks.len());
 }
 

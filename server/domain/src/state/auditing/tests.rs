@@ -1,3 +1,5 @@
+//! Tests the content, hash chain and pruning of the audit trail.
+
 use uuid::Uuid;
 
 use crate::{
@@ -47,7 +49,7 @@ impl TestCluster {
         };
         let before = self.state.clone();
         let outcome = self.state.apply(self.index, &entry);
-        // What is not in `changed` would not be on disk.
+        // Check that `changed` lists every modified record, because only those are persisted.
         let mut stored: std::collections::BTreeMap<_, _> = before.records().collect();
         for key in &outcome.changed {
             match self.state.encode_record(key) {
@@ -213,7 +215,7 @@ fn the_chain_holds_after_a_restart_and_breaks_where_anything_was_changed() {
         assert_eq!(tampered.audit_verify().expect_err("broken").index, index);
         let mut shorter = loaded.clone();
         shorter.audit.remove(&index);
-        // Without its last record a chain is whole: only who has written its head down can tell.
+        // Removing the last record leaves a valid chain. Only a head hash saved elsewhere reveals the truncation.
         let is_last = index == group.index;
         assert_eq!(shorter.audit_verify().is_ok(), is_last);
     }
@@ -224,7 +226,7 @@ fn the_chain_still_verifies_after_the_oldest_records_are_pruned() {
     let mut group = TestCluster::bootstrapped();
     group.apply_ok(audited(create_fleet("one")));
     let record = group.last_audit_record().clone();
-    // As many as fit, without applying each.
+    // Fill the trail to its limit directly, instead of applying a command for each record.
     for index in 1_000..1_000 + AuditRecord::MAX_RECORDS as u64 - group.state.audit_len() as u64 {
         let mut next = record.clone();
         next.index = index;

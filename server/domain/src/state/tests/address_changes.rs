@@ -1,3 +1,5 @@
+//! Tests how changes of a node's address are recorded and reported.
+
 use super::*;
 use crate::{ClusterEvent, EventKind};
 

@@ -1,3 +1,5 @@
+//! Tests how long bundle files are retained.
+
 use super::*;
 
 fn store_file(content: u8) -> Command {

@@ -1,11 +1,11 @@
-//! Tokens that have ended go, and the last admin token does not.
+//! Tests that expired tokens are pruned, and that the last admin token cannot be revoked.
 
 use super::*;
 use crate::{JoinRole, state::tokens::MAX_TOKENS};
 
 const DAY: u64 = 86_400_000;
 
-/// Good for one node.
+/// A join token that can enrol one node.
 fn join_token(number: u128, expires_ms: u64) -> JoinTokenRecord {
     JoinTokenRecord {
         id: Uuid::from_u128(number),
@@ -39,7 +39,7 @@ fn is_known(group: &TestCluster, number: u128) -> bool {
     group.state.join_token(Uuid::from_u128(number)).is_some()
 }
 
-/// Tokens of which some have ended long ago, uses of them, and the end of the forming.
+/// Generates commands that create tokens (some long expired), use them, or raise the feature level.
 pub fn any_command() -> impl Strategy<Value = Command> {
     let expiry = prop_oneof![Just(START - 8 * DAY), Just(START + 50_000)];
     prop_oneof![

@@ -1,4 +1,4 @@
-//! A fleet goes when nothing is left in it.
+//! Tests the removal of fleets and the declaration of their gateway.
 
 use super::*;
 use crate::{EventKind, GatewayKind, JoinRole, SeriesKey, WindowTier};
@@ -49,7 +49,7 @@ fn join_token(number: u128) -> Command {
     })
 }
 
-/// A fleet that comes and goes, with all that may belong to it.
+/// Generates commands that create and remove a fleet, and add nodes, samples, versions and join tokens to it.
 pub fn any_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(create()),
@@ -117,7 +117,7 @@ fn what_belongs_to_a_fleet_goes_with_it_and_nothing_else() {
     );
     let unknown = group.apply(remove(edge()));
     assert_eq!(unknown, Err(CommandError::NoSuchFleet(edge())));
-    // One of the same name begins anew.
+    // A new fleet with the same name starts again at version 1.
     group.apply_ok(create());
     let first = group.apply_ok(publish_edge(2));
     assert!(matches!(first, CommandOutput::Published { number: 1, .. }));

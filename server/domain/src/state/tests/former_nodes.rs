@@ -1,4 +1,4 @@
-//! Who removed nodes were.
+//! Tests that the names of removed nodes are retained for their statistics.
 
 use super::*;
 use crate::state::former_nodes::MAX_FORMER_NODES;
@@ -11,7 +11,7 @@ fn setup() -> TestCluster {
     group
 }
 
-/// It registers, reports, and is stopped.
+/// Registers a node, records one sample for it, and stops it.
 fn join_report_and_stop(group: &mut TestCluster, number: u128) {
     group.join(number).expect("a seat");
     group.apply_ok(record_samples(number, 1, vec![sample(1, 10)]));

@@ -1,4 +1,4 @@
-//! A group that has not been raised yet stores what the first release stores then, and no more.
+//! Tests that a group whose feature level has not been raised yet stores exactly what the first release stores at that level.
 
 use super::*;
 use crate::{ClusterEvent, EventKind};
@@ -10,7 +10,7 @@ fn events(group: &TestCluster, kind: EventKind) -> Vec<&ClusterEvent> {
     events.filter(|event| event.kind == kind).collect()
 }
 
-/// Has a node that moves, reports and is stopped for good, a licence that soon ends, and tokens that have ended.
+/// Adds a node that changes its address and reports statistics, a licence that expires soon, and a token that expires at once.
 fn with_history(mut group: TestCluster) -> TestCluster {
     group.apply_ok(install_license(10, START + 20 * DAY));
     group.join(1).expect("a seat");

@@ -1,4 +1,4 @@
-//! Alarms and silent managers begin and end once.
+//! Tests that alarms and unreachable managers emit exactly one start event and one end event.
 
 use super::*;
 use crate::{ClusterIncident, FEATURE_LEVEL, IncidentTracker, ManagerChange, ManagerRecord};
@@ -32,7 +32,8 @@ fn setup() -> (TestCluster, IncidentTracker) {
     (group, IncidentTracker::default())
 }
 
-/// The events of one look. Each command is applied twice, as after a lost answer.
+/// Runs the tracker once, and returns the messages of the new events. Each command is applied twice, as in a retry after a lost
+/// response.
 fn poll(
     group: &mut TestCluster,
     tracker: &mut IncidentTracker,

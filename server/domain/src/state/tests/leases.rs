@@ -1,3 +1,5 @@
+//! Tests the events for leases that expire while their node is out of contact.
+
 use super::*;
 use crate::{ClusterEvent, EventKind};
 
@@ -58,7 +60,7 @@ fn a_lease_expiry_and_the_nodes_return_are_each_reported_once() {
     let event = group.state.events().next().expect("an event").clone();
     assert_eq!(event.kind, EventKind::NodeActive);
     assert!(event.message.contains("free version"), "{}", event.message);
-    // The next lease is another one.
+    // The expiry of the new lease gets its own event.
     set_state(&mut group, NodeState::Unreachable);
     tick_minutes(&mut group, 30);
     assert_eq!(expiry_events(&group).len(), 2);

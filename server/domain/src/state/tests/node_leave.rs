@@ -1,4 +1,4 @@
-//! Goodbyes that are applied after their node has come back.
+//! Tests leave commands that are applied after the node has registered again.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn a_late_goodbye_changes_nothing_for_a_node_that_has_registered_again() {
         let mut group = TestCluster::bootstrapped();
         group.join(1).expect("a seat");
         let late = return_lease(&group, hold_seat);
-        // Its program was started again before anybody missed it.
+        // The node restarts before the leader notices that it was gone.
         group.join(1).expect("back");
         assert_eq!(group.apply(late), Err(CommandError::LeaseReplaced(id(1))));
         assert_eq!(group.state_of(1), NodeState::Active);

@@ -1,3 +1,5 @@
+//! Tests draining, drift and refusals, and the cleanup of per-node data.
+
 use super::*;
 use crate::state::node_operations::MAX_ORPHANED_DRAINS;
 use crate::{ApplyOutcome, EventKind, FileDrift, SeatStatus};

@@ -1,3 +1,5 @@
+//! Tests which documents and version records pruning retains.
+
 use super::*;
 use crate::{ClusterEvent, EventKind, MAX_VERSION_RECORDS};
 
@@ -8,7 +10,7 @@ pub(super) fn prune(keep: u32) -> Command {
     }
 }
 
-/// A group whose default fleet has `versions` of them, each with content of its own.
+/// A cluster whose default fleet has this many versions, each with different content.
 fn with_versions(versions: u8) -> TestCluster {
     let mut group = TestCluster::bootstrapped();
     group.join(1).expect("a seat");
@@ -132,7 +134,7 @@ fn beyond_ten_thousand_versions_the_oldest_are_forgotten() {
     assert!(group.state.version(&fleet, 4).is_some());
 }
 
-/// A pipeline publishes each commit, and hardly any changes the configuration.
+/// Models a pipeline that publishes on every commit, although few commits change the configuration.
 #[test]
 fn the_same_document_again_and_again_pushes_no_other_out() {
     let mut contents = vec![1, 2, 3];

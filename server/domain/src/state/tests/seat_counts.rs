@@ -1,4 +1,4 @@
-//! The kept count of seats is what a look at every node gives.
+//! Tests that the incremental seat count always equals a scan of all nodes.
 
 use super::*;
 use crate::SeatStatus;
@@ -6,18 +6,18 @@ use crate::SeatStatus;
 const NODES: u128 = 8;
 const DAY: u64 = 86_400_000;
 
-/// What happens next, and how long after the last.
+/// One randomly generated action that may affect the seat count.
 #[derive(Clone, Debug)]
 enum SeatTestStep {
     Join(u128),
     Leave(u128, bool),
     SetState(u128, NodeState),
     Tick,
-    /// Long enough for records of removed nodes to go.
+    /// Advances the time far enough for the records of removed nodes to be pruned.
     LongIdle,
-    /// The clock jumps ahead, and an operator believes it: stamps move.
+    /// The clock jumps ahead, and an operator confirms (`true`) or resets it, which shifts stored timestamps.
     ClockJump(bool),
-    /// A manager starts from records.
+    /// The state is rebuilt from its records, as when a manager restarts.
     Reload,
 }
 
@@ -97,7 +97,7 @@ proptest! {
         for (pause_ms, step) in steps {
             group.now += pause_ms;
             apply_step(&mut group, step);
-            // Kept seats get free without a command.
+            // Seat reservations expire without a command, so also check around each expiry time.
             let reservations = group.state.nodes().filter_map(|node| match node.seat {
                 SeatStatus::HeldUntil(until) => Some(until),
                 _ => None,

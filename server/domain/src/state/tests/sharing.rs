@@ -1,3 +1,5 @@
+//! Tests that a state rebuilt from records shares memory with its predecessor and behaves identically.
+
 use super::*;
 
 #[test]

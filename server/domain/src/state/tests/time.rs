@@ -1,4 +1,4 @@
-//! A leader's clock that is wrong decides nothing.
+//! Tests that a leader with a wrong clock cannot expire licences or remove nodes.
 
 use super::*;
 use crate::{
@@ -22,7 +22,7 @@ fn set_state(group: &mut TestCluster, number: u128, from: NodeState, to: NodeSta
     });
 }
 
-/// Licensed for long, one node up and one down.
+/// A cluster with a 30-day licence, one active node and one node that is down.
 fn setup() -> TestCluster {
     let mut group = TestCluster::bootstrapped();
     group.apply_ok(install_license(10, START + 30 * 86_400_000));
@@ -47,7 +47,7 @@ fn plan(group: &TestCluster) -> Vec<Command> {
     };
     let mut observed: std::collections::BTreeMap<_, _> =
         group.state.nodes().map(|node| (node.id, silent)).collect();
-    // Node 1 lives as long as it is active.
+    // Node 1 is observed as alive for as long as its recorded state is active.
     if group.state_of(1) == NodeState::Active {
         let alive = NodeLiveness {
             has_session: true,
@@ -74,7 +74,7 @@ fn a_leader_a_year_ahead_expires_nothing_reaps_nothing_and_is_named() {
     assert_eq!(last_event.kind, EventKind::ClockHeld);
     assert_eq!(last_event.subject_id, hold.by);
     assert_eq!(group.state.license_status(group.now), before);
-    // Even three days at the held pace reap nobody.
+    // No node is reaped during the clock hold, even after three more days.
     group.now += 3 * 86_400_000;
     group.apply_ok(Command::Tick);
     assert!(plan(&group).is_empty());

@@ -1,4 +1,4 @@
-//! Who waits is woken by what it waits for, and no event is lost in silence.
+//! Tests that watchers are woken only by their own topic, and that no event is lost unnoticed.
 
 use super::*;
 use crate::WatchTopic;
@@ -58,7 +58,7 @@ fn events_of_one_entry_are_pruned_together_and_the_cutoff_is_stored() {
         !group.state.has_pruned_events_after(0),
         "nothing is gone at first"
     );
-    // Each gives two events: the licence, and its state.
+    // Each command emits two events: one for the licence itself, and one for the change of its state.
     for _ in 0..1_300 {
         group.apply_ok(install_license(5, START + 1_000_000));
         group.apply_ok(Command::RemoveLicense { by: "a".into() });

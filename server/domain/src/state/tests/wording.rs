@@ -1,4 +1,4 @@
-//! Stored texts follow the feature level.
+//! Tests that the wording of stored texts depends on the feature level.
 
 use super::{
     incidents::{register_manager, remove_manager},
