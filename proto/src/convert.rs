@@ -1,7 +1,9 @@
+//! Converts fixed-length protobuf byte fields to UUIDs and digests.
+
 use krakend_domain::Digest;
 use uuid::Uuid;
 
-/// A field of a message that does not hold what it must.
+/// A byte field of a protobuf message has the wrong length.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "field {field} has {found} bytes instead of {expected}: the sender speaks another version of the protocol"

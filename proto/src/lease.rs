@@ -1,6 +1,8 @@
+//! The signed claims of a node's lease, as they are sent on the wire.
+
 use serde::{Deserialize, Serialize};
 
-/// What a lease promises to one node. Travels as JSON with an Ed25519 signature over its bytes.
+/// The rights that a lease grants to one node. Sent as JSON, with an Ed25519 signature over the JSON bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseClaims {
@@ -9,14 +11,14 @@ pub struct LeaseClaims {
     pub level: String,
     pub max_nodes: u32,
     pub features: Vec<String>,
-    /// UTC milliseconds of the leader's clock.
+    /// When the lease was issued, in Unix milliseconds on the leader's clock.
     pub issued_ms: u64,
-    /// How long the node may charge against it.
+    /// How much time the node may use up before the lease expires.
     pub duration_ms: u64,
     pub epoch: u64,
 }
 
-/// A lease that must not be used.
+/// A lease is invalid and must not be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
     #[error("the lease's claims cannot be read: {0}")]
@@ -27,11 +29,11 @@ pub enum LeaseError {
 
 impl LeaseClaims {
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Strings and numbers only: this cannot fail.
+        // The claims contain only strings and numbers, so serialising cannot fail.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Reads claims whose signature has been verified, for the node `node_id`.
+    /// Parses claims whose signature has been verified, and checks that they were issued to the node `node_id`.
     pub fn parse(bytes: &[u8], node_id: &str) -> Result<Self, LeaseError> {
         let claims: Self = serde_json::from_slice(bytes)
             .map_err(|error| LeaseError::Malformed(error.to_string()))?;

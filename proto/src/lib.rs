@@ -2,13 +2,13 @@
 
 mod sample;
 
-/// 7000/tcp: nodes and managers.
+/// The gRPC service that managers offer to nodes on 7000/tcp.
 pub mod node {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     tonic::include_proto!("krakend.node.v1");
 }
 
-/// 7001/tcp: managers among themselves.
+/// The gRPC service that managers offer to each other on 7001/tcp.
 pub mod manager {
     #![allow(missing_docs, clippy::all, clippy::pedantic)]
     tonic::include_proto!("krakend.manager.v1");

@@ -1,4 +1,4 @@
-//! What a program keeps is for its own account alone: configurations hold passwords and keys.
+//! Makes the files of a process accessible only to their owner, because configurations contain passwords and keys.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -9,18 +9,20 @@ use std::{
 
 use rustix::fs::Mode;
 
-/// Of everybody but the owner.
+/// The permission bits for the group and for other users.
 const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
-/// From now on whatever this process makes is its account's alone, also what libraries make, which do not ask.
+/// Sets the umask so that only the owner can access new files. This also covers files that libraries create, whose mode cannot be
+/// chosen.
 pub fn set_umask() {
     rustix::process::umask(Mode::from_raw_mode(GROUP_AND_OTHER_BITS));
 }
 
-/// Makes a directory that only this account reads, and those above it as usual. One that exists stays as it is.
+/// Creates a directory that only the owner can read. Missing parents get the default permissions, and an existing directory is
+/// left unchanged.
 ///
 /// # Errors
-/// It cannot be made.
+/// Fails if the directory cannot be created.
 pub fn create_dir(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::create_dir_all(parent)?;
@@ -31,21 +33,21 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a file that only this account reads and writes.
+/// Creates a file that only the owner can read and write.
 ///
 /// # Errors
-/// It cannot be made, or is there.
+/// Fails if the file already exists or cannot be created.
 pub fn create_new(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Takes from everybody else what they may do with the files of a data directory. `ours` names these; one that ends with `*` is a
-/// beginning. The directory itself is closed as well unless something else lies in it: who named `/var/lib` by mistake must not
-/// lock everybody out of it.
+/// Removes all permissions of the group and of other users from the entries of a data directory that `own_names` lists. A name
+/// that ends with `*` is a prefix. The directory itself is restricted too, unless it has other entries: an operator who
+/// configured `/var/lib` by mistake must not lock all other users out of it.
 ///
 /// # Errors
-/// The first that came up; the rest was done all the same.
+/// Returns the first error. The remaining entries are still processed.
 pub fn restrict_permissions(dir: &Path, own_names: &[&str]) -> io::Result<()> {
     let mut result = Ok(());
     let mut has_foreign_entries = false;
@@ -65,7 +67,7 @@ pub fn restrict_permissions(dir: &Path, own_names: &[&str]) -> io::Result<()> {
     match has_foreign_entries {
         true => result,
         false => result.and(restrict_path(dir).or_else(|error| {
-            // The root of a mounted volume belongs to another account, which lets this one in by its group.
+            // The root of a mounted volume is owned by another user, and this process has access through its group.
             if error.kind() == io::ErrorKind::PermissionDenied {
                 Ok(())
             } else {
@@ -75,7 +77,8 @@ pub fn restrict_permissions(dir: &Path, own_names: &[&str]) -> io::Result<()> {
     }
 }
 
-/// With everything below. What a link leads to is not ours to close.
+/// Restricts `path` and everything below it to the owner. Symbolic links are not followed, because their targets are not our
+/// files.
 fn restrict_recursively(path: &Path) -> io::Result<()> {
     let mut result = restrict_path(path);
     if path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
@@ -89,7 +92,7 @@ fn restrict_recursively(path: &Path) -> io::Result<()> {
 fn restrict_path(path: &Path) -> io::Result<()> {
     let metadata = match path.symlink_metadata() {
         Ok(metadata) => metadata,
-        // Another thread cleans up.
+        // Another thread has deleted the file while cleaning up.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     };
@@ -114,7 +117,7 @@ mod tests {
         metadata.permissions().mode() & 0o777
     }
 
-    /// A directory as an earlier version made it.
+    /// Creates a world-readable data directory, as earlier releases did.
     fn world_readable_dir() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");

@@ -1,12 +1,14 @@
+//! Encodes and decodes the statistics samples that nodes send to the managers.
+
 use krakend_domain::StatisticsSample;
 
-/// Format of an encoded sample: this byte, then postcard.
+/// The format version. An encoded sample is this byte followed by postcard data.
 const FORMAT: u8 = 1;
-/// Largest sample that is accepted: with a thousand endpoints and as many backends, half a KiB for the latencies of each. It fits into
-/// a log entry.
+/// The largest sample that is accepted. It allows for a thousand endpoints and as many backends with half a KiB of latency data
+/// each, and fits into a log entry.
 pub const MAX_SAMPLE_BYTES: usize = 2 << 20;
 
-/// A sample that cannot be read. The sender keeps it and says so.
+/// A sample cannot be decoded. The sending node retains the sample and reports the error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SampleError {
     #[error("a sample of {0} bytes is longer than {MAX_SAMPLE_BYTES}")]
@@ -17,7 +19,7 @@ pub enum SampleError {
     Malformed(String),
 }
 
-/// The sample's bytes on the wire and in the node's spool.
+/// Encodes a sample for the wire and for the node's spool.
 pub fn encode_sample(sample: &StatisticsSample) -> Vec<u8> {
     let mut out = vec![FORMAT];
     if let Ok(bytes) = postcard::to_stdvec(sample) {
@@ -26,20 +28,20 @@ pub fn encode_sample(sample: &StatisticsSample) -> Vec<u8> {
     out
 }
 
-/// As [`encode_sample`], with the generation of the one order that served from the sample's start to its end. Managers of the
-/// first release do not read so far.
+/// Like [`encode_sample`], but appends the generation of the single order that was served throughout the sample. Managers of the
+/// first release ignore these trailing bytes.
 pub fn encode_served_sample(sample: &StatisticsSample, generation: u64) -> Vec<u8> {
     let mut out = encode_sample(sample);
     out.extend(generation.to_le_bytes());
     out
 }
 
-/// Reads what [`encode_sample`] wrote.
+/// Decodes the output of [`encode_sample`].
 pub fn decode_sample(bytes: &[u8]) -> Result<StatisticsSample, SampleError> {
     decode_served_sample(bytes).map(|(sample, _)| sample)
 }
 
-/// The sample, and the generation that served where it names one.
+/// Decodes a sample and, if present, the generation that was served during it.
 pub fn decode_served_sample(bytes: &[u8]) -> Result<(StatisticsSample, Option<u64>), SampleError> {
     if bytes.len() > MAX_SAMPLE_BYTES {
         return Err(SampleError::TooLong(bytes.len()));

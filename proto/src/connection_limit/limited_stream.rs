@@ -1,3 +1,5 @@
+//! A stream wrapper that enforces the connection limiter's idle timeout and evictions.
+
 use std::{
     io,
     pin::Pin,
@@ -13,7 +15,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::ConnectionSlot;
 
-/// A connection that ends when it has asked for nothing for too long, or another one needs its place.
+/// A stream whose reads fail once the connection has gone too long without a request, or has been evicted for a new one.
 #[derive(Debug)]
 pub struct LimitedStream<T> {
     io: T,
@@ -32,14 +34,14 @@ impl<T> LimitedStream<T> {
         }
     }
 
-    /// Who is at the other end.
+    /// Returns this connection's slot in the limiter.
     pub fn slot(&self) -> &Arc<ConnectionSlot> {
         &self.slot
     }
 }
 
 impl<T: AsyncRead + Unpin> AsyncRead for LimitedStream<T> {
-    /// A server always waits to read, so the end of a rest wakes it.
+    /// A server always has a read pending, so polling the idle timer here is enough to wake it when the timeout expires.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! Connections that nobody keeps for nothing. Who has not proved who he is, is a guest: there are so many at most, and whoever has asked for
-//! nothing for the longest time gives way to the next. So silent connections keep nobody out, however many come.
+//! Limits unauthenticated connections. At the limit, a new connection evicts the one that has gone longest without a request, so
+//! no number of idle connections can lock clients out.
 
 mod limited_stream;
 mod open_file_limit;
@@ -16,10 +16,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 pub use limited_stream::LimitedStream;
 pub use open_file_limit::raise_open_file_limit;
 
-/// After so long without a request a connection ends. A request's head has to come within it, too.
+/// A connection is closed after this long without a request. A request's headers must also arrive completely within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// The guests of one port.
+/// Limits the unauthenticated connections of one port.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimiter(Arc<LimiterState>);
 
@@ -33,12 +33,12 @@ struct LimiterState {
 #[derive(Debug, Default)]
 struct EvictionQueue {
     last_sequence: u64,
-    /// By when they came or asked for something last.
+    /// The eviction tokens of the unauthenticated connections, ordered by when each was accepted or last began a request.
     connections: BTreeMap<u64, CancellationToken>,
 }
 
 impl ConnectionLimiter {
-    /// At most so many, which may rest for so long.
+    /// Allows up to `max_connections` unauthenticated connections, each idle for at most `idle_timeout`.
     fn new(max_connections: usize, idle_timeout: Duration) -> Self {
         Self(Arc::new(LimiterState {
             max_connections,
@@ -47,7 +47,8 @@ impl ConnectionLimiter {
         }))
     }
 
-    /// An eighth of the files that this process may open, so that the guests of all ports leave room for everybody else.
+    /// Sets the limit to an eighth of the process's open file limit, so that the unauthenticated connections of all ports
+    /// together leave file descriptors for everything else.
     pub fn from_open_file_limit() -> Self {
         Self::new(
             (open_file_limit::max_open_files() / 8).clamp(16, 4_096),
@@ -55,7 +56,7 @@ impl ConnectionLimiter {
         )
     }
 
-    /// Takes a connection in. Where there is no place, another one is cut off for it.
+    /// Admits a new connection. At the limit, evicts the connection that has gone longest without a request.
     pub fn admit(&self) -> Arc<ConnectionSlot> {
         let eviction = CancellationToken::new();
         let mut queue = lock(&self.0.queue);
@@ -86,7 +87,7 @@ impl EvictionQueue {
     }
 }
 
-/// A connection, a guest's until it is known.
+/// One connection's slot in a [`ConnectionLimiter`]. It counts against the limit until the client has authenticated.
 #[derive(Debug)]
 pub struct ConnectionSlot {
     limiter: Arc<LimiterState>,
@@ -96,22 +97,22 @@ pub struct ConnectionSlot {
 
 #[derive(Debug)]
 struct ConnectionActivity {
-    /// `None` for who is known.
+    /// The connection's key in the eviction queue. `None` once the client has authenticated.
     sequence: Option<u64>,
-    /// Being answered.
+    /// The number of requests that are being handled.
     requests_in_flight: usize,
-    /// The end of the last one, or the beginning.
+    /// When the last request ended or, before that, when the connection was accepted.
     idle_since: Instant,
 }
 
 impl ConnectionSlot {
-    /// A request has begun; it ends when the answer is dropped.
+    /// Records the start of a request, which counts as in flight until the returned guard is dropped.
     pub fn begin_request(self: &Arc<Self>) -> ActiveRequestGuard {
         let mut activity = lock(&self.activity);
         activity.requests_in_flight += 1;
         if let Some(sequence) = activity.sequence {
             let mut queue = lock(&self.limiter.queue);
-            // Cut off already where it is not there.
+            // A connection that is missing from the queue has already been evicted.
             if let Some(eviction) = queue.connections.remove(&sequence) {
                 activity.sequence = Some(queue.push(eviction));
             }
@@ -120,7 +121,7 @@ impl ConnectionSlot {
         ActiveRequestGuard(self.clone())
     }
 
-    /// It has proved who it is, and keeps its place.
+    /// Removes the connection from the eviction queue, so that it is never evicted. Call this once the client has authenticated.
     pub fn exempt_from_limit(&self) {
         let sequence = lock(&self.activity).sequence.take();
         if let Some(sequence) = sequence {
@@ -128,12 +129,12 @@ impl ConnectionSlot {
         }
     }
 
-    /// Resolves when another connection needs the place.
+    /// Resolves when this connection is evicted to make room for a new one.
     pub fn evicted(&self) -> WaitForCancellationFutureOwned {
         self.eviction.clone().cancelled_owned()
     }
 
-    /// When the connection has rested for too long, unless something is asked until then.
+    /// Returns when the idle timeout expires, unless a request begins before then.
     fn idle_deadline(&self) -> Instant {
         let activity = lock(&self.activity);
         match activity.requests_in_flight {
@@ -149,7 +150,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// A request that is being answered.
+/// Counts a request as in flight on its connection until dropped.
 #[derive(Debug)]
 pub struct ActiveRequestGuard(Arc<ConnectionSlot>);
 

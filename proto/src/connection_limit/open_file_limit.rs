@@ -1,9 +1,11 @@
+//! Reads and raises the process's limit on open files (`RLIMIT_NOFILE`).
+
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Where the system sets no limit.
+/// The limit to assume if the system sets none.
 const FALLBACK_LIMIT: u64 = 1 << 20;
 
-/// Lets this process open as many files as it ever may: what programs begin with is meant for those that still use `select`.
+/// Raises the soft limit on open files to the hard limit. The low default is only meant for programs that still use `select`.
 pub fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {

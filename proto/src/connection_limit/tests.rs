@@ -1,3 +1,5 @@
+//! Tests of the connection limiter's idle timeout and eviction order.
+
 use std::io::ErrorKind;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -29,7 +31,7 @@ async fn a_silent_connection_ends_and_one_that_is_being_answered_does_not() {
     assert!(idle_since.elapsed() >= IDLE_TIMEOUT);
 }
 
-/// Byte after byte is no request.
+/// Bytes that trickle in without completing a request do not reset the idle timeout.
 #[tokio::test]
 async fn a_client_that_sends_its_headers_too_slowly_is_disconnected() {
     let limiter = ConnectionLimiter::new(9, IDLE_TIMEOUT);

@@ -1,3 +1,5 @@
+//! Opens a gRPC channel to a manager's node port over a single TLS connection.
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,20 +16,20 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::SERVER_NAME;
 
-/// TCP, TLS and HTTP/2 together.
+/// Timeout for the TCP, TLS and HTTP/2 handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Samples are 1 MiB at most, chunks 256 KiB.
+/// The largest gRPC message that is decoded. It leaves room for a sample (at most 2 MiB) or a chunk (256 KiB).
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 /// An open connection to one manager.
 pub struct ManagerConnection {
     pub client: NodeServiceClient<Channel>,
-    /// This machine's address towards that manager.
+    /// This machine's IP address on the connection.
     pub local_ip: IpAddr,
     pub peer: SocketAddr,
 }
 
-/// Why a manager was not reached.
+/// Connecting to a manager failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("the manager at {0} did not answer within {CONNECT_TIMEOUT:?}")]
@@ -44,7 +46,7 @@ pub enum ConnectError {
     Protocol { at: String, reason: String },
 }
 
-/// Opens one connection; `address` is host:port, the name is resolved now.
+/// Opens one connection to `address` (`host:port`). The host name is resolved on every call.
 pub async fn connect(
     address: &str,
     tls: Arc<ClientConfig>,
@@ -73,7 +75,7 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection
         .connect(name, stream)
         .await
         .map_err(|error| tls_error(address, &error))?;
-    // A session is one connection: tonic gets this one and no second.
+    // A session is bound to one connection, so the connector yields this stream once and tonic cannot reconnect.
     let stream_slot = Arc::new(Mutex::new(Some(TokioIo::new(stream))));
     let connector = tower::service_fn(move |_| {
         let taken = stream_slot
@@ -99,7 +101,8 @@ async fn open(address: &str, tls: Arc<ClientConfig>) -> Result<ManagerConnection
     })
 }
 
-/// In random order, so that retries do not all reach the same useless manager. The resolver's preferred family stays first.
+/// Shuffles the addresses, so that retries do not all reach the same unusable manager. The resolver's preferred address family
+/// stays first.
 fn shuffled(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let prefers_ipv4 = addresses.first().is_some_and(SocketAddr::is_ipv4);
     addresses.shuffle(&mut rand::rng());

@@ -1,4 +1,4 @@
-//! Authenticates a manager by a join secret, and learns which authority to pin.
+//! Authenticates a manager by a join secret, and learns which CA to pin.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct DiscoveryResult<'s> {
     /// The secret that the manager knows.
     pub secret: &'s JoinSecret,
-    /// The address at which it responded. Another manager of the same name may have no group.
+    /// The address at which the manager responded. Another manager behind the same DNS name may belong to no group.
     pub address: String,
     pub ca_sha256: Digest,
     pub https_ca_pem: String,
@@ -44,10 +44,11 @@ pub enum DiscoverError {
     UnknownSecret(String),
 }
 
-/// Tries each address of the name in `seed`, because managers that lost their data share it with those that did not.
+/// Finds a manager at `seed` that has one of the `secrets`. Tries each address of the DNS name, because managers that lost their
+/// data share the name with those that did not.
 ///
 /// # Errors
-/// No manager can be reached, or one has none of the `secrets`.
+/// Fails if no manager can be reached, or if the manager has none of the `secrets`.
 pub async fn discover<'s>(
     seed: &str,
     secrets: &'s [JoinSecret],
@@ -82,7 +83,7 @@ async fn discover_at<'s>(
         .map_err(|status| error_from_status(address, &status))?
         .into_inner();
     let Some(secret) = secrets.iter().find(|it| it.has_signed(&nonce, &response)) else {
-        // Only for the operator's sake: the error is the same whether or not it arrives.
+        // This report to the manager only helps the operator. The returned error is the same whether or not it arrives.
         let _ = tokio::time::timeout(
             RESPONSE_TIMEOUT,
             client.report_unknown_secret(UnknownSecret {}),

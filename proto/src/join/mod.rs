@@ -1,5 +1,5 @@
-//! The way into a group for a machine that has nothing but a join token or a join secret: their texts, the pinned authority, and
-//! the connection to a manager's node port.
+//! Lets a machine that has only a join token or a join secret join a group. Covers the text formats of both, CA pinning, and the
+//! connection to a manager's node port.
 
 mod channel;
 mod discover;
@@ -13,5 +13,6 @@ pub use pin::{PinnedCaVerifier, TlsSetupError, enrolment_tls};
 pub use secret::{JoinSecret, MIN_SECRET_CHARS, ShortSecretError};
 pub use token::{JoinRole, JoinToken, JoinTokenError, JoinTokenPayload};
 
-/// The DNS name in every manager's certificate. Addresses prove nothing.
+/// The DNS name in every manager's certificate. Clients verify this name, because an address does not prove that a server is a
+/// manager.
 pub const SERVER_NAME: &str = "manager.krakend-cluster";

@@ -1,3 +1,5 @@
+//! TLS client configuration for enrolment, which trusts a CA by its pinned SHA-256 fingerprint.
+
 use std::sync::Arc;
 
 use krakend_domain::Digest;
@@ -12,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::tls::{TrustedTime, verify_at};
 
-/// Accepts a server whose chain holds the authority with this SHA-256 and whose leaf that authority signed.
+/// Accepts a server whose chain contains the CA certificate with this SHA-256, and whose leaf certificate is signed by that CA.
 #[derive(Debug)]
 pub struct PinnedCaVerifier {
     /// `None` accepts any server.
@@ -57,7 +59,7 @@ impl ServerCertVerifier for PinnedCaVerifier {
             WebPkiServerVerifier::builder_with_provider(roots.into(), self.provider.clone())
                 .build()
                 .map_err(|error| Error::General(error.to_string()))?;
-        // A machine that joins may not know the time yet; the pin is proof enough.
+        // A joining machine's clock may not be set yet, so validity periods are ignored. The pin is sufficient proof.
         verify_at(&TrustedTime::unknown(), |now| {
             verifier.verify_server_cert(leaf, intermediates, name, ocsp, now)
         })
@@ -90,17 +92,19 @@ impl ServerCertVerifier for PinnedCaVerifier {
     }
 }
 
-/// The TLS library cannot be set up as this needs it.
+/// rustls does not support the required configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS cannot be set up: {0}")]
 pub struct TlsSetupError(String);
 
-/// TLS without a certificate, to a manager of the authority that a join token pins.
+/// Returns a TLS configuration without a client certificate, which accepts only managers certified by the CA that a join token
+/// pins.
 pub fn enrolment_tls(ca_sha256: Digest) -> Result<Arc<ClientConfig>, TlsSetupError> {
     client_config(Some(ca_sha256))
 }
 
-/// TLS to a server that is not authenticated. Only for a request without secrets whose response is signed.
+/// Returns a TLS configuration that does not authenticate the server. Use it only for a request that contains no secrets and
+/// whose response is signed.
 pub(super) fn unverified_tls() -> Result<Arc<ClientConfig>, TlsSetupError> {
     client_config(None)
 }

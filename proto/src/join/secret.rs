@@ -1,7 +1,7 @@
-//! A join secret: a long random text that the operator gives to the managers and to one fleet's nodes.
+//! A join secret is a long random string that the operator gives to the managers and to one fleet's nodes.
 //!
-//! It is never sent. The manager signs its authorities with it, as kubeadm's bootstrap tokens sign the CA, and the node then signs
-//! its certificate request.
+//! The secret is never sent. The manager signs its CAs with it, as kubeadm's bootstrap tokens sign the CA, and the node then
+//! signs its certificate request.
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -9,23 +9,26 @@ use zeroize::Zeroizing;
 
 use crate::node::DiscoverResponse;
 
-/// Anybody who reaches the node port gets a signature to test guesses against, so a secret must be too long to guess.
+/// Any client that reaches the node port gets a signature to test guesses against, so a secret must be too long to guess.
 pub const MIN_SECRET_CHARS: usize = 32;
 
-/// A secret could be guessed. The message has no part of it.
+/// A join secret is short enough to be guessed. The error message contains no part of the secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it has {0} characters, and needs at least {MIN_SECRET_CHARS}: make one with `openssl rand -hex 32`"
 )]
 pub struct ShortSecretError(pub usize);
 
-/// See the module. It has no `Debug`.
+/// A shared secret with which managers and joining nodes authenticate each other. It does not implement `Debug`, so it cannot be
+/// printed.
 #[derive(Clone)]
 pub struct JoinSecret(Zeroizing<String>);
 
 impl JoinSecret {
+    /// Wraps `text` as a join secret.
+    ///
     /// # Errors
-    /// The text is too short.
+    /// Fails if the text is too short.
     pub fn new(text: &str) -> Result<Self, ShortSecretError> {
         match text.chars().count() {
             length @ ..MIN_SECRET_CHARS => Err(ShortSecretError(length)),
@@ -33,7 +36,7 @@ impl JoinSecret {
         }
     }
 
-    /// The manager's signature of its authorities.
+    /// Returns the manager's signature over the nonce and the CAs in a discovery response.
     pub fn sign_discovery(&self, nonce: &[u8], response: &DiscoverResponse) -> Vec<u8> {
         self.discovery_mac(nonce, response)
             .finalize()
@@ -50,7 +53,7 @@ impl JoinSecret {
             .any(|it| mac.clone().verify_slice(it).is_ok())
     }
 
-    /// The node's proof that it has the secret. It is of no use without the request's private key.
+    /// Returns the node's proof that it has the secret. The proof is useless without the private key of the certificate request.
     pub fn prove(&self, csr_pem: &str) -> Vec<u8> {
         self.proof_mac(csr_pem).finalize().into_bytes().to_vec()
     }
@@ -72,7 +75,8 @@ impl JoinSecret {
         self.mac(&[b"enroll", csr_pem.as_bytes()])
     }
 
-    /// Each part is prefixed with its length, so that no signature can be read as another one.
+    /// Computes the HMAC of `parts`. Each part is prefixed with its length, so that different lists of parts never produce the
+    /// same input.
     fn mac(&self, parts: &[&[u8]]) -> Hmac<Sha256> {
         let mut key = hmac::digest::Key::<Hmac<Sha256>>::default();
         key[..32].copy_from_slice(&<Sha256 as sha2::Digest>::digest(self.0.as_bytes()));

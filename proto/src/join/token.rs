@@ -1,3 +1,5 @@
+//! Encodes and parses the text form of a join token.
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use krakend_domain::{Digest, FleetName};
@@ -10,34 +12,34 @@ pub use krakend_domain::JoinRole;
 const PREFIX: &str = "kjt1.";
 const MAX_CHARACTERS: usize = 8 * 1024;
 
-/// A join token as its bearer holds it. Its secret is never printed.
+/// A parsed join token on the joining machine. Its secret is never printed.
 pub struct JoinToken {
     pub id: Uuid,
     pub secret: Zeroizing<Vec<u8>>,
-    /// What it lets its bearer become.
+    /// Whether the bearer may join as a node or as a manager.
     pub role: JoinRole,
     pub fleet: FleetName,
     /// SHA-256 of the group's CA certificate in DER.
     pub ca_sha256: Digest,
-    /// Managers to try beside the seeds.
+    /// Addresses of managers to try in addition to the seeds.
     pub managers: Vec<String>,
 }
 
-/// A text that is no join token.
+/// A string is not a valid join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct JoinTokenError(pub &'static str);
 
-/// The JSON inside of a token.
+/// The JSON payload of a join token.
 #[derive(Serialize, Deserialize)]
 pub struct JoinTokenPayload {
     pub id: Uuid,
-    /// 32 bytes as base64url.
+    /// The token's 32-byte secret, as base64url.
     pub secret: String,
     pub fleet: String,
-    /// Hexadecimal.
+    /// SHA-256 of the group's CA certificate, in hexadecimal.
     pub ca_sha256: String,
-    /// Absent in tokens for nodes.
+    /// The role that the bearer joins as. Omitted in tokens for nodes.
     #[serde(default, skip_serializing_if = "is_node")]
     pub role: JoinRole,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -49,7 +51,7 @@ fn is_node(role: &JoinRole) -> bool {
 }
 
 impl JoinTokenPayload {
-    /// `kjt1.` and base64url of JSON.
+    /// Encodes the token as `kjt1.` followed by the JSON payload in base64url.
     pub fn encode(&self) -> String {
         // Strings only: serialising cannot fail.
         let json = Zeroizing::new(serde_json::to_vec(self).unwrap_or_default());
@@ -58,7 +60,7 @@ impl JoinTokenPayload {
 }
 
 impl JoinToken {
-    /// Reads `kjt1.` and base64url of JSON, with white space around it.
+    /// Parses `kjt1.` followed by a JSON payload in base64url. Surrounding white space is ignored.
     pub fn parse(text: &str) -> Result<Self, JoinTokenError> {
         let malformed = JoinTokenError;
         let text = text.trim();

@@ -1,3 +1,5 @@
+//! Accepts TLS connections, with limits on handshakes and on unauthenticated clients.
+
 use std::{
     io,
     net::SocketAddr,
@@ -16,21 +18,22 @@ use tokio_util::sync::CancellationToken;
 use super::{CancellableStream, CertificateVerdict, ReloadableTls};
 use crate::connection_limit::{ConnectionLimiter, ConnectionSlot};
 
-/// A caller that has not proved itself by then is let go.
+/// A client that has not completed the handshake within this time is disconnected.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at a time; further callers wait for their turn.
+/// The maximum number of concurrent handshakes. Further clients wait.
 const MAX_CONCURRENT_HANDSHAKES: usize = 512;
-/// Whoever has no certificate that counts comes to ask for one, which takes a moment.
+/// How long a client without a trusted certificate may stay connected. Such a client only connects to request a certificate,
+/// which is quick.
 const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(60);
-/// Connections that the server has not taken yet.
+/// The maximum number of established connections that wait for the server to pick them up.
 const ACCEPT_QUEUE_CAPACITY: usize = 64;
-/// When no connection can be accepted at all (too many files), the next attempt waits.
+/// The delay after `accept` fails, for example because there are too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Refusals are said at most this often, so that nobody fills the log from outside.
+/// Rejected handshakes are logged at most this often, so that remote clients cannot flood the log.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Connections to `listener` whose handshakes are done, each by itself. `port` names it in the log, where refusals
-/// stand. All break with `stop`.
+/// Returns a stream of the connections to `listener` that completed the TLS handshake. Each handshake runs in its own task.
+/// `port` names the listener when a rejection is logged. Cancelling `stop` aborts all connections.
 pub fn accept(
     listener: TcpListener,
     tls: ReloadableTls,
@@ -72,7 +75,7 @@ pub fn accept(
     ReceiverStream::new(connections)
 }
 
-/// Breaks the connection of a caller whose certificate proves nothing after a while, or when another one needs its place.
+/// Aborts the connection of a client without a trusted certificate after `UNAUTHENTICATED_LIFETIME`, or earlier if it is evicted.
 async fn expire_unauthenticated(slot: Arc<ConnectionSlot>, connection: CancellationToken) {
     tokio::select! {
         () = tokio::time::sleep(UNAUTHENTICATED_LIFETIME) => {}
@@ -97,12 +100,12 @@ impl TlsHandshaker {
         peer: SocketAddr,
         slot: &Arc<ConnectionSlot>,
     ) -> Option<TlsStream<CancellableStream>> {
-        // Who says nothing takes no place from who does.
+        // Wait for the first byte before taking a permit, so that silent clients cannot block the handshakes of others.
         let mut first_byte = [0];
         let peek = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first_byte));
         peek.await.ok()?.ok()?;
         let _permit = self.handshake_permits.acquire().await.ok()?;
-        // The server's own setting does not reach connections that are handed to it.
+        // The gRPC server's own `TCP_NODELAY` setting does not apply to connections that are accepted for it.
         stream.set_nodelay(true).ok()?;
         let cancel = self.stop.child_token();
         let stream = CancellableStream::new(stream, cancel.clone());
@@ -128,7 +131,8 @@ impl TlsHandshaker {
         }
     }
 
-    /// Whoever only hangs up (a port scan, a balancer's check) is not worth a line.
+    /// Logs a failed handshake, with a rate limit. Clients that merely disconnect (port scans, load balancer checks) are not
+    /// logged.
     fn log_rejection(&self, peer: SocketAddr, error: &io::Error) {
         let is_tls_error = error.get_ref().is_some_and(|it| it.is::<rustls::Error>());
         let mut last_logged = self

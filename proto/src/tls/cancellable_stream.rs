@@ -1,3 +1,5 @@
+//! A TCP stream that a cancellation token can abort.
+
 use std::{
     fmt,
     future::Future,
@@ -13,12 +15,12 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// A connection that breaks when the server stops, or no longer trusts who is at its other end. Without this the
-/// others would go on talking to a manager that has stopped, for as long as its process lives.
+/// A connection that is aborted when the server stops or no longer trusts the client. Otherwise peers would keep using a stopped
+/// manager for as long as its process runs.
 pub struct CancellableStream {
     io: TcpStream,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// Tells whoever follows this connection that it is gone.
+    /// Cancels the token on drop, so that the code that tracks this connection sees that it has closed.
     _cancel_on_drop: DropGuard,
 }
 
@@ -31,7 +33,7 @@ impl fmt::Debug for CancellableStream {
 }
 
 impl CancellableStream {
-    /// Breaks with `stop`, which also is cancelled when the connection ends by itself.
+    /// Wraps `io` so that cancelling `stop` aborts it. Dropping the stream cancels `stop` as well.
     pub fn new(io: TcpStream, stop: CancellationToken) -> Self {
         Self {
             io,
@@ -55,7 +57,7 @@ impl AsyncRead for CancellableStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // A server always waits to read, so this wakes it.
+        // A server always has a read pending, so polling here is enough to wake it on cancellation.
         if self.stopped.as_mut().poll(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }

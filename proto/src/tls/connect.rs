@@ -1,10 +1,12 @@
+//! The client side of the TLS handshake.
+
 use std::{io, sync::Arc};
 
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-/// TLS on a connection that stands. `name` has to be in the other end's certificate.
+/// Performs the TLS handshake on an established connection. The server's certificate must contain `name`.
 pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     tls: Arc<ClientConfig>,
@@ -14,7 +16,7 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     TlsConnector::from(tls).connect(name, stream).await
 }
 
-/// Whether the other end's certificate was not believed, or it did not believe ours.
+/// Whether the error means that we rejected the peer's certificate, or that the peer rejected ours.
 pub fn is_untrusted(error: &io::Error) -> bool {
     let inner = error
         .get_ref()

@@ -1,3 +1,5 @@
+//! Parses PEM certificates and keys, and builds the client configuration for mutual TLS.
+
 use std::sync::Arc;
 
 use rustls::{
@@ -10,12 +12,12 @@ use zeroize::Zeroizing;
 
 use super::verify::{TrustedTime, TrustedTimeServerVerifier};
 
-/// What one end shows, and whom it believes.
+/// The certificate chain and key with which a process authenticates, and the CAs that it trusts.
 #[derive(Clone, Default)]
 pub struct TlsMaterial {
-    /// The authorities that are trusted, one or more.
+    /// The certificates of one or more trusted CAs.
     pub roots_pem: String,
-    /// The leaf, then what leads from it to any authority that another end may trust.
+    /// The leaf certificate, followed by the certificates that link it to each CA that a peer may trust.
     pub chain_pem: String,
     pub key_pem: Zeroizing<String>,
 }
@@ -26,7 +28,7 @@ impl std::fmt::Debug for TlsMaterial {
     }
 }
 
-/// Certificates or a key that TLS cannot be set up with.
+/// TLS cannot be set up with the given certificates or key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {subject} cannot be used: {reason}")]
 pub struct TlsError {
@@ -81,7 +83,8 @@ pub(super) fn root_store(
     Ok(Arc::new(root_store))
 }
 
-/// Mutual TLS towards a manager. How old its certificate may be is judged by `time`.
+/// Builds the configuration for mutual TLS to a manager. The validity period of the manager's certificate is checked against
+/// `time`.
 pub fn client_config(
     material: &TlsMaterial,
     time: TrustedTime,

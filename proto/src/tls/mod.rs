@@ -1,4 +1,4 @@
-//! TLS that can be exchanged while it is in use: certificates that are renewed, authorities that come and go.
+//! TLS whose configuration can be replaced at run time, so that certificates can be renewed and CAs added or removed.
 
 mod accept;
 mod cancellable_stream;

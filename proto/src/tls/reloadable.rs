@@ -1,3 +1,5 @@
+//! Client and server TLS configurations that can be reloaded while connections are open.
+
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError, RwLock},
@@ -11,17 +13,18 @@ use super::{
     verify::{CertificateVerdict, TrustedTime, TrustedTimeClientVerifier},
 };
 
-/// Who may speak to a port.
+/// Whether a port requires a trusted client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuthMode {
-    /// Whose certificate leads to a trusted authority; the handshake ends for others.
+    /// The handshake fails unless the client's certificate chains to a trusted CA.
     Required,
-    /// Everybody, with or without a certificate: the service judges it ([`LiveTls::judge`]), and can say why not.
+    /// Any client may connect, with or without a certificate. The service checks the certificate itself
+    /// ([`ReloadableTls::verify_client`]), so it can explain a rejection.
     Optional,
 }
 
-/// One end's TLS in both directions. Clones share it: what is set counts from the next handshake on, and a connection
-/// whose other end is no longer trusted then is cut. Everything else goes on.
+/// The TLS configuration for incoming and outgoing connections, shared by all clones. A reload applies from the next handshake
+/// on, and aborts the connections whose client is no longer trusted. Other connections stay open.
 #[derive(Clone)]
 pub struct ReloadableTls {
     shared: Arc<ReloadableTlsState>,
@@ -31,7 +34,7 @@ struct ReloadableTlsState {
     client_auth: ClientAuthMode,
     time: TrustedTime,
     current: RwLock<Arc<TlsConfigs>>,
-    /// Connections that stand, with what their callers showed.
+    /// The open connections, with the certificate chains that their clients presented.
     connections: Mutex<Vec<TrackedConnection>>,
 }
 
@@ -39,7 +42,7 @@ struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     client_verifier: Arc<TrustedTimeClientVerifier>,
-    /// Trust in nothing but the authorities, whatever the time is.
+    /// Checks only that a chain leads to a trusted CA, and ignores validity periods.
     issuer_verifier: TrustedTimeClientVerifier,
 }
 
@@ -55,7 +58,7 @@ impl fmt::Debug for ReloadableTls {
 }
 
 impl ReloadableTls {
-    /// Lives are judged by `time`, on both sides.
+    /// Builds the configuration. The validity periods of both client and server certificates are checked against `time`.
     pub fn new(
         material: &TlsMaterial,
         client_auth: ClientAuthMode,
@@ -73,7 +76,7 @@ impl ReloadableTls {
         })
     }
 
-    /// Goes on with this. On failure nothing has changed.
+    /// Switches to new certificates and CAs. On failure, the previous configuration stays in effect.
     pub fn reload(&self, material: &TlsMaterial) -> Result<(), TlsError> {
         let shared = &self.shared;
         let current = Arc::new(TlsConfigs::new(material, shared.client_auth, &shared.time)?);
@@ -105,22 +108,22 @@ impl ReloadableTls {
             .clone()
     }
 
-    /// For the next connection from here.
+    /// Returns the configuration for the next outgoing connection.
     pub fn client(&self) -> Arc<ClientConfig> {
         self.current().client.clone()
     }
 
-    /// For the next connection to here.
+    /// Returns the configuration for the next incoming connection.
     pub fn server(&self) -> Arc<ServerConfig> {
         self.current().server.clone()
     }
 
-    /// What a caller's certificates prove now.
+    /// Verifies a client's certificate chain against the current CAs and time.
     pub fn verify_client(&self, chain: &[CertificateDer<'_>]) -> CertificateVerdict {
         self.current().client_verifier.verify_chain(chain)
     }
 
-    /// Follows a connection, to cut it when its caller loses the trust.
+    /// Tracks a connection, so that it can be aborted when its client's CA is no longer trusted.
     pub(super) fn track_connection(
         &self,
         chain: Vec<CertificateDer<'static>>,
@@ -134,7 +137,7 @@ impl ReloadableTls {
             .connections
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        // Those that ended go when there is no room, so a connection costs a constant on average.
+        // Prune closed connections only when the vector is full, so that the amortised cost per connection is constant.
         if connections.len() == connections.capacity() {
             connections.retain(|it| !it.cancel.is_cancelled());
         }
@@ -163,7 +166,8 @@ impl TlsConfigs {
             .with_single_cert(material.chain()?, material.key()?)
             .map_err(unusable("certificate"))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session would stand on a certificate that was verified when other authorities held.
+        // Disable session resumption: a resumed session would rely on a certificate that was verified against an earlier set of
+        // CAs.
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
         Ok(Self {

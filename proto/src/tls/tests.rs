@@ -1,3 +1,5 @@
+//! Tests of CA rotation, reloading and certificate verification.
+
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, PublicKeyData,
     date_time_ymd,
@@ -35,7 +37,7 @@ fn test_ca() -> TestCa {
     }
 }
 
-/// A leaf of `ours` that also leads to `others`.
+/// Issues a leaf certificate from `ca`, with cross-signed certificates that also link it to `other_cas`.
 fn material(ca: &TestCa, other_cas: &[&TestCa], expiry_year: i32) -> TlsMaterial {
     let key = KeyPair::generate().expect("a key");
     let mut leaf = CertificateParams::new([SERVER_NAME.to_owned()]).expect("params");
@@ -59,7 +61,7 @@ fn reloadable_tls(material: &TlsMaterial, client_auth: ClientAuthMode) -> Reload
     ReloadableTls::new(material, client_auth, TrustedTime::unknown()).expect("usable")
 }
 
-/// Whether both ends of a connection believe each other.
+/// Whether server and client accept each other's certificates.
 async fn handshake_succeeds(server: &ReloadableTls, client: &ReloadableTls) -> bool {
     let (server_io, client_io) = tokio::io::duplex(64 * 1024);
     let acceptor = tokio_rustls::TlsAcceptor::from(server.server());

@@ -1,3 +1,5 @@
+//! Certificate verifiers that check validity periods against the group's time instead of the local clock.
+
 use std::{fmt, sync::Arc, time::Duration};
 
 use rustls::{
@@ -15,8 +17,8 @@ use rustls::{
 
 use super::material::{TlsError, provider, root_store, unusable};
 
-/// The time that the lives of certificates are judged by: not the machine's own clock, which may be a year off, but
-/// the group's. Without one nothing counts as too old or too young.
+/// The clock against which the validity periods of certificates are checked. It gives the group's time, because the machine's own
+/// clock may be a year off. While the time is unknown, validity periods are ignored.
 #[derive(Clone)]
 pub struct TrustedTime(Arc<dyn Fn() -> Option<u64> + Send + Sync>);
 
@@ -27,12 +29,12 @@ impl fmt::Debug for TrustedTime {
 }
 
 impl TrustedTime {
-    /// `ms` gives UTC in milliseconds since 1970, once that is known.
+    /// Creates a clock from `ms`, which returns Unix milliseconds, or `None` while the time is unknown.
     pub fn new(ms: impl Fn() -> Option<u64> + Send + Sync + 'static) -> Self {
         Self(Arc::new(ms))
     }
 
-    /// Nothing is known of the time.
+    /// Creates a clock whose time is never known, so that validity periods are ignored.
     pub fn unknown() -> Self {
         Self::new(|| None)
     }
@@ -42,7 +44,7 @@ impl TrustedTime {
     }
 }
 
-/// Verifies at the trusted time; without one at a time at which the certificate holds.
+/// Runs `verify` with the trusted time or, if that is unknown, with a time within the certificate's validity period.
 pub(crate) fn verify_at<T>(
     time: &TrustedTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,
@@ -60,7 +62,7 @@ pub(crate) fn verify_at<T>(
     }
 }
 
-/// A manager's certificate, as its callers verify it.
+/// Verifies a manager's server certificate at the trusted time.
 #[derive(Debug)]
 pub(super) struct TrustedTimeServerVerifier {
     inner: Arc<WebPkiServerVerifier>,
@@ -113,23 +115,23 @@ impl ServerCertVerifier for TrustedTimeServerVerifier {
     }
 }
 
-/// What a certificate chain proves.
+/// The result of verifying a client's certificate chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateVerdict {
-    /// The authority at this place of the trusted ones leads to it, and it is in its time.
+    /// The certificate chains to the trusted CA at index `root`, and is within its validity period.
     Trusted { root: usize },
-    /// The same, but it ran out at this time, in milliseconds.
+    /// The certificate chains to the trusted CA at index `root`, but expired at `not_after_ms` (Unix milliseconds).
     Expired { root: usize, not_after_ms: u64 },
-    /// No trusted authority leads to it.
+    /// The certificate does not chain to any trusted CA.
     Unknown { reason: String },
 }
 
-/// The certificates of callers.
+/// Verifies client certificates at the trusted time.
 pub(super) struct TrustedTimeClientVerifier {
-    /// One for each trusted authority, in their order.
+    /// One verifier for each trusted CA, in the order of the CAs.
     roots: Vec<Arc<dyn ClientCertVerifier>>,
     time: TrustedTime,
-    /// Whether a handshake ends here where the chain is not trusted, or the service judges it.
+    /// Whether an untrusted chain fails the handshake. Otherwise the service checks the chain later.
     strict: bool,
 }
 
@@ -203,7 +205,7 @@ impl ClientCertVerifier for TrustedTimeClientVerifier {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // The key behind it is proved all the same.
+        // The handshake still proves that the client has the certificate's private key.
         if !self.strict {
             return Ok(ClientCertVerified::assertion());
         }

@@ -1,3 +1,5 @@
+//! API types for listing and verifying the audit trail.
+
 use serde::{Deserialize, Serialize};
 
 use crate::Role;

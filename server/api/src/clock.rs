@@ -1,3 +1,5 @@
+//! API types for the group's time and the managers' clocks.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/clock`: what time it is for the group, and whose clock says otherwise.

@@ -1,3 +1,5 @@
+//! API types for checking, publishing, comparing and rolling back configuration versions.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `POST /v1/fleets/{fleet}/versions`.

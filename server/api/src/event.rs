@@ -1,3 +1,5 @@
+//! API types for the event stream and the event history.
+
 use serde::{Deserialize, Serialize};
 
 /// What happened.

@@ -1,3 +1,5 @@
+//! API types for reading and raising the group's feature level.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/feature-level`.

@@ -1,3 +1,5 @@
+//! API types for listing fleets.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Freeze, GatewayKind, RolloutSummary};

@@ -1,3 +1,5 @@
+//! API types for creating and listing join tokens.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `POST /v1/join-tokens`. The token is shown only once.

@@ -35,7 +35,7 @@ pub struct JudgeSettings {
     pub exclude: Vec<String>,
 }
 
-// JSON has no NaN.
+// `Eq` holds despite the float fields, because JSON cannot represent NaN.
 impl Eq for JudgeSettings {}
 
 /// A system that is asked during each window.

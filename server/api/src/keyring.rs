@@ -1,3 +1,5 @@
+//! API types for inspecting and rotating the gossip keys.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/keyring`. Keys are known by name; none is ever shown.

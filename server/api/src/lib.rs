@@ -1,9 +1,9 @@
 //! JSON types of the HTTP API, shared by the managers, the command line and the dashboard.
 //!
-//! Every type here is what travels on the wire under `/v1`. Times are RFC 3339 strings in UTC, ids are
-//! bare lower-case UUIDs, numbers carry their unit in the field's name. Nothing here depends on
-//! anything but serde, so the same file compiles for the browser. With the feature `openapi` each type has a schema, of which the
-//! managers' tests make `openapi.json`: its fields and their descriptions are those here.
+//! Every type here is part of the wire format under `/v1`. Times are RFC 3339 strings in UTC, ids are bare lower-case UUIDs, and
+//! numbers carry their unit in the field's name. The crate depends only on serde, so it also compiles for the browser. With the
+//! feature `openapi` each type has a schema, from which the managers' tests generate `openapi.json`. The doc comments here become
+//! its descriptions.
 
 mod audit;
 mod clock;

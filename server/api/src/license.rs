@@ -1,3 +1,5 @@
+//! API types for the status of the installed licence.
+
 use serde::{Deserialize, Serialize};
 
 /// Where the licence stands.

@@ -1,3 +1,5 @@
+//! API types for the managers, and for the status and alarms of their Raft group.
+
 use serde::{Deserialize, Serialize};
 
 /// What a manager does in the Raft group right now.

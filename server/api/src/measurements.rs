@@ -1,3 +1,5 @@
+//! API types for the leader's Raft and gossip metrics.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/measurements`: what the leader measures, and the last hour. While nobody leads, what the asked manager knows.

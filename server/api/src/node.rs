@@ -1,3 +1,5 @@
+//! API types for the status of nodes, gateway restarts, and the logs of nodes and managers.
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -1,3 +1,5 @@
+//! API types for a fleet's rollout policy and for freezing a fleet.
+
 use serde::{Deserialize, Serialize};
 
 /// How a fleet's rollouts go. What is left out comes from the recommended policy if `recommended` is set, and is the default otherwise.

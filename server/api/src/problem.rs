@@ -1,8 +1,10 @@
+//! The body of the API's error responses (RFC 9457 problem details).
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Finding, FindingSummary};
 
-/// Content type of every error answer (RFC 9457).
+/// Content type of every error response (RFC 9457).
 pub const PROBLEM_CONTENT_TYPE: &str = "application/problem+json";
 
 /// An error answer (RFC 9457).

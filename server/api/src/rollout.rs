@@ -1,3 +1,5 @@
+//! API types that show which nodes of a fleet have applied a version.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{NodeState, RolloutProgress, RolloutSummary};

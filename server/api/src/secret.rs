@@ -1,3 +1,5 @@
+//! API types for inspecting and rotating the group secret.
+
 use serde::{Deserialize, Serialize};
 
 /// Answer of `GET /v1/secret`. Secrets are known by name; none is ever shown.

@@ -1,3 +1,5 @@
+//! API types for roles and login sessions.
+
 use serde::{Deserialize, Serialize};
 
 /// What the bearer of a token may do; each includes the ones before it.

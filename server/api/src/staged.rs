@@ -1,3 +1,5 @@
+//! API types for staged rollouts, their batches, and the comparison of new nodes with old ones.
+
 use serde::{Deserialize, Serialize};
 
 use crate::{GatewayKind, NodeState, RolloutRules};
@@ -110,7 +112,7 @@ pub enum RolloutPhase {
 }
 
 impl RolloutPhase {
-    /// Whether nothing more happens to the nodes.
+    /// Whether the rollout has ended and changes no more nodes.
     pub fn is_over(self) -> bool {
         matches!(self, Self::RolledBack | Self::Complete | Self::Superseded)
     }

@@ -1,3 +1,5 @@
+//! API types for traffic statistics by fleet, node, endpoint and backend.
+
 use serde::{Deserialize, Serialize};
 
 /// Percentiles of merged sketches, in milliseconds, within 1 % of the true value.
@@ -25,8 +27,8 @@ pub struct Totals {
     pub bytes_sent: u64,
 }
 
-/// Reads types whose JSON has the fields of [`Totals`] among its own. serde's `flatten` does it too, and is 6 kB that a browser would
-/// have to load: it keeps what it does not know yet in a tree of its own.
+/// Generates deserialisers for types whose JSON has the fields of [`Totals`] inlined. serde's `flatten` would do the same, but it
+/// buffers unknown fields in an intermediate tree, whose code adds 6 kB to the dashboard's download.
 macro_rules! read_with_totals {
     ($($name:ident by $reader:ident { $($field:ident: $type:ty,)* })*) => {
         $(#[derive(Deserialize)]

@@ -1,3 +1,5 @@
+//! API types for rendering a KrakenD flexible configuration.
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

@@ -1,3 +1,5 @@
+//! API types for creating and listing API tokens.
+
 use serde::{Deserialize, Serialize};
 
 use crate::Role;

@@ -18,8 +18,10 @@ pub trait FileSource {
     /// The directory cannot be read.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
 
+    /// Reads the whole file at `path`.
+    ///
     /// # Errors
-    /// The file cannot be read, or must not be.
+    /// The file cannot be read, or access to it is not allowed.
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
 
     /// The file as UTF-8 without a byte order mark.
@@ -51,7 +53,7 @@ pub fn join(dir: &str, name: &str) -> String {
     }
 }
 
-/// The name under which a bundle stores `path`. `None` for an absolute path, which belongs to one machine.
+/// The name under which a bundle stores `path`. `None` for an absolute path, which is only meaningful on one machine.
 pub fn stored_name(path: &str) -> Option<String> {
     let path = join("", path);
     let path = path.strip_prefix(IMAGE_CONFIG_DIR).unwrap_or(&path);
@@ -102,6 +104,8 @@ impl FileSource for WorkingDirectory {
 pub struct PublishedDirectory(pub PathBuf);
 
 impl PublishedDirectory {
+    /// Resolves a path that the template uses to its location on disk.
+    ///
     /// # Errors
     /// The path is absolute.
     pub fn locate(&self, path: &str) -> io::Result<PathBuf> {
@@ -126,7 +130,7 @@ impl FileSource for PublishedDirectory {
     }
 }
 
-/// A bundle's sources by stored name. Nothing else can be read through it.
+/// A bundle's source files, keyed by stored name. Gives no access to any other file.
 #[derive(Default)]
 pub struct StoredSources(pub BTreeMap<String, Vec<u8>>);
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::TemplateLayout;
 use crate::files::{FileSource, join};
 
-/// Shorter texts, such as one item of a split secret, would be found in every message.
+/// Shorter strings, such as one item of a split secret, are not tracked as secrets, because they would match in every message.
 pub(crate) const MIN_SECRET_BYTES: usize = 4;
 
 /// A template cannot be loaded or rendered.
@@ -34,12 +34,12 @@ pub enum FlexibleConfigError {
 }
 
 impl FlexibleConfigError {
-    /// Whether a real KrakenD could render what this program cannot.
+    /// Whether the template uses a function that a real KrakenD has and the built-in renderer lacks.
     pub fn is_unsupported_function(&self) -> bool {
         matches!(self, Self::Template(error) if matches!(error.kind, TemplateErrorKind::UnsupportedFunction(_)))
     }
 
-    /// Whether other values of the variables could avoid it.
+    /// Whether different variable values could avoid this error.
     pub(crate) fn depends_on_values(&self) -> bool {
         self.falls_back_to_raw_file()
             || matches!(self, Self::Template(error) if matches!(error.kind, TemplateErrorKind::UnusableText(_)))
@@ -51,7 +51,8 @@ impl FlexibleConfigError {
     }
 }
 
-/// Something that a template asked for and did not get. KrakenD renders on without a word.
+/// An include, setting, template or value that a template refers to but that is not available. KrakenD silently continues
+/// rendering in this case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingInput {
     pub position: SourcePosition,
@@ -118,13 +119,14 @@ pub fn is_secret_variable(name: &str) -> bool {
 }
 
 fn is_certainly_secret(name: &str) -> bool {
-    /// Usual in variables, but too ambiguous for the keys of a document.
+    /// Suffixes that usually mark a secret in a variable name, but are too ambiguous for the keys of a document.
     const SUFFIXES: [&str; 6] = ["_PASS", "_PWD", "_PW", "_PAT", "_DSN", "_SALT"];
     let upper = name.to_ascii_uppercase();
     is_secret_name(name) || SUFFIXES.iter().any(|it| upper.ends_with(it))
 }
 
-/// Whether this value of a variable must not be stored in a version. `ROLES_KEY=realm.roles` and `AUTH=on` may.
+/// Whether this variable's value is a secret that must not be stored in a version. `ROLES_KEY=realm.roles` and `AUTH=on`, for
+/// example, may be stored.
 pub(crate) fn is_secret_value(name: &str, value: &str) -> bool {
     let is_plain_text = value
         .chars()
@@ -133,12 +135,13 @@ pub(crate) fn is_secret_value(name: &str, value: &str) -> bool {
         && (is_certainly_secret(name) || (may_name_secret(name) && !is_plain_text))
 }
 
-/// Whether a variable holds the programs' own settings or tokens, which a bundle must not read.
+/// Whether a variable holds settings or tokens of the node or manager itself, which a bundle must not read.
 pub fn is_reserved_variable(name: &str) -> bool {
     name.starts_with("KRAKEND_NODE_") || name.starts_with("KRAKEND_CM_")
 }
 
-/// Whether a value is no secret, whatever its variable is called: hiding `true` would garble every log line.
+/// Whether a value is too trivial to be a secret, regardless of its variable's name. Redacting `true` would garble every log
+/// line.
 pub fn is_trivial_value(value: &str) -> bool {
     let trivial = ["", "true", "false", "null", "0", "1"];
     trivial.iter().any(|it| value.eq_ignore_ascii_case(it))
@@ -213,14 +216,15 @@ impl FlexibleConfig {
         self.program.literal_includes()
     }
 
-    /// The settings that the main file names and that were not read, as far as that shows without rendering.
+    /// The settings that the main file refers to but that were not loaded, as far as can be determined without rendering.
     pub fn missing_settings(&self) -> Vec<MissingInput> {
         let named = self.program.named_settings().into_iter();
         let missing = named.filter(|it| !self.settings.contains_key(&it.name));
         missing.map(missing_settings_input).collect()
     }
 
-    /// If no templates were read: the blocks that one of the listed files would replace.
+    /// The blocks that one of the listed files would have replaced had it been loaded. Empty if the layout has a templates
+    /// directory.
     pub fn unread_templates(
         &self,
         files: &dyn FileSource,
@@ -242,7 +246,7 @@ impl FlexibleConfig {
         unread.filter_map(to_missing_input).collect()
     }
 
-    /// The paths that a rendering tries to include, also if it then fails.
+    /// The paths that a rendering tries to include, even if the rendering then fails.
     pub(crate) fn requested_includes(
         &self,
         files: &dyn FileSource,
@@ -254,6 +258,8 @@ impl FlexibleConfig {
         host.requested
     }
 
+    /// Renders the template with the given files and variables.
+    ///
     /// # Errors
     /// The template fails, exceeds a limit, or needs a function that only a real KrakenD has.
     pub fn render(

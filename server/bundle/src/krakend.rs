@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{TemplateLayout, bundle_relative_path};
 
-/// Appears in the output of `version` when `krakend` is a link to the node program, and not a real KrakenD.
+/// Appears in the output of `version` when `krakend` is a link to the node binary, and not a real KrakenD.
 pub const STAND_IN_MARKER: &str = "krakend-node";
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub enum RenderError {
     #[error("cannot run KrakenD: {0}")]
     NotRun(#[from] io::Error),
-    /// Mostly KrakenD's own output.
+    /// The template was rejected. The message is usually KrakenD's own output.
     #[error("{0}")]
     Rejected(String),
 }
@@ -37,7 +37,7 @@ pub struct SelfContainedTemplate {
     pub environment: BTreeMap<String, String>,
 }
 
-/// The first real KrakenD: `preferred`, then those on the `PATH`. Blocks.
+/// Finds the first real KrakenD binary, trying `preferred` and then the `PATH`. This call blocks.
 pub fn find_krakend(preferred: Option<&Path>) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let on_path = std::env::split_paths(&path).map(|dir| dir.join("krakend"));
@@ -72,7 +72,7 @@ pub fn render_in_place(
 }
 
 impl SelfContainedTemplate {
-    /// Renders in a directory of its own, with no other environment than the template's. Blocks.
+    /// Renders in a temporary directory, with only the template's own environment variables. This call blocks.
     ///
     /// # Errors
     /// See [`RenderError`].
@@ -87,13 +87,13 @@ impl SelfContainedTemplate {
             write(&dir.join(checked_path(name)?), text)
                 .map_err(|error| RenderError::Rejected(format!("cannot write {name}: {error}")))?;
         }
-        // It runs in another directory.
+        // KrakenD runs in another directory, so a relative path to the binary must be made absolute.
         let mut command = if krakend.components().count() > 1 {
             Command::new(std::path::absolute(krakend)?)
         } else {
             Command::new(krakend)
         };
-        // The loader's variables are not for a template to set.
+        // A template must not set the dynamic loader's variables.
         let is_allowed = |name: &str| !name.starts_with("LD_") && !name.contains(['=', '\0']);
         let environment = self.environment.iter().filter(|it| is_allowed(it.0));
         command.env_clear().envs(environment).current_dir(&dir);
@@ -129,13 +129,13 @@ fn render(krakend: &mut Command, main: &Path, scratch: &Path) -> Result<String, 
     krakend.env("FC_ENABLE", "1").env("FC_OUT", &result);
     krakend.env("TMPDIR", scratch).env("USAGE_DISABLE", "1");
     let output = run(krakend.args(["check", "-c"]).arg(main))?;
-    // The check itself may well fail, where a reference stands for a number.
+    // Only the rendered file matters. The check itself may fail, for example where a reference stands in for a number.
     std::fs::read_to_string(result).map_err(|_| RenderError::Rejected(output.trim().to_owned()))
 }
 
-/// Runs to the end, and returns both output streams as one text.
+/// Runs the command to completion, and returns its combined stdout and stderr.
 fn run(command: &mut Command) -> Result<String, RenderError> {
-    // A file, because a pipe that nobody drains would block the child.
+    // Output goes to a file, because an undrained pipe would block the child.
     let log = tempfile::NamedTempFile::new()?;
     command.stdin(Stdio::null());
     command.stdout(log.as_file().try_clone()?);

@@ -3,7 +3,7 @@
 use krakend_document::ConfigFormat;
 use serde::{Deserialize, Serialize};
 
-/// KrakenD's `-c` and `FC_*` variables.
+/// The locations of a template's files, as given by KrakenD's `-c` flag and `FC_*` variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TemplateLayout {

@@ -1,11 +1,11 @@
-//! A configuration that is more than one file, or that leaves values to the nodes.
+//! Configuration bundles: configurations that consist of several files, or that leave values for the nodes to fill in.
 //!
-//! Its document has one more member, `@bundle`, which KrakenD would take for a comment: the [`Manifest`] names each file by its
-//! SHA-256. So a version's digest covers its files, and whatever copies, compares or edits documents does the same for bundles. A
-//! document without that member means what it says, letter for letter.
+//! A bundle's document has an extra member, `@bundle`, which KrakenD would treat as a comment. It holds the [`BundleManifest`],
+//! which identifies each file by its SHA-256. A version's digest therefore covers its files, and any code that copies, compares
+//! or edits documents also works for bundles. A document without that member is taken literally.
 //!
-//! Templates ([`Flexible`]) are rendered here too: for `run` and `check`, for publication ([`Previewer`]), and on each node
-//! ([`NodeRendering`]).
+//! This crate also renders templates ([`FlexibleConfig`]): for `run` and `check`, for publication ([`TemplatePreviewer`]), and on
+//! each node ([`NodeRendering`]).
 
 pub mod files;
 mod flexible_config;

@@ -1,4 +1,4 @@
-//! What belongs to a document.
+//! The bundle manifest, which lists the files and variables that belong to a document.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use sha2::{Digest, Sha256};
 
 use crate::{NodeRendering, TemplateRecord, for_each_file};
 
-/// The document's member that holds it.
+/// The name of the document member that holds the manifest.
 pub const MANIFEST_KEY: &str = "@bundle";
-/// Of all files together.
+/// Limit on the total size of all files in a bundle.
 pub const MAX_BUNDLE_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 4_096;
 
-/// A file's content, by name.
+/// Identifies a file's content by its digest and size.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FileRef {
-    /// Lower-case hexadecimal.
+    /// The digest in lower-case hexadecimal.
     pub sha256: String,
     pub bytes: u64,
 }
@@ -33,20 +33,21 @@ impl FileRef {
     }
 }
 
-/// See the crate.
+/// The `@bundle` member of a document: its files, specs, template sources and variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BundleManifest {
-    /// What the document names, by the path that it uses.
+    /// The files that the document refers to, keyed by the path as written in it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileRef>,
-    /// Requests with the answers that they must get.
+    /// Test requests, each with its expected response.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub specs: BTreeMap<String, FileRef>,
-    /// The template that it was rendered from, with settings and partials. Without `render`, nodes need only its [`TemplateRecord`].
+    /// The template that the document was rendered from, with its settings and partials. Without `render`, nodes need only the
+    /// [`TemplateRecord`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sources: BTreeMap<String, FileRef>,
-    /// Present when references are filled in; the values hold on nodes that have none of their own.
+    /// Present when nodes fill in references. The values are defaults for nodes that do not set the variable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub variables: Option<BTreeMap<String, String>>,
     /// Present when each node renders the sources; the document is then a preview.
@@ -55,10 +56,11 @@ pub struct BundleManifest {
 }
 
 impl BundleManifest {
-    /// `None` for a plain document, and for what is no JSON object: that is for the gateway's check to say.
+    /// Extracts the manifest from a document. Returns `None` for a plain document, and for input that is not a JSON object, which
+    /// the gateway's check reports.
     ///
     /// # Errors
-    /// What is wrong with the member.
+    /// The `@bundle` member is invalid.
     pub fn from_document(document: &[u8]) -> Result<Option<Self>, String> {
         #[derive(Deserialize)]
         struct DocumentRoot {
@@ -73,8 +75,10 @@ impl BundleManifest {
         member.as_ref().map(Self::from_member).transpose()
     }
 
+    /// Parses and validates the value of the `@bundle` member.
+    ///
     /// # Errors
-    /// What is wrong with the member.
+    /// The member is malformed, or the bundle exceeds a limit.
     pub fn from_member(member: &Value) -> Result<Self, String> {
         let invalid = |reason: String| {
             format!("`{MANIFEST_KEY}` is not as `config publish DIR` writes it: {reason}")
@@ -90,8 +94,10 @@ impl BundleManifest {
         Ok(manifest)
     }
 
+    /// Checks the bundle against the size limits.
+    ///
     /// # Errors
-    /// It has too many files, or too many bytes.
+    /// The bundle has too many files, or too many bytes.
     pub fn check_size(&self) -> Result<(), String> {
         let bytes = self
             .all_files()
@@ -104,7 +110,7 @@ impl BundleManifest {
         }
     }
 
-    /// What a node fetches.
+    /// The files that a node must fetch.
     pub fn files_for_nodes(&self) -> impl Iterator<Item = (&String, &FileRef)> {
         let is_needed = move |name: &str| self.render.is_some() || name == TemplateRecord::FILE;
         let sources = self.sources.iter().filter(move |it| is_needed(it.0));
@@ -133,7 +139,7 @@ impl BundleManifest {
         self.files.iter().chain(&self.specs).chain(&self.sources)
     }
 
-    /// The document with this manifest at the end of its last line, so that findings name the lines and columns that its author sees.
+    /// Appends this manifest to the document's last line, so that findings keep the line and column numbers that the author sees.
     pub fn attach(&self, document: &str) -> String {
         let body = document.trim_end().strip_suffix('}');
         let Some(body) = body.filter(|_| *self != Self::default()) else {
@@ -144,7 +150,7 @@ impl BundleManifest {
         } else {
             ","
         };
-        // Maps of texts always serialise.
+        // Serialising maps with string keys cannot fail.
         let manifest = serde_json::to_string(self).unwrap_or_default();
         format!("{body}{comma}\"{MANIFEST_KEY}\": {manifest}}}\n")
     }

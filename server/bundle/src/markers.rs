@@ -67,8 +67,8 @@ pub(crate) struct TextWithReferences {
     pub has_references: bool,
 }
 
-/// Turns the markers in JSON text into references. With `keeps_own`, a `${` that the template wrote is a reference, too;
-/// otherwise it is escaped.
+/// Turns the markers in JSON text into references. With `keeps_own_references`, a `${` that the template wrote is a reference,
+/// too; otherwise it is escaped.
 pub(crate) fn unmark_json(rendered: &str, keeps_own_references: bool) -> TextWithReferences {
     if !rendered.contains(MARKER_PREFIX) {
         return TextWithReferences {
@@ -103,7 +103,7 @@ pub(crate) fn unmark_json(rendered: &str, keeps_own_references: bool) -> TextWit
     }
 }
 
-/// What is left of a marker after functions such as `upper` or `replace`, as a valid reference.
+/// Turns the content of a marker that functions such as `upper` or `replace` have altered into a valid reference.
 fn repair_reference(inner: &str) -> String {
     let inner = match inner.split_once(':') {
         Some((kind, name)) if kind.eq_ignore_ascii_case("secret") => format!("secret:{name}"),

@@ -1,8 +1,8 @@
-//! Tells the findings about a published document from those that depend on values which only the nodes have.
+//! Distinguishes definite findings about a published document from those that depend on values which only the nodes have.
 
 use serde_json::Value;
 
-/// Findings about a name, which no value changes.
+/// Codes of findings about key names, which no variable value can change.
 const NAME_FINDING_CODES: [&str; 6] = [
     "unknown-key",
     "unknown-option",
@@ -12,7 +12,8 @@ const NAME_FINDING_CODES: [&str; 6] = [
     "duplicate-key",
 ];
 
-/// Whether the finding with this `code` at `pointer` may disappear once the strings that `is_filled_in` accepts have their values.
+/// Whether the finding with this `code` at `pointer` may disappear once a node has filled in its values. `is_filled_in` selects
+/// the strings that a node will fill in.
 pub fn depends_on_node_values(
     root: &Value,
     pointer: &str,

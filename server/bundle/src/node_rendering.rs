@@ -26,11 +26,12 @@ pub struct NodeRendering {
     pub fills_references: bool,
     /// Whether the publisher accepted missing includes, settings and values.
     pub allows_gaps: bool,
-    /// See [`preview_digest`].
+    /// The digest of the preview at publication; see [`preview_digest`].
     pub preview_sha256: String,
 }
 
-/// The digest of a document without its manifest, whatever its layout. It reveals an edited preview, which nodes would ignore.
+/// The digest of a document without its manifest, independent of formatting and key order. It detects edits to a preview, which
+/// nodes would ignore.
 pub fn preview_digest(document: &Value) -> String {
     let mut preview = document.clone();
     if let Some(members) = preview.as_object_mut() {
@@ -41,10 +42,10 @@ pub fn preview_digest(document: &Value) -> String {
 }
 
 impl NodeRendering {
-    /// Renders `sources`, which are those of the version with this `preview` and `manifest`.
+    /// Renders `sources`, which belong to the version with this `preview` and `manifest`.
     ///
     /// # Errors
-    /// Why this node must not serve the result, one reason a line and without secrets.
+    /// This node must not serve the result. The error lists one reason per line, with secrets redacted.
     pub fn render(
         &self,
         preview: &[u8],
@@ -71,7 +72,7 @@ impl NodeRendering {
             variable
         };
         let rendered = flexible.render(sources, &mut variables, &RenderOptions::default());
-        // A missing variable explains whatever else went wrong.
+        // Report missing variables first, because they are the likely cause of any other error.
         reject_if_any(problems.into_iter().collect())?;
         let rendered = rendered.map_err(|error| error.to_string())?;
         let references = rendered.secrets.iter();
@@ -125,7 +126,7 @@ impl NodeRendering {
             name,
             default: None,
         };
-        // A computed name could otherwise lead out of the node's directory of secrets.
+        // Validate the name, because a computed one could otherwise escape the node's secrets directory.
         let node_value = is_valid_name(name)
             .then(|| node.value(&reference))
             .transpose();
@@ -160,7 +161,7 @@ pub(crate) fn reject_if_any(mut reasons: Vec<String>) -> Result<(), String> {
     }
 }
 
-/// Replaces each secret with its stand-in, longest first, because one may contain another.
+/// Substitutes each secret with its replacement, longest first, because one secret may contain another.
 pub fn redact_secrets(text: String, secrets: &BTreeMap<String, String>) -> String {
     let mut secrets: Vec<_> = secrets.iter().collect();
     secrets.sort_by_key(|(secret, _)| std::cmp::Reverse(secret.len()));

@@ -1,8 +1,8 @@
-//! Where a configuration names files. Go plugins are not among them: they belong to the machine's KrakenD.
+//! Finds the file paths in a configuration. Go plugins are excluded, because they belong to the machine's KrakenD installation.
 
 use serde_json::Value;
 
-/// A part of a section's name, under its short and its old one; and the keys in it, at any depth, that name files.
+/// Pairs a substring of a section's name (short or legacy) with the keys in that section, at any depth, that hold file paths.
 const FILE_KEYS_BY_SECTION: [(&str, &[&str]); 7] = [
     ("tls", TLS_FILE_KEYS),
     ("backend/http/client", TLS_FILE_KEYS),
@@ -14,18 +14,18 @@ const FILE_KEYS_BY_SECTION: [(&str, &[&str]); 7] = [
 ];
 const TLS_FILE_KEYS: &[&str] = &["ca_certs", "certificate", "private_key", "public_key"];
 const JWK_FILE_KEYS: &[&str] = &["jwk_local_path", "jwk_local_ca"];
-/// Where KrakenD's images have the directory with the configuration.
+/// The configuration directory in KrakenD's container images.
 pub(crate) const IMAGE_CONFIG_DIR: &str = "/etc/krakend/";
 
-/// Gets a path, which it may change, and the key that names it.
+/// A callback that receives a file path, which it may change, and the key that holds the path.
 type PathVisitor<'v> = &'v mut dyn FnMut(&mut String, &str);
 
-/// Visits every path. The checksums of Lua scripts are listed by path, and follow a change.
+/// Visits every file path. The checksums of Lua scripts are keyed by path, so they are re-keyed when a path changes.
 pub fn for_each_file(level: &mut Value, visit: PathVisitor<'_>) {
     match level {
         Value::Array(levels) => levels.iter_mut().for_each(|it| for_each_file(it, visit)),
         Value::Object(members) => {
-            // KrakenD reads these names in any case.
+            // KrakenD matches these keys case-insensitively.
             for (key, member) in members {
                 match key.to_ascii_lowercase().as_str() {
                     "endpoints" | "async_agent" | "backend" => for_each_file(member, visit),
@@ -66,7 +66,7 @@ fn visit_section(name: &str, section: &mut Value, visit: PathVisitor<'_>) {
 
 fn visit_nested(value: &mut Value, key: &str, keys: &[&str], visit: PathVisitor<'_>) {
     match value {
-        // What a template makes of a name is known to KrakenD alone.
+        // Skip paths with a template action, because only KrakenD knows how they render.
         Value::String(path) if keys.contains(&key) && !path.is_empty() && !path.contains("{{") => {
             visit(path, key);
         }
@@ -82,7 +82,7 @@ fn visit_nested(value: &mut Value, key: &str, keys: &[&str], visit: PathVisitor<
     }
 }
 
-/// The path within a bundle's directory; `None` where it leads out of it.
+/// Normalises `path` relative to the bundle's directory. Returns `None` if it escapes that directory.
 pub fn bundle_relative_path(path: &str) -> Option<String> {
     let path = path.strip_prefix(IMAGE_CONFIG_DIR).unwrap_or(path);
     let parts = path.split('/').filter(|it| !matches!(*it, "" | "."));

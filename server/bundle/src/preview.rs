@@ -45,7 +45,8 @@ pub enum PreviewError {
 /// The result of rendering for publication.
 #[derive(Debug, Default)]
 pub struct TemplatePreview {
-    /// JSON, unless the template itself is broken; the gateway's check then names the line.
+    /// The rendered document. It is JSON unless the template itself is broken, in which case the gateway's check reports the
+    /// line.
     pub document: String,
     pub has_references: bool,
     pub missing_inputs: Vec<MissingInput>,
@@ -64,7 +65,7 @@ enum UnknownVariableMode {
     UnsetPlaceholder,
     /// Printed as a placeholder, and true in conditions; for templates that `fail` without the variable.
     SetPlaceholder,
-    /// Empty where the template computes with it.
+    /// Rendered as empty text if the template uses the variable in a computation.
     EmptyWhenComputed,
 }
 
@@ -74,7 +75,7 @@ pub struct TemplatePreviewer<'p> {
     files: &'p dyn FileSource,
     uses: VariableUses,
     known: BTreeMap<String, String>,
-    /// Made-up values, for the preview alone.
+    /// Example values that are used only for the preview.
     examples: BTreeMap<String, String>,
     keeps_own_references: bool,
 }
@@ -119,7 +120,7 @@ impl<'p> TemplatePreviewer<'p> {
         })
     }
 
-    /// Renders the preview with these values, which no node gets: each must have its own.
+    /// Renders the preview with these example values. They are not sent to nodes, so each node must set its own.
     #[must_use]
     pub fn with_examples(mut self, examples: &BTreeMap<String, String>) -> Self {
         self.known.retain(|name, _| !examples.contains_key(name));
@@ -127,12 +128,12 @@ impl<'p> TemplatePreviewer<'p> {
         self
     }
 
-    /// The values that hold on nodes which have none of their own.
+    /// The values that the publisher knows. They are the defaults for nodes that do not set the variable.
     pub fn known(&self) -> &BTreeMap<String, String> {
         &self.known
     }
 
-    /// The variables that the template does more with than print.
+    /// The variables that the template uses in computations, rather than only printing them.
     pub fn computed_variables(&self) -> Vec<&str> {
         let named = self.uses.named.iter();
         let computed_variables =
@@ -140,7 +141,8 @@ impl<'p> TemplatePreviewer<'p> {
         computed_variables.map(|(name, _)| name.as_str()).collect()
     }
 
-    /// See [`TemplateRecord::unquoted_variables`](crate::TemplateRecord::unquoted_variables).
+    /// The variables that are printed only without quoting; see
+    /// [`TemplateRecord::unquoted_variables`](crate::TemplateRecord::unquoted_variables).
     pub fn unquoted_variables(&self) -> BTreeSet<String> {
         &self.uses.unquoted - &self.uses.quoted
     }
@@ -157,7 +159,7 @@ impl<'p> TemplatePreviewer<'p> {
         !self.uses.has_computed_names && self.computed_variables().iter().all(is_known)
     }
 
-    /// The environment for [`Previewer::with_references`], for a real KrakenD to render with.
+    /// The environment for [`TemplatePreviewer::with_references`], for a real KrakenD to render with.
     pub fn environment(&self) -> BTreeMap<String, String> {
         let value =
             |name: &String| match self.variable(name, UnknownVariableMode::EmptyWhenComputed) {
@@ -225,7 +227,7 @@ impl<'p> TemplatePreviewer<'p> {
         }))
     }
 
-    /// The second half of [`Previewer::with_references`], for text that was rendered with [`Previewer::environment`].
+    /// The second half of [`TemplatePreviewer::with_references`], for text that was rendered with [`TemplatePreviewer::environment`].
     ///
     /// # Errors
     /// The text is not valid YAML or TOML.
@@ -251,7 +253,8 @@ impl<'p> TemplatePreviewer<'p> {
         }))
     }
 
-    /// The document with placeholders for the variables that the publisher knows, too. It shows which files they select.
+    /// Renders the document with placeholders even for the variables that the publisher knows. The result shows which file paths
+    /// depend on them.
     pub fn without_values(&self) -> Option<String> {
         let previewer = Self {
             uses: self.uses.clone(),
@@ -270,7 +273,7 @@ impl<'p> TemplatePreviewer<'p> {
     /// Renders the preview of a template that each node renders itself.
     ///
     /// # Errors
-    /// No way to render the unknown variables gives a JSON object.
+    /// None of the modes for unknown variables yields a JSON object.
     pub fn for_nodes(&self) -> Result<TemplatePreview, PreviewError> {
         let mut unknown = BTreeSet::new();
         let mut first = None;
@@ -283,7 +286,7 @@ impl<'p> TemplatePreviewer<'p> {
                 Ok(preview) if preview.missing_inputs.is_empty() => return Ok(preview),
                 Ok(preview) if !matches!(first, Some(Ok(_))) => first = Some(Ok(preview)),
                 Ok(_) => {}
-                // A limit or an unsupported function would end every attempt alike.
+                // An exceeded limit or an unsupported function would fail every attempt in the same way.
                 Err(PreviewError::Render(error)) if !error.depends_on_values() => {
                     return Err(error.into());
                 }

@@ -56,7 +56,7 @@ impl TextWithMarkers<'_> {
         let fill = |text: String, marker: &&str| text.replace(marker, &(self.value_of)(marker));
         let mut text = filled.iter().fold(self.text.to_owned(), fill);
         if self.format == ConfigFormat::Json {
-            // This form keeps the lines of the rendering, which findings name.
+            // Try this conversion first: it preserves the rendering's line numbers, which findings refer to.
             let document = unmark_json(&text, self.keeps_own_references).text;
             if self.format.parse(&document).is_ok() {
                 return Ok(document);
@@ -71,7 +71,7 @@ impl TextWithMarkers<'_> {
     }
 }
 
-/// A number for each marker that `text` does not contain. Two in a row still fit into 64 bits.
+/// Assigns each marker a number that does not occur in `text`. Two such numbers concatenated still fit into 64 bits.
 fn unique_numbers<'m>(text: &str, markers: &BTreeSet<&'m str>) -> BTreeMap<String, &'m str> {
     let numbers = (730_190_001_u32..).map(|number| number.to_string());
     let unused = numbers.filter(|number| !text.contains(number));

@@ -1,20 +1,21 @@
-//! `${NAME}`, `${NAME:-default}`, `${secret:NAME}` and `${json:NAME}` in a text; `$${` stands for `${` itself.
+//! Parses the variable references `${NAME}`, `${NAME:-default}`, `${secret:NAME}` and `${json:NAME}` in a string. `$${` is the
+//! escape for a literal `${`.
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// What a reference stands for.
+/// The kind of value that a reference resolves to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReferenceKind {
     Text,
-    /// A text that never leaves the node.
+    /// A string that never leaves the node.
     Secret,
-    /// A number, a boolean, a list or an object. It takes the place of the whole string.
+    /// A number, a boolean, a list or an object. It replaces the whole string.
     Json,
 }
 
-/// See the module.
+/// A reference to a variable, such as `${NAME:-default}`, that each node fills in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VariableReference<'t> {
     pub kind: ReferenceKind,
@@ -29,7 +30,8 @@ pub(crate) enum TextSegment<'t> {
 }
 
 impl<'t> VariableReference<'t> {
-    /// From what stands between the braces. A name may be that of a file, so it cannot lead out of a directory.
+    /// Parses the text between the braces. The name may be used as a file name, so names that could escape a directory are
+    /// rejected.
     fn parse(inner: &'t str) -> Option<Self> {
         let prefixes = [
             ("secret:", ReferenceKind::Secret),
@@ -72,7 +74,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
             .all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it))
 }
 
-/// Braces that hold no name are text.
+/// Splits a string into literal text and references. Braces without a valid name count as literal text.
 pub(crate) fn parse_segments(mut text: &str) -> Vec<TextSegment<'_>> {
     let mut segments = Vec::new();
     while let Some((before, after)) = text.split_once("${") {
@@ -101,9 +103,10 @@ pub(crate) fn parse_segments(mut text: &str) -> Vec<TextSegment<'_>> {
     segments
 }
 
-/// Escapes each `${` that one of the `values` brought into a rendered document, so that filling in references leaves it as it is.
+/// Escapes each `${` that one of the `values` introduced into a rendered document, so that it is not treated as a reference
+/// later.
 pub fn escape_values<'v>(document: &mut Value, values: impl IntoIterator<Item = &'v str>) {
-    // Around quotes and backslashes a value differs from its parsed form.
+    // Match the pieces between quotes and backslashes, because JSON parsing changes a value at those characters.
     let pieces = values.into_iter().flat_map(|it| it.split(['"', '\\']));
     let pieces = pieces.filter(|it| has_reference(it) || it.contains("$${"));
     let mut pieces: Vec<&str> = pieces.collect();

@@ -11,13 +11,14 @@ use crate::FlexibleConfig;
 const PROBE: &str = "73019";
 const OTHER_PROBE: &str = "84620";
 
-/// Each costs at least three more renderings. Further variables are required without a test.
+/// Each probed variable costs at least three more renderings. Variables beyond this limit are treated as required without
+/// probing.
 const MAX_PROBED_VARIABLES: usize = 256;
 /// Bounds the renderings in which several variables are set together.
 const MAX_COMBINATIONS: usize = 256;
 /// Bounds the total output of the renderings that try words from the settings and from unrelated calls.
 const MAX_GUESSED_BYTES: usize = 32 << 20;
-/// A longer string in the settings is not the name of a stage or a switch.
+/// Longer strings in the settings are assumed not to name a stage or a switch, and are not tried as values.
 const MAX_WORD_BYTES: usize = 40;
 
 /// Values by variable name.
@@ -48,12 +49,13 @@ impl RequiredVariableProbe<'_> {
         let max_guesses = MAX_GUESSED_BYTES / (self.text.len() * probed.len()).max(1);
         let is_exhaustive = guesses.len() <= max_guesses;
         guesses.truncate(max_guesses);
-        // Unless the template gives the same text twice, a changed text says nothing about a variable.
+        // If the template does not render deterministically, a changed output cannot be attributed to a variable.
         let is_repeatable = (self.render)(&VariableAssignment::new()).as_deref() == Some(self.text);
         let mut required: BTreeSet<&str> = untested.iter().copied().collect();
         for &name in probed {
             let mut values = values_of(name).into_iter().chain(guesses.iter().copied());
-            // A variable that is neither a switch nor compared with a literal may need one of the words that were left out.
+            // A variable that is neither a switch nor compared with a literal may only react to one of the guesses that were
+            // truncated away.
             let is_unexplained = !is_exhaustive
                 && !compared.by_variable.contains_key(name)
                 && self.render_with(name, PROBE).as_deref() == Some(self.text);
@@ -89,7 +91,7 @@ impl RequiredVariableProbe<'_> {
         all.filter(|it| seen.insert(*it)).collect()
     }
 
-    /// The variables of `assignment` without which one of the protections that it adds is gone.
+    /// The variables of `assignment` that are needed for at least one of the protections that it adds.
     fn jointly_protecting<'a>(&self, assignment: &VariableAssignment<'a>) -> Vec<&'a str> {
         let added = self.added_protections(assignment);
         if added.is_empty() {
@@ -152,8 +154,8 @@ fn parts_of(text: &str) -> impl Iterator<Item = &str> {
         .filter(move |it| (1..=MAX_WORD_BYTES).contains(&it.len()) && *it != text)
 }
 
-/// Adds the keys and short strings of a setting. A variable may select one, as in `index .stages (env "STAGE")`. Each comes with
-/// the product of the sizes of the collections around it.
+/// Collects the keys and short strings of a setting, because a variable may select one, as in `index .stages (env "STAGE")`. Each
+/// word is ranked by the product of the sizes of its enclosing collections.
 fn collect_words<'v>(value: &'v Value, rank: usize, words: &mut Vec<(usize, &'v str)>) {
     match value {
         Value::String(text) if !text.contains('/') => {

@@ -1,4 +1,4 @@
-//! From a version's document to the one that a gateway gets, and back.
+//! Resolves a version's document into the document that a gateway receives, and reverses this for edited copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,43 +10,46 @@ use crate::{
     for_each_file, is_trivial_value, redact_secrets,
 };
 
-/// Names that one refusal lists.
+/// The maximum number of problems listed in one error message.
 pub(crate) const MAX_REPORTED_PROBLEMS: usize = 20;
 
-/// A value that a node has.
+/// The value of a variable on a node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct VariableValue {
     pub value: String,
     pub is_secret: bool,
 }
 
-/// What a node puts into a document.
+/// Supplies the node-specific variable values and file paths for a document.
 pub trait NodeEnvironment {
+    /// Looks up the node's value for a reference. `None` if the variable is unset.
+    ///
     /// # Errors
-    /// It has the value, and cannot read it.
+    /// The value exists but cannot be read.
     fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String>;
 
-    /// A variable of its environment, even an empty one, which [`Machine::value`] counts as unset.
+    /// Returns a variable of the node's process environment, even an empty one, which [`NodeEnvironment::value`] treats as unset.
     fn environment(&self, _name: &str) -> Option<String> {
         None
     }
 
-    /// Where the file is that the document calls `name`.
+    /// The local path of the file that the document refers to as `name`.
     fn path(&self, name: &str, file: &FileRef) -> String;
 }
 
-/// A document as the gateway gets it. It has no `Debug`, because it holds secrets.
+/// A document with references and paths resolved, ready for the gateway. It has no `Debug`, because it holds secrets.
 #[derive(Default)]
 pub struct ResolvedDocument {
     pub document: Vec<u8>,
-    /// Each with its reference.
+    /// Maps each secret value to the reference that it replaced.
     pub secrets: BTreeMap<String, String>,
-    /// Whether this node's values shaped the document, so that an edited copy cannot be turned back into a version.
+    /// Whether the document was rendered with this node's values, in which case an edited copy cannot be turned back into a
+    /// version.
     pub(crate) is_rendered: bool,
     manifest: BundleManifest,
-    /// Every value that was changed: where it stands, what it became and what it was.
+    /// Every substitution, as JSON pointer, resolved value and original string.
     substitutions: Vec<(String, Value, String)>,
-    /// As the document named them, by where they are.
+    /// Maps each local file path to the path as written in the document.
     paths: BTreeMap<String, String>,
 }
 
@@ -68,7 +71,7 @@ impl ReferenceResolver<'_> {
                         default: None,
                         ..*reference
                     };
-                    // A gateway quotes a JSON string without its quotes.
+                    // When a gateway prints a JSON string it omits the quotes, so record the secret without them.
                     let is_json = reference.kind == ReferenceKind::Json;
                     let inner = serde_json::from_str(&value).ok().filter(|_| is_json);
                     let secret = inner.unwrap_or_else(|| value.clone());
@@ -117,7 +120,7 @@ impl ReferenceResolver<'_> {
         filled.collect::<String>().into()
     }
 
-    /// Values alone, and not those of comments and `$schema`.
+    /// Fills in references recursively. Keys, comments and `$schema` are left unchanged.
     fn fill(&mut self, value: &mut Value, pointer: &str) {
         match value {
             Value::String(text) if text.contains("${") => {
@@ -146,10 +149,10 @@ fn is_comment_or_schema(key: &str) -> bool {
     key == "$schema" || key.starts_with("@comment")
 }
 
-/// Fills references in and leads paths to the node's copies. Also for a spec, which has no paths.
+/// Fills in references and rewrites file paths to point to the node's copies. Also used for specs, which have no paths.
 ///
 /// # Errors
-/// Every value that is missing, by name.
+/// Values are missing; the error names the variables.
 pub fn resolve(
     document: &[u8],
     manifest: &BundleManifest,
@@ -212,10 +215,11 @@ pub(crate) fn resolve_value(
 }
 
 impl ResolvedDocument {
-    /// The version's document that an edited copy of this one stands for. No secret is left in it, wherever it was copied to.
+    /// Turns an edited copy of this document back into a version's document. Every secret is replaced by its reference, even if
+    /// the edit copied it elsewhere.
     ///
     /// # Errors
-    /// The copy is no JSON, or was rendered from a template on this node.
+    /// The copy is not JSON, or was rendered from a template on this node.
     pub fn restore_references(&self, edited: &[u8]) -> Result<Vec<u8>, String> {
         if self.is_rendered {
             return Err("this node rendered its file from the version's template, so the edit cannot be adopted: make it in the template (`config export --dir DIR`), and publish that".into());
@@ -238,12 +242,12 @@ impl ResolvedDocument {
         Ok(self.manifest.attach(&text).into_bytes())
     }
 
-    /// For texts that were moved or edited.
+    /// Restores references by content rather than by position, to cover strings that were moved or edited.
     fn restore_in_strings(&self, value: &mut Value) {
         match value {
             Value::String(text) => {
                 let mut known = self.substitutions.iter().filter(|it| it.1 == text.as_str());
-                // Short ones, such as `prod`, may well stand elsewhere by chance.
+                // Short values such as `prod` may occur elsewhere by chance, so they are only matched if they hold a secret.
                 *text = match known.find(|it| text.len() > 8 || crate::has_secret(&it.2)) {
                     Some((.., original)) => original.clone(),
                     None => redact_secrets(text.replace("${", "$${"), &self.secrets),

@@ -1,21 +1,21 @@
-//! A request and the answer that it must get, in the form of KrakenD's integration tests.
+//! Test specs: a request and its expected response, in the format of KrakenD's integration tests.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-/// So much of a wrong body is told.
+/// The maximum number of characters of an unexpected body that are quoted in the message.
 const MAX_QUOTED_BODY_CHARS: usize = 300;
 
-/// See the module.
+/// A test request together with the response that the gateway must return.
 #[derive(Clone, Debug, Deserialize)]
 pub struct TestSpec {
     #[serde(rename = "in")]
     pub request: SpecRequest,
     #[serde(rename = "out")]
     pub expected: ExpectedResponse,
-    /// Further requests, which newer versions of KrakenD's runner know.
+    /// Follow-up requests, a feature of newer versions of KrakenD's test runner. A spec that has them is rejected.
     next: Option<Value>,
 }
 
@@ -33,16 +33,16 @@ pub struct SpecRequest {
 #[derive(Clone, Debug, Deserialize)]
 pub struct ExpectedResponse {
     status_code: u16,
-    /// A text or a list of them; an empty text means that the header must be absent.
+    /// Each value is a string or a list of strings. An empty string means that the header must be absent.
     #[serde(default)]
     header: BTreeMap<String, Value>,
     #[serde(default)]
     body: Value,
-    /// A JSON schema for the body, which is for the node to check.
+    /// A JSON schema for the body. The node validates it, not this crate.
     pub schema: Option<Value>,
 }
 
-/// What the gateway said. Header names are in lower case.
+/// The response that the gateway returned. Header names are in lower case.
 #[derive(Clone, Debug, Default)]
 pub struct ActualResponse {
     pub status: u16,
@@ -51,8 +51,10 @@ pub struct ActualResponse {
 }
 
 impl TestSpec {
+    /// Parses a spec, ignoring unknown keys.
+    ///
     /// # Errors
-    /// What is wrong with it.
+    /// The spec is malformed, or uses `next`.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let usage = "a spec is {\"in\": {\"url\": …}, \"out\": {\"status_code\": …}}";
         let spec: Self =
@@ -65,10 +67,11 @@ impl TestSpec {
         }
     }
 
-    /// For publishing: a misspelt key would make the spec check nothing. Nodes use [`Self::read`], so that stored versions stay usable.
+    /// Parses a spec for publishing and rejects unknown keys, because a misspelt key would make the spec check nothing. Nodes use
+    /// [`Self::parse`], so that stored versions stay usable.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The spec is invalid, or has an unknown key.
     pub fn parse_strict(text: &[u8]) -> Result<Self, String> {
         let spec: Value = serde_json::from_slice(text).unwrap_or_default();
         let levels: [(&str, &Value, &[&str]); 3] = [
@@ -98,7 +101,8 @@ impl TestSpec {
         Self::parse(text)
     }
 
-    /// The request goes to the new gateway, whichever host its URL names: that is just its `Host`.
+    /// Splits the URL into host and request target. The request always goes to the new gateway; the host is only used for the
+    /// `Host` header.
     pub fn host_and_target(&self) -> (&str, String) {
         let url = self.request.url.trim();
         let rest = url.split_once("://").filter(|_| !url.starts_with('/'));
@@ -119,7 +123,8 @@ impl TestSpec {
         }
     }
 
-    /// The first thing in which the answer is not as expected. `hide` takes secrets out of a body before it is cut short.
+    /// Describes the first mismatch between the response and the expectation. `redact` removes secrets from the body before it is
+    /// truncated.
     pub fn difference(
         &self,
         response: &ActualResponse,
@@ -167,7 +172,7 @@ impl TestSpec {
     }
 }
 
-/// As in Go, where 1 and 1.0 are one number.
+/// Compares JSON values as Go does, where 1 and 1.0 are equal.
 fn is_equal(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => a.as_f64() == b.as_f64(),

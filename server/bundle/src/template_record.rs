@@ -1,4 +1,4 @@
-//! What a bundle records about its template, and how that changes the values that a node fills in.
+//! The metadata that a bundle stores about its template, and its effect on the values that a node fills in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,12 @@ use crate::{
     VariableReference, VariableValue, redact_secrets, resolve,
 };
 
-/// Stored as one of the bundle's sources, because nodes of release 0.1 reject a manifest with unknown members.
+/// Metadata about a bundle's template. It is stored as one of the bundle's sources, because nodes of release 0.1 reject a
+/// manifest with unknown members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TemplateRecord {
-    /// With it, an exported directory is published as it was.
+    /// Lets an exported directory be published again with its original layout.
     #[serde(flatten)]
     pub layout: TemplateLayout,
     /// Whether the publisher accepted missing includes, settings and values, and protections that have no effect.
@@ -28,13 +29,13 @@ pub struct TemplateRecord {
     /// Variables printed without `quote` or `toJson`. KrakenD pastes their values into the JSON text, so `\n` is a line break.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unquoted_variables: BTreeSet<String>,
-    /// The [`crate::preview_digest`] of the rendered document. A version with another one was edited after rendering.
+    /// The [`crate::preview_digest`] of the rendered document. If a version's digest differs, it was edited after rendering.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rendered_sha256: Option<String>,
 }
 
 impl TemplateRecord {
-    /// The name of the source file.
+    /// The file name under which the record is stored among the bundle's sources.
     pub const FILE: &str = ".flexible-config.json";
 
     /// Fills in the references of a template that was rendered once, with the result that KrakenD would render on this machine.
@@ -61,7 +62,7 @@ impl TemplateRecord {
             |text: &[u8]| serde_json::from_slice::<Value>(text).map_err(|it| it.to_string());
         let no_defaults = BTreeMap::new();
         let defaults = PlaceholderEnvironment(manifest.variables.as_ref().unwrap_or(&no_defaults));
-        // A default that is not JSON matters only on nodes that use it, and they have refused above.
+        // A default that is not valid JSON matters only on nodes that use it, and those have already returned an error above.
         if let Ok(preview) = resolve_value(parse(document)?, manifest, &defaults) {
             require_protections(&parse(&preview.document)?, &parse(&resolved.document)?)
                 .map_err(|reason| redact_secrets(reason, &resolved.secrets))?;
@@ -70,7 +71,7 @@ impl TemplateRecord {
     }
 }
 
-/// Refuses a node's document that lacks a protection of the version's preview.
+/// Rejects a node's document that lacks a protection of the version's preview.
 pub(crate) fn require_protections(preview: &Value, document: &Value) -> Result<(), String> {
     let lost = missing_protections(preview, document).into_iter().map(|protection| {
         format!(
@@ -86,16 +87,17 @@ struct TemplateEnvironment<'m> {
     node: &'m dyn NodeEnvironment,
 }
 
-/// A document into whose text values were pasted.
+/// A document whose JSON text had variable values pasted in before it was parsed.
 struct InterpolatedDocument {
     document: Value,
-    /// Each with its reference.
+    /// Maps each secret value to the reference that it replaced.
     secrets: BTreeMap<String, String>,
 }
 
 impl TemplateEnvironment<'_> {
-    /// Pastes the values that reach beyond their reference into the JSON text, as KrakenD does: `a","b` is two items of a list.
-    /// `None` if there are none, or if the result is no JSON; a quote is then part of its value.
+    /// Pastes values that change the JSON structure around their reference directly into the text, as KrakenD does: `a","b`
+    /// becomes two list items. Returns `None` if there are no such values, or if the result is not JSON; a quote then counts as
+    /// part of the value.
     fn interpolate(
         &self,
         document: &[u8],

@@ -1,4 +1,4 @@
-//! Templates on their way from the publisher to a node.
+//! Tests of publishing a template and then resolving or rendering it on a node.
 
 mod required_variables;
 
@@ -47,7 +47,7 @@ fn publish(main: &str, environment: EnvVars<'_>) -> Result<PublishedTemplate, Pr
     publish_as("krakend.json", main, environment)
 }
 
-/// The same for a template whose result has the format of the file `output`.
+/// Like [`publish`], for a template whose result has the format of the file `output`.
 fn publish_as(
     output: &str,
     main: &str,

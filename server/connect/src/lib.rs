@@ -1,4 +1,4 @@
-//! Connections of a client, over TLS where the URL says https.
+//! Opens the connections of an HTTP client, with TLS if the URL's scheme is https.
 
 use std::{
     future::Future,
@@ -24,24 +24,25 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::Service;
 
-/// Where Debian, Red Hat and SUSE keep the authorities that a machine trusts.
+/// The files in which Debian, Red Hat and SUSE store the system's trusted CA certificates.
 const SYSTEM_CA_FILES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
 ];
 
-/// Opens connections.
+/// A hyper connector that opens a TCP connection, and adds TLS for https URLs.
 #[derive(Clone)]
 pub struct HttpsConnector {
     http: HttpConnector,
     tls: TlsConnector,
-    /// What names the authority, said when a certificate is not trusted.
+    /// The name of the setting that configures the CA. The error for a failed handshake mentions it.
     ca_setting: &'static str,
 }
 
 impl HttpsConnector {
-    /// `ca_file` replaces the authorities that the machine trusts; `setting` is what names it.
+    /// Creates a connector. `ca_file` replaces the system's trusted CAs; `ca_setting` is the name of the setting that configures
+    /// this file, for error messages.
     pub fn new(ca_file: Option<&Path>, ca_setting: &'static str) -> anyhow::Result<Self> {
         let Some(path) = ca_file else {
             return Self::with_ca_pem(None, ca_setting);
@@ -52,7 +53,7 @@ impl HttpsConnector {
             .with_context(|| format!("{} holds no usable certificate", path.display()))
     }
 
-    /// The same with the authorities as PEM.
+    /// Like [`Self::new`], but takes the CA certificates as PEM instead of a file name.
     pub fn with_ca_pem(pem: Option<&[u8]>, ca_setting: &'static str) -> anyhow::Result<Self> {
         let mut http = HttpConnector::new();
         http.enforce_http(false);
@@ -69,7 +70,7 @@ impl HttpsConnector {
                     .iter()
                     .find_map(|path| CertificateDer::pem_file_iter(path).ok());
                 for certificate in system_cas.into_iter().flatten().flatten() {
-                    // One that rustls does not take is no reason to trust the others less.
+                    // Skip a certificate that rustls rejects: the other CAs are still usable.
                     let _ = roots.add(certificate);
                 }
             }
@@ -124,7 +125,7 @@ impl Service<Uri> for HttpsConnector {
     }
 }
 
-/// A connection.
+/// A TCP connection, with or without TLS.
 pub enum MaybeTlsStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),

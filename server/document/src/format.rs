@@ -22,7 +22,7 @@ pub enum ConfigFormat {
 #[error("not valid {format}: {reason}")]
 pub struct FormatError {
     pub format: ConfigFormat,
-    /// With line and column where the parser gives them. It quotes no line, which could hold a secret.
+    /// The parser's message, with line and column if available. It never quotes the line, which could hold a secret.
     pub reason: String,
 }
 
@@ -47,6 +47,8 @@ impl ConfigFormat {
         }
     }
 
+    /// Parses text in this format into a JSON value.
+    ///
     /// # Errors
     /// The text is not valid in this format.
     pub fn parse(self, text: &str) -> Result<Value, FormatError> {
@@ -59,7 +61,7 @@ impl ConfigFormat {
             format: self,
             reason,
         })?;
-        // The walk merges each `extra_config` that is a list, as after a stray dash in YAML.
+        // As a side effect, the traversal merges each `extra_config` that is a list, which a stray dash in YAML produces.
         for_each_extra_config(&mut document, &mut |_, _| {});
         Ok(document)
     }

@@ -1,6 +1,6 @@
 //! KrakenD's configuration as a document: its file formats, syntax versions and namespace names.
 //!
-//! Everything here is a pure function on text or JSON. Whether a gateway can serve a document is for `krakend-gateway` to say.
+//! Everything here is a pure function on text or JSON. `krakend-gateway` decides whether a gateway can serve a document.
 
 mod format;
 mod migrate;

@@ -10,7 +10,7 @@ use crate::{
     TranslationReport, TranslationTarget, translate,
 };
 
-/// Without one of these keys, a file's `version` may be that of an API.
+/// Keys that identify a file as a gateway configuration. Without one of them, its `version` may be that of an API.
 const SECTIONS: [&str; 3] = ["endpoints", "async_agent", "extra_config"];
 
 /// A file's new text, and what was changed.
@@ -56,7 +56,7 @@ pub fn migrate(
         Ok(document) if is_configuration(&document) => {
             return migrate_fragment(text, true, loads_plugins);
         }
-        // Partials are seldom valid by themselves, but have no version.
+        // Partials rarely parse on their own, but they have no version, so this is a broken configuration.
         Err(error) if !has_actions && !is_partial && root_version(text).is_some() => {
             return Err(error.into());
         }
@@ -67,7 +67,7 @@ pub fn migrate(
         syntax: SyntaxVersion::V4,
         loads_plugins,
     };
-    // Renaming in the text would leave the short name twice.
+    // If a namespace appears under both names, renaming it in the text would duplicate the short name.
     let mut has_both_names = false;
     for_each_extra_config(&mut document, &mut |_, extra| {
         let has = |name: &str| extra.contains_key(name);
@@ -78,7 +78,7 @@ pub fn migrate(
         let text = text.to_owned();
         return Ok(MigratedFile { text, translation });
     }
-    // "version": 3 may also stand in static data, so each candidate is verified by parsing it.
+    // `"version": 3` may also occur in static data, so each candidate is verified by parsing it.
     let renamed = rename_namespaces(text);
     let versions = version_digits(&renamed).into_iter();
     let mut candidates = versions
@@ -106,7 +106,7 @@ pub fn migrate_settings(text: &str, loads_plugins: bool) -> Result<MigratedFile,
     migrate_fragment(text, false, loads_plugins)
 }
 
-/// Standard input and `.tmpl` files have no extension that names their format.
+/// Detects the format from the content, because standard input and `.tmpl` files have no extension that names it.
 fn actual_format(text: &str, named: ConfigFormat) -> ConfigFormat {
     let text = text.trim_start_matches('\u{feff}');
     // YAML would also accept some broken JSON.
@@ -124,7 +124,7 @@ fn is_main_template(text: &str) -> bool {
     words.any(|word| !key_offsets(text, word).is_empty())
 }
 
-/// Whether a long name stands where a translation does not look, as below a YAML anchor.
+/// Whether a long namespace name occurs outside any `extra_config`, such as under a YAML anchor, where translation would miss it.
 fn has_stray_long_name(document: &Value) -> bool {
     fn has_long_name(value: &Value) -> bool {
         match value {
@@ -140,7 +140,8 @@ fn has_stray_long_name(document: &Value) -> bool {
     has_long_name(&rest)
 }
 
-/// A settings file may have a `version` too, but lacks the sections, or has other things in them.
+/// Whether the document is a gateway configuration. A settings file may have a `version` too, but its sections are missing or
+/// have a different shape.
 fn is_configuration(document: &Value) -> bool {
     let is_label = |it: &Value| it.as_str().is_some_and(|it| it.parse::<u8>().is_err());
     let is_endpoint = |it: &Value| {
@@ -169,7 +170,8 @@ fn rewrite(
     Err(MigrateError::NeedsManualEdit(edits.join("\n")))
 }
 
-/// Only a main file has its `version` changed: in a settings file it may be that of an API.
+/// Migrates a file by editing its text. Only a main file has its `version` changed, because in a settings file it may be that of
+/// an API.
 fn migrate_fragment(
     text: &str,
     is_main: bool,
@@ -202,7 +204,7 @@ fn migrate_fragment(
     if !collisions.is_empty() {
         return Err(MigrateError::NeedsManualEdit(collisions.join("\n")));
     }
-    // YAML keys need no quotes. Comments and paths such as `/opt/plugin/` are no namespaces.
+    // YAML keys need no quotes. Comments and paths such as `/opt/plugin/` are not namespaces.
     let plugins = renamed.match_indices("plugin/").filter(|(offset, _)| {
         let line = renamed[..*offset].rsplit('\n').next().unwrap_or_default();
         let is_word = line.is_empty() || line.ends_with(['"', '\'', ' ', '\t', '{', '}', ',']);
@@ -259,7 +261,7 @@ fn migrate_fragment(
 
 /// The offset of the digit in the root's `version: 3`.
 fn root_version(text: &str) -> Option<usize> {
-    // Deeper ones are data. Outside of braces it is a root key in YAML and TOML, if it starts its line.
+    // A nested `version` is data. Outside of braces, it is a root key in YAML and TOML if it starts its line.
     let is_root = |offset: &usize| match enclosing_braces(text, *offset)[..] {
         [] => text[..*offset].rsplit('\n').next().is_some_and(|line| {
             line.trim_start_matches('\u{feff}')
@@ -277,7 +279,7 @@ fn root_version(text: &str) -> Option<usize> {
     candidates.min_by_key(|offset| !has_sibling_section(offset))
 }
 
-/// Where `name` stands as a whole word; some long names are prefixes of others.
+/// The offsets at which `name` occurs as a whole word. This matters because some long names are prefixes of others.
 fn key_offsets(text: &str, name: &str) -> Vec<usize> {
     let continues = |c: char| c.is_ascii_alphanumeric() || "/-_.".contains(c);
     let offsets = text.match_indices(name).map(|(offset, _)| offset);
@@ -290,7 +292,7 @@ fn key_offsets(text: &str, name: &str) -> Vec<usize> {
     offsets.filter(is_whole).collect()
 }
 
-/// A name as it is, and as encoders that escape slashes write it.
+/// The name in its plain form, and with escaped slashes as some JSON encoders write it.
 fn spellings(name: &str) -> [String; 2] {
     [name.to_owned(), name.replace('/', "\\/")]
 }
@@ -303,7 +305,8 @@ fn name_offsets(text: &str, name: &str) -> BTreeSet<usize> {
         .collect()
 }
 
-/// The offsets of the braces that are open at `offset`, outermost first. Those of actions and of strings are balanced in practice.
+/// The offsets of the braces that are open at `offset`, outermost first. Braces in template actions and strings need no special
+/// handling, because they are balanced in practice.
 fn enclosing_braces(text: &str, offset: usize) -> Vec<usize> {
     let mut open = Vec::new();
     for (index, brace) in text[..offset].match_indices(['{', '}']) {

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::tree::{member, objects, route, text};
 use crate::{is_protecting, short_namespace};
 
-/// Namespaces with a protecting prefix whose absence lets no further request through.
+/// Namespaces that have a protecting prefix, but whose absence does not admit any additional request.
 const HARMLESS_WHEN_ABSENT: [&str; 3] =
     ["security/cors", "qos/http-cache", "auth/client-credentials"];
-/// Options without which a token check, a host check or a rate limit admits more.
+/// Options without which a token check, a host check or a rate limit admits more requests.
 const RESTRICTING_OPTIONS: [&str; 7] = [
     "allowed_hosts",
     "roles",
@@ -61,7 +61,8 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
             .filter(|it| it.0 > 0)
             .max_by_key(|it| it.0)
             .map(|it| it.1);
-        // With as many endpoints gone as added, the same lines of the template rendered them.
+        // If as many endpoints were removed as added, assume that the same template lines rendered them, and pair them by
+        // position.
         let at_same_position = removed
             .get(index)
             .filter(|it| removed.len() == added.len() && has_same_method(it, rendered));
@@ -72,7 +73,7 @@ pub fn missing_protections(preview: &Value, rendering: &Value) -> Vec<String> {
     missing
 }
 
-/// How much two endpoints with different paths look like one that has moved; 0 for not at all.
+/// Scores how likely two endpoints with different paths are the same endpoint after a move. 0 means unrelated.
 fn similarity(preview: &Value, rendering: &Value) -> usize {
     if !has_same_method(preview, rendering) {
         return 0;
@@ -81,7 +82,7 @@ fn similarity(preview: &Value, rendering: &Value) -> usize {
         .rsplit('/')
         .zip(text(rendering, "endpoint").rsplit('/'));
     let common = segments.take_while(|it| matches(it.0, it.1));
-    // A common `/{id}` says nothing.
+    // A shared parameter segment such as `/{id}` is no evidence of similarity.
     let common_segments = common
         .filter(|it| !it.1.is_empty() && !it.1.starts_with('{'))
         .count();
@@ -106,7 +107,7 @@ fn compare_endpoint(route: &str, preview: &Value, rendering: &Value, missing: &m
             text(rendered, "url_pattern"),
         )
     };
-    // Those whose path differs on this node are paired in their order.
+    // Backends whose path differs on this node are paired in order.
     let mut moved = previewed
         .iter()
         .filter(|it| !backends.iter().any(|rendered| is_same(it, rendered)));
@@ -145,7 +146,7 @@ fn compare(location: &str, preview: &Value, rendering: &Value, missing: &mut Vec
         }
     }
     let denied = denied_fields(rendering);
-    // Without any, the whole filter was reported above.
+    // If the rendering denies no fields at all, the whole filter was already reported above.
     for field in denied_fields(preview)
         .into_iter()
         .filter(|_| !denied.is_empty())
@@ -214,7 +215,7 @@ fn protections(owner: &Value) -> Vec<ProtectionSetting<'_>> {
     found
 }
 
-/// KrakenD takes a flag of the service as text, too.
+/// Whether a flag is enabled. KrakenD also accepts service-level flags written as strings.
 fn is_on(section: &Value, flag: &str) -> bool {
     let is_off = |text: &str| {
         ["0", "f", "false"]

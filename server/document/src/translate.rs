@@ -11,7 +11,7 @@ use crate::{SyntaxVersion, short_namespace};
 
 /// Telemetry that KrakenD 3 ignores.
 const REMOVED_TELEMETRY: [&str; 2] = ["telemetry/opencensus", "telemetry/influx"];
-/// A refusal lists at most this many places.
+/// The maximum number of incompatibilities listed in an error message.
 const MAX_LISTED_INCOMPATIBILITIES: usize = 10;
 
 /// The KrakenD that a document is translated for.
@@ -36,10 +36,10 @@ impl TranslationTarget {
     }
 }
 
-/// One edit, warning or obstacle, with the part of the document that it concerns.
+/// One edit, warning or incompatibility, with the part of the document that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TranslationNote {
-    /// Such as `endpoint GET /a`.
+    /// The part of the document, such as `endpoint GET /a`.
     pub location: String,
     pub message: String,
 }

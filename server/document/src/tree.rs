@@ -1,4 +1,4 @@
-//! Walks a document the way KrakenD's parser reads it: keys match in any case, and one object counts as a list of one.
+//! Walks a document the way KrakenD's parser reads it: keys are case-insensitive, and a single object counts as a one-item list.
 
 use serde_json::{Map, Value};
 
@@ -50,7 +50,7 @@ pub(crate) fn route(endpoint: &Value) -> String {
     format!("{method} /{}", path.strip_prefix('/').unwrap_or(path))
 }
 
-/// A list of objects as the one object that KrakenD reads in its place; later keys win. `None` for any other value.
+/// Merges a list of objects into one object, as KrakenD does; later keys win. `None` for any other value.
 pub fn merged_objects(list: &Value) -> Option<Value> {
     let objects = list.as_array()?.iter().map(Value::as_object);
     let objects: Vec<_> = objects.collect::<Option<_>>()?;
@@ -58,7 +58,8 @@ pub fn merged_objects(list: &Value) -> Option<Value> {
     Some(Value::Object(members.collect()))
 }
 
-/// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`. Merges one that is a list.
+/// Calls `visit` with each `extra_config` and a description of its owner, such as `endpoint GET /a`. An `extra_config` that is a
+/// list is first merged into one object.
 pub(crate) fn for_each_extra_config(
     document: &mut Value,
     visit: &mut dyn FnMut(&str, &mut Map<String, Value>),

@@ -1,32 +1,32 @@
-//! Standard output and error as commands use them: answers, and words about them.
+//! Console output of commands: results go to standard output, and diagnostics to standard error.
 //!
-//! Everything that the programs print goes through here. `println!` and `eprintln!` panic where the reader has gone and where
-//! the disk is full; here the first is a quiet end and the second an error.
+//! Everything that the binaries print goes through this module. `println!` and `eprintln!` panic on a broken pipe and on a full
+//! disk. Here a broken pipe ends the output quietly, and a full disk is an error.
 
 use std::{
     fmt::Display,
     io::{self, ErrorKind, Write},
 };
 
-/// A line on standard error.
+/// Prints a line to standard error, like `eprintln!` but without panicking.
 #[macro_export]
 macro_rules! print_stderr {
     ($($words:tt)*) => { $crate::console::print_stderr(format_args!($($words)*)) };
 }
 
-/// Writes an answer and the end of its line to standard output. False when its reader has gone, such as `head`, which has
-/// seen enough.
+/// Writes `output` and a newline to standard output. Returns false if the reader has closed the pipe, as `head` does when it has
+/// read enough.
 ///
 /// # Errors
-/// It was not written, or not all of it: a full disk, for instance.
+/// The output could not be written completely, for instance because the disk is full.
 pub fn print_line(output: impl Display) -> io::Result<bool> {
     write(format!("{output}\n").as_bytes())
 }
 
-/// The same for bytes as they are.
+/// Like [`print_line`], but writes the bytes unchanged, without a newline.
 ///
 /// # Errors
-/// As [`say`].
+/// See [`print_line`].
 pub fn write(bytes: &[u8]) -> io::Result<bool> {
     write_to(&mut io::stdout().lock(), bytes)
 }
@@ -42,16 +42,16 @@ fn write_to(out: &mut impl Write, bytes: &[u8]) -> io::Result<bool> {
     }
 }
 
-/// Writes a line to standard error. There is nobody to be told when that fails.
+/// Writes a line to standard error. A failure is ignored, because there is nowhere to report it.
 pub fn print_stderr(message: impl Display) {
-    // Log lines that led up to it come first.
+    // Flush queued log lines first, so that they appear before the message that they led to.
     crate::flush();
     let _ = io::stderr()
         .lock()
         .write_all(format!("{message}\n").as_bytes());
 }
 
-/// Prints what a command line asked for or got wrong; the exit code, which is `wrong` where it was wrong.
+/// Prints clap's help, version or usage error. Returns the exit code, which is `usage_exit_code` if the command line was invalid.
 pub fn print_usage(usage: &clap::Error, usage_exit_code: u8) -> u8 {
     let printed = usage.print().and_then(|()| io::stdout().flush());
     match printed {

@@ -1,17 +1,19 @@
+//! The cursor with which a reader pages through the log lines that are retained in memory.
+
 use std::{fmt, str::FromStr};
 
 use crate::BufferedLogLine;
 
-/// Up to where a reader has read one run's log. Written as two numbers with a dot between them.
+/// A reader's position in the log of one run of the process. It is formatted as two numbers separated by a dot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogCursor {
-    /// The process that wrote the lines.
+    /// Identifies the run of the process that wrote the lines.
     pub(crate) run_id: u64,
-    /// How many of its lines are behind the reader.
+    /// The number of that run's lines that the reader has passed.
     pub(crate) lines_read: u64,
 }
 
-/// A text that is no place.
+/// The text is not a valid [`LogCursor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a log position: use one from an earlier response")]
 pub struct ParseCursorError;
@@ -35,12 +37,12 @@ impl FromStr for LogCursor {
     }
 }
 
-/// Lines in a row, oldest first.
+/// Consecutive log lines, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogChunk {
     pub lines: Vec<BufferedLogLine>,
-    /// Where the next part begins.
+    /// The cursor from which to read the next chunk.
     pub cursor: LogCursor,
-    /// Lines that were written since the reader's place and are no longer kept.
+    /// The number of lines that were written after the reader's cursor, but have already been evicted.
     pub missed: u64,
 }

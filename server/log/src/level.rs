@@ -1,15 +1,17 @@
+//! Parses log levels, and changes the level while the process runs.
+
 use std::sync::{Mutex, PoisonError};
 
 use tracing_subscriber::{EnvFilter, Registry, filter::LevelFilter, reload};
 
-/// Longest list that is taken.
+/// The maximum length of a level, or of a list of `target=level`.
 const MAX_LEVEL_BYTES: usize = 1_000;
 
-/// What can be written instead.
+/// The hint in the error for an unknown level, which lists the valid values.
 const ADVICE: &str =
     "use error, warn, info, debug, trace, KrakenD's level names, or a list of target=level";
 
-/// A level that cannot be used. Nothing has changed.
+/// The reason why a log level cannot be set. The current level stays in effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogLevelError {
     #[error("{0:?} is not a log level: {ADVICE}")]
@@ -19,7 +21,7 @@ pub enum LogLevelError {
 }
 
 impl LogLevelError {
-    /// What to do about it, without the level.
+    /// Advice on how to fix the error. It does not repeat the rejected level.
     pub fn advice(&self) -> String {
         match self {
             Self::Unknown(_) => ADVICE.into(),
@@ -28,7 +30,7 @@ impl LogLevelError {
     }
 }
 
-/// What is written, and what the settings say.
+/// Holds the current and the configured log level, and reloads the filter when the level changes.
 pub struct LogLevelControl {
     directives: fn(&str) -> String,
     configured: String,
@@ -71,16 +73,17 @@ impl LogLevelControl {
     }
 }
 
-/// A level or a list of `target=level` in this program's words: KrakenD says `WARNING` and `CRITICAL`, and in capitals.
+/// Normalises a level or a list of `target=level` to the names that `tracing` uses. Also accepts upper case, and KrakenD's names
+/// such as `WARNING` and `CRITICAL`.
 ///
 /// # Errors
-/// It is neither.
+/// The text is neither a level nor such a list.
 pub fn parse_level(text: &str) -> Result<String, LogLevelError> {
     let unknown = || LogLevelError::Unknown(text.chars().take(100).collect());
     if text.len() > MAX_LEVEL_BYTES {
         return Err(unknown());
     }
-    // A word that is no level would be read as a target of which everything is written.
+    // Validate every part, because `EnvFilter` would treat a misspelt level as a target for which everything is logged.
     let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
     let parts = parts.map(|part| match part.rsplit_once('=') {
         Some((target, _)) if target.trim().is_empty() => None,
@@ -98,13 +101,14 @@ fn parse_level_name(name: &str) -> Option<String> {
         "critical" | "fatal" | "panic" | "err" => "error".into(),
         "warning" => "warn".into(),
         "notice" => "info".into(),
-        // The library takes nothing at all for `error`.
+        // `LevelFilter` would parse an empty string as `error`.
         "" => return None,
         _ => name.parse::<LevelFilter>().ok()?.to_string(),
     })
 }
 
-/// A plain level means the program's own; libraries speak of their inner life at `info`.
+/// Builds the filter. A plain level applies to the binary's own crates, through `directives`, because libraries log their
+/// internals at `info`.
 pub fn filter(directives: fn(&str) -> String, level: &str) -> Result<EnvFilter, LogLevelError> {
     let text = match level.contains([',', '=']) {
         true => level.to_owned(),

@@ -1,5 +1,6 @@
-//! What the programs write, to their logs and to whoever calls them. [`console`] is for commands. The logs: lines in the form of the documents of 2017 on standard error, the newest of them kept in memory for
-//! who asks from elsewhere, and a level that changes while the program runs.
+//! Logging and console output for all binaries. [`console`] prints the output of commands. Log lines go to standard error, in the
+//! format of the 2017 design documents. The newest lines are also retained in memory for remote readers, and the log level can be
+//! changed at run time.
 
 pub mod console;
 mod cursor;
@@ -26,7 +27,7 @@ pub use level::{LogLevelError, parse_level};
 pub use redaction::{redact, register_secret};
 pub use ring::BufferedLogLine;
 
-/// Target of lines that another program wrote, such as a supervised gateway.
+/// The tracing target for lines that another process wrote, such as a supervised gateway.
 pub const GATEWAY_OUTPUT_TARGET: &str = "gateway::output";
 
 /// How log lines are written.
@@ -37,16 +38,17 @@ pub enum LogFormat {
     Json,
 }
 
-/// Who writes.
+/// The logging options that differ from one binary to another.
 #[derive(Clone, Copy, Debug)]
 pub struct LoggerOptions {
-    /// First word of a line, such as `CM `.
+    /// The prefix of each log line, such as `CM `.
     pub prefix: &'static str,
-    /// Source of a kept line: the program's name.
+    /// The binary's name, which is recorded as the source of the lines that are retained in memory.
     pub name: &'static str,
-    /// What a plain level means: a list of `target=level`.
+    /// Expands a plain level into a list of `target=level` directives.
     pub directives: fn(&str) -> String,
-    /// Whether lines are dropped rather than waited for when standard error stalls. Such a program calls [`flush`] before it exits.
+    /// Whether lines are queued, and dropped rather than blocking when standard error stalls. If so, the process must call
+    /// [`flush`] before it exits.
     pub is_queued: bool,
 }
 
@@ -55,14 +57,14 @@ struct LoggerState {
     levels: LogLevelControl,
 }
 
-/// One process, one log.
+/// The process-wide logger, set by [`init`].
 static LOG: OnceLock<LoggerState> = OnceLock::new();
 static QUEUE: LogQueue = LogQueue::new();
 
-/// A stalled reader must not keep the program from exiting.
+/// Bounds [`flush`], so that a stalled reader of standard error cannot keep the process from exiting.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends logs to standard error. `level` is a level or a list of `target=level`; one that cannot be read counts as `info`.
+/// Sends logs to standard error. `level` is a level or a list of `target=level`; an invalid value is treated as `info`.
 pub fn init(options: LoggerOptions, format: LogFormat, level: &str) {
     let level = parse_level(level).unwrap_or_else(|_| "info".into());
     let filter = level::filter(options.directives, &level);
@@ -76,7 +78,7 @@ pub fn init(options: LoggerOptions, format: LogFormat, level: &str) {
         return;
     }
     let queue = (options.is_queued && spawn_writer()).then_some(&QUEUE);
-    // It would complain of a failure where it failed, and panic there.
+    // Internal errors are not logged: the subscriber would report a failed write to standard error on standard error, and panic.
     let stderr_layer = tracing_subscriber::fmt::layer()
         .with_writer(move || redaction::RedactingStderr(queue))
         .log_internal_errors(false);
@@ -110,27 +112,27 @@ pub fn flush() {
     QUEUE.flush(FLUSH_TIMEOUT);
 }
 
-/// The lines that did not fit into the queue since the program started.
+/// The number of lines that were dropped because the queue was full, since the process started.
 pub fn dropped_lines() -> u64 {
     QUEUE.dropped()
 }
 
-/// The newest lines that were written, or the first ones after a place; none before [`init`].
+/// Returns the newest log lines, or the first ones after the cursor `after`. Returns no lines before [`init`].
 pub fn read(after: Option<LogCursor>, lines: usize) -> LogChunk {
     LOG.get()
         .map_or_else(LogChunk::default, |log| log.ring.read(after, lines))
 }
 
-/// What is written at the moment: a level or a list of `target=level`.
+/// The current log level: a level or a list of `target=level`.
 pub fn level() -> String {
     LOG.get()
         .map_or_else(String::new, |log| log.levels.current())
 }
 
-/// Writes at another level from now on; an empty one is what the settings say. What holds then.
+/// Changes the log level, and returns the level that now applies. An empty string restores the configured level.
 ///
 /// # Errors
-/// It is neither a level nor a list of `target=level`.
+/// `level` is neither a level nor a list of `target=level`.
 pub fn set_level(level: &str) -> Result<String, LogLevelError> {
     match LOG.get() {
         Some(log) => log.levels.set(level),

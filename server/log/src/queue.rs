@@ -4,9 +4,10 @@ use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Lines that find this much waiting are dropped and counted.
+/// While this many bytes are queued, further lines are dropped and counted.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
-/// Lets lines gather, so that a busy gateway wakes the writer a few hundred times a second and not for each request.
+/// The pause between writes. It batches lines, so that a busy gateway wakes the writer a few hundred times a second instead of
+/// for each request.
 const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
 pub struct LogQueue {
@@ -62,7 +63,8 @@ impl LogQueue {
         drop(waited);
     }
 
-    /// Writes for ever. `report` gets the number of lines that were dropped since its last call, once there is room again.
+    /// Writes queued lines to `output`, and never returns. Once the queue has room again, `report` is called with the number of
+    /// lines dropped since its last call.
     pub fn write_to(&self, mut output: impl Write, mut report: impl FnMut(u64)) -> ! {
         let mut reported = 0;
         loop {
@@ -78,7 +80,7 @@ impl LogQueue {
             if dropped > reported {
                 report(dropped - std::mem::replace(&mut reported, dropped));
             }
-            // A failure has nowhere to be reported.
+            // Ignore a failed write, because there is nowhere to report it.
             let _: io::Result<()> = output.write_all(&lines);
             std::thread::sleep(WRITE_INTERVAL);
         }

@@ -1,4 +1,5 @@
-//! Secrets that this process knows to the letter. A gateway quotes its configuration in errors, and nobody can tell where.
+//! Redacts the secrets whose exact values this process knows. A gateway may quote its configuration anywhere in an error, so all
+//! output is searched.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -6,21 +7,23 @@ use std::sync::{PoisonError, RwLock};
 
 use crate::queue::LogQueue;
 
-/// Shorter ones would be found in every line.
+/// Shorter secrets are not redacted, because they would match in almost every line.
 const MIN_SECRET_BYTES: usize = 4;
-/// Those of earlier versions are kept, too: an old gateway may still speak.
+/// The maximum number of registered strings. The secrets of earlier versions are retained too, because an old gateway process may
+/// still be logging.
 const MAX_SECRETS: usize = 4_000;
-/// Of one secret, so that a large one does not push the others out. A private key has about 50.
+/// The maximum number of lines that are registered for one secret, so that a large secret does not evict the others. A private
+/// key has about 50.
 const MAX_LINES_PER_SECRET: usize = 100;
 
-/// Each with what stands for it, the oldest first.
+/// The registered secrets, each with its replacement, oldest first.
 static SECRETS: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// From here on `instead` is written wherever `secret` would be, also where it is escaped as in JSON or in a URL.
+/// Registers `secret`, so that from now on `replacement` is written in its place, even if it is escaped as in JSON or in a URL.
 pub fn register_secret(secret: &str, replacement: &str) {
     let quoted = format!("{secret:?}");
     let in_query = secret.replace(' ', "+");
-    // Messages are trimmed, and logged line by line.
+    // Also register each trimmed line of the secret, because messages are trimmed and logged line by line.
     let lines = secret
         .lines()
         .map(str::trim)
@@ -38,7 +41,8 @@ pub fn register_secret(secret: &str, replacement: &str) {
     secrets.drain(..surplus);
 }
 
-/// The pieces of a secret that holds `{name}`. In a URL pattern, gateways take that for a parameter and quote it as `{{.Name}}`.
+/// Splits a secret that contains `{name}` into pieces to redact separately. In a URL pattern, gateways treat `{name}` as a
+/// parameter and quote it as `{{.Name}}`.
 fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
     let is_name = |it: &str| {
         it.chars()
@@ -58,14 +62,14 @@ fn placeholder_pieces(secret: &str) -> impl Iterator<Item = &str> {
     pieces.filter(|it| it.len() >= MIN_SECRET_BYTES)
 }
 
-/// The text without them.
+/// Returns the text with all registered secrets replaced.
 pub fn redact(text: &str) -> Cow<'_, str> {
     let secrets = SECRETS.read().unwrap_or_else(PoisonError::into_inner);
     let decoded = text.contains('%').then(|| percent_decoded(text).0);
     let decoded = String::from_utf8_lossy(decoded.as_deref().unwrap_or_default());
     let is_found = |secret: &str| text.contains(secret) || decoded.contains(secret);
     let mut found: Vec<_> = secrets.iter().filter(|it| is_found(&it.0)).collect();
-    // One may be a part of another.
+    // Replace the longest secret first, because one secret may contain another.
     found.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
     let found = found.into_iter();
     found.fold(text.into(), |text, (secret, replacement)| {
@@ -77,7 +81,7 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     })
 }
 
-/// The bytes that `text` stands for, and the offset in `text` of each and of the end.
+/// Percent-decodes `text`. Returns the bytes, and the offset in `text` of each byte and of the end.
 fn percent_decoded(text: &str) -> (Vec<u8>, Vec<usize>) {
     let (mut bytes, mut offsets, mut offset) = (Vec::new(), Vec::new(), 0);
     while let Some(&byte) = text.as_bytes().get(offset) {
@@ -107,7 +111,7 @@ fn replace_encoded(text: &str, secret: &str, replacement: &str) -> String {
     String::from_utf8_lossy(&result).into_owned()
 }
 
-/// Standard error without them. Each line comes in one write.
+/// A writer to standard error that redacts the registered secrets. Each line must arrive in a single write.
 pub struct RedactingStderr(pub Option<&'static LogQueue>);
 
 impl Write for RedactingStderr {

@@ -1,3 +1,5 @@
+//! Retains the newest log lines in memory, so that they can be read remotely.
+
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 use std::sync::{Mutex, PoisonError};
@@ -11,31 +13,32 @@ use crate::GATEWAY_OUTPUT_TARGET;
 use crate::cursor::{LogChunk, LogCursor};
 use crate::text_format::EventText;
 
-/// Lines that are kept of this program, and as many of another one that it runs: neither pushes the other's out.
+/// The maximum number of retained lines. It applies separately to this process and to the gateway that it supervises, so that
+/// neither evicts the other's lines.
 const MAX_LINES: usize = 2_000;
-/// Longer ones are cut.
+/// Longer messages are truncated to this size.
 const MAX_LINE_BYTES: usize = 4_096;
-/// All lines of one program together.
+/// The maximum total size of the retained lines from one source.
 const MAX_BYTES: usize = 1 << 20;
-/// Source of what a supervised gateway wrote.
+/// The `source` of the lines that a supervised gateway wrote.
 const GATEWAY_SOURCE: &str = "KRAKEND";
 
-/// One line that was written.
+/// A log line that is retained in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BufferedLogLine {
     /// UTC milliseconds since 1970.
     pub time_ms: u64,
     /// `ERROR`, `WARN`, `INFO` or `DEBUG`.
     pub level: &'static str,
-    /// The program, or `KRAKEND` for what a supervised gateway wrote.
+    /// The name of this binary, or `KRAKEND` for the output of a supervised gateway.
     pub source: &'static str,
     pub message: String,
 }
 
-/// The newest lines.
+/// A bounded buffer of the newest log lines.
 pub struct LogRingBuffer {
     name: &'static str,
-    /// Nanoseconds since 1970 at its begin: no other run of the program has the same.
+    /// Identifies this run of the process: its start time, in nanoseconds since 1970.
     run_id: u64,
     state: Mutex<RingBufferState>,
 }
@@ -44,7 +47,7 @@ pub struct LogRingBuffer {
 struct RingBufferState {
     own: BoundedLineQueue,
     gateway: BoundedLineQueue,
-    /// Lines that were written so far: each has its number.
+    /// The number of lines written so far, which is also the sequence number of the next line.
     line_count: u64,
 }
 
@@ -86,7 +89,8 @@ impl LogRingBuffer {
         }
     }
 
-    /// The newest lines, of which half are this program's if it has so many, or the first ones after a place. Who comes with a place of an earlier run has read nothing of this one.
+    /// Returns the first lines after the cursor `after`. Without a cursor, returns the newest lines, at least half of them from
+    /// this process if it has that many. A cursor from an earlier run reads this run from the start.
     pub fn read(&self, after: Option<LogCursor>, lines: usize) -> LogChunk {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from = match after {
@@ -141,7 +145,7 @@ impl LogRingBuffer {
     }
 }
 
-/// Keeps what passes the filter.
+/// A tracing layer that stores the events that pass the filter in the ring buffer.
 pub struct RingBufferLayer(pub &'static LogRingBuffer);
 
 impl<S: Subscriber> Layer<S> for RingBufferLayer {
@@ -149,7 +153,7 @@ impl<S: Subscriber> Layer<S> for RingBufferLayer {
         let metadata = event.metadata();
         let is_from_gateway = metadata.target() == GATEWAY_OUTPUT_TARGET;
         let message = crate::redact(&EventText::from_event(event).to_string()).into_owned();
-        // KrakenD's access log would push everything else out within seconds.
+        // Skip KrakenD's access log, which would evict all other lines within seconds.
         if is_from_gateway && message.starts_with("[GIN]") {
             return;
         }

@@ -1,4 +1,4 @@
-//! `CM  2017/02/13 - 18:18:23.290 ▶ INFO message`, local time.
+//! The text format of log lines, in local time: `CM  2017/02/13 - 18:18:23.290 ▶ INFO message`.
 
 use std::fmt::{self, Write};
 
@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Begins with the program's prefix.
+/// Formats an event as a text line that begins with the binary's prefix.
 pub struct TextLogFormatter(pub &'static str);
 
 impl<S, N> FormatEvent<S, N> for TextLogFormatter
@@ -33,7 +33,7 @@ where
     }
 }
 
-/// What an event says, on one line.
+/// The message and fields of an event, on a single line.
 #[derive(Default)]
 pub struct EventText {
     message: String,
@@ -56,7 +56,7 @@ impl fmt::Display for EventText {
 
 impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // One event, one line: whoever sends us text must not forge others.
+        // Keep each event on one line, so that untrusted text cannot forge further log lines.
         let text = format!("{value:?}").replace(['\n', '\r'], " ");
         match field.name() {
             "message" => self.message = text,

@@ -1,6 +1,7 @@
-//! What generated keys look like, whatever they are called: their letters do not follow each other as they do in words.
+//! Recognises generated keys regardless of their names: they contain letter pairs that are rare in natural words.
 
-/// Which letters often follow `a`, `b` and so on: 97 of 100 pairs in English and technical texts.
+/// For each letter from `a` to `z`, the letters that commonly follow it. This covers 97 % of the pairs in English and technical
+/// text.
 const COMMON_SUCCESSORS: [&str; 26] = [
     "bcdfgiklmnprstuvy",
     "aeiloruy",
@@ -29,19 +30,20 @@ const COMMON_SUCCESSORS: [&str; 26] = [
     "nops",
     "e",
 ];
-/// Shorter ones are too near to names such as `eu-west-1_aB3xYz`.
+/// Shorter strings are too hard to distinguish from names such as `eu-west-1_aB3xYz`.
 const MIN_RANDOM_LENGTH: usize = 20;
-/// Of 100 letters so many pairs do not belong together. Random texts have 50 to 70, names fewer than 20.
+/// The number of rare pairs per 100 characters from which a string counts as random. Random strings have 50 to 70, names fewer
+/// than 20.
 const RANDOM_PERCENT: usize = 35;
-/// The same where a name tells that there may be a secret.
+/// The lower threshold that applies when a name suggests that the value may be a secret.
 const SUSPICIOUS_PERCENT: usize = 15;
 const MIN_SUSPICIOUS_LENGTH: usize = 6;
-/// Half as long are ids of traces and such.
+/// The minimum length of a hexadecimal key. Trace IDs and the like are half as long.
 const MIN_HEX_KEY_LENGTH: usize = 32;
-/// Lengths of the parts of a UUID, which names things.
+/// The lengths of the groups in a UUID, which is an identifier and not a secret.
 const UUID_GROUP_LENGTHS: [usize; 5] = [8, 4, 4, 4, 12];
 
-/// Pairs of neighbours that no word has: rare pairs of letters, and a digit beside a letter.
+/// Counts adjacent characters that are unusual in words: rare letter pairs, and a digit next to a letter.
 fn count_rare_pairs(text: &str) -> usize {
     let pairs = text.as_bytes().windows(2);
     pairs.filter(|pair| is_rare_pair(pair[0], pair[1])).count()
@@ -61,7 +63,7 @@ fn is_rare_pair(first: u8, second: u8) -> bool {
     }
 }
 
-/// Whether somebody's generator made it. Hexadecimal digits are told by [`is_hexadecimal`] alone.
+/// Whether the word looks randomly generated. Purely hexadecimal words are left to [`is_hex_key`].
 pub fn is_random(word: &str) -> bool {
     word.len() >= MIN_RANDOM_LENGTH
         && count_rare_pairs(word) * 100 >= word.len() * RANDOM_PERCENT
@@ -69,7 +71,7 @@ pub fn is_random(word: &str) -> bool {
         && !word.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
-/// A key of 16 bytes or more, or a digest.
+/// Whether the word looks like a hexadecimal key of 16 bytes or more, or a digest.
 pub fn is_hex_key(word: &str) -> bool {
     word.len() >= MIN_HEX_KEY_LENGTH
         && word.bytes().all(|it| it.is_ascii_hexdigit())
@@ -77,7 +79,7 @@ pub fn is_hex_key(word: &str) -> bool {
         && word.bytes().any(|it| it.is_ascii_alphabetic())
 }
 
-/// Whether it is no word, name or number, also where it is short.
+/// Whether the string looks like neither a word, a name nor a number. Unlike [`is_random`], this also applies to short strings.
 pub fn is_suspicious(word: &str) -> bool {
     let rare_pairs = count_rare_pairs(word);
     word.len() >= MIN_SUSPICIOUS_LENGTH
@@ -90,7 +92,8 @@ fn is_uuid(word: &str) -> bool {
     parts.eq(UUID_GROUP_LENGTHS) && word.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')
 }
 
-/// A value that somebody fills in later: `$PASSWORD`, `${PASSWORD}`, `${secret:password}`, `{{ .password }}`.
+/// Whether the value is a reference that is filled in later: `$PASSWORD`, `${PASSWORD}`, `${secret:password}` or `{{ .password
+/// }}`.
 pub fn is_reference(value: &str) -> bool {
     let value = value.trim();
     let is_variable_name = |text: &str| {
@@ -109,7 +112,7 @@ pub fn is_reference(value: &str) -> bool {
         || inner("{{", "}}").is_some_and(|it: &str| !it.contains("}}"))
 }
 
-/// Where a key lies, and not the key.
+/// Whether the value is the path of a key file rather than the key itself.
 pub fn is_key_file_path(value: &str) -> bool {
     const EXTENSIONS: [&str; 6] = [".pem", ".key", ".crt", ".p12", ".json", ".txt"];
     !value.contains(char::is_whitespace)

@@ -1,4 +1,4 @@
-//! Secrets in documents.
+//! Redacts secrets in JSON documents.
 
 use serde_json::{Map, Value};
 
@@ -10,14 +10,14 @@ use super::{
     text::{SecretDetectionMode, redact},
 };
 
-/// Names that tell of a secret in a document only: elsewhere they are words. New Relic's key is a `license`.
+/// Names that indicate a secret only as document keys; in other text they are ordinary words. New Relic calls its key `license`.
 const DOCUMENT_SECRET_NAMES: [&str; 3] = ["license", "pass", "pwd"];
-/// Members that hold secrets whatever these look like, by what they are in.
+/// Members that always hold secrets, regardless of their values, as parent name and member name.
 const SECRET_MEMBERS: [(&str, &str); 2] = [
     ("auth/basic", "users"),
     ("telemetry/moesif", "application_id"),
 ];
-/// Members of an object of secrets that are none themselves.
+/// Members that are not secret even inside an object that holds secrets.
 const PLAIN_MEMBERS: [&str; 11] = [
     "@comment",
     "propagate_role",
@@ -31,7 +31,7 @@ const PLAIN_MEMBERS: [&str; 11] = [
     "scope",
     "kid",
 ];
-/// Members with what everybody may know, and what may look generated: who signs and for whom, fingerprints, public paths.
+/// Members whose values are public but may look randomly generated: issuers, audiences, fingerprints and public paths.
 const PUBLIC_MEMBERS: [&str; 13] = [
     "endpoint",
     "audience",
@@ -47,24 +47,24 @@ const PUBLIC_MEMBERS: [&str; 13] = [
     "$schema",
     "$id",
 ];
-/// Members of a JSON Web Key (RFC 7518) that only its owner has.
+/// The members of a JSON Web Key (RFC 7518) that hold private key material.
 const JWK_PRIVATE_MEMBERS: [&str; 7] = ["k", "d", "p", "q", "dp", "dq", "qi"];
-/// How a list of headers or parameters calls their parts.
+/// The keys under which a header or parameter entry stores its name, followed by those for its value.
 const PAIR_NAME_KEYS: [&str; 3] = ["name", "key", "header"];
 const PAIR_VALUE_KEYS: [&str; 2] = ["value", "values"];
 
-/// What the place says of a value.
+/// Whether a value is secret, judging by its position in the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValueSensitivity {
     Secret,
-    /// Secret where it does not look like a name.
+    /// The value is secret unless it looks like an ordinary name.
     MaybeSecret,
     Public,
     Unknown,
 }
 
-/// Puts `mark` of each secret in its place: whatever stands where secrets do or under a name that tells of one, what looks like
-/// one, and what texts have of them.
+/// Replaces each secret with the result of `replace`. This covers values at known secret positions or under a name that indicates
+/// a secret, values that look like secrets, and secrets embedded in strings.
 pub fn redact_json(document: &mut Value, replace: SecretReplacer<'_>) {
     redact_value(document, ("", ValueSensitivity::Unknown), replace);
 }
@@ -143,7 +143,8 @@ fn sensitivity_of(name: &str) -> ValueSensitivity {
     }
 }
 
-/// What the values are of `{"name": "Authorization", "value": ..}`, as martian modifiers write headers.
+/// The sensitivity of the value in a pair such as `{"name": "Authorization", "value": ..}`, which is how martian modifiers write
+/// headers.
 fn pair_sensitivity(map: &Map<String, Value>) -> ValueSensitivity {
     if !PAIR_VALUE_KEYS.iter().any(|key| map.contains_key(*key)) {
         return ValueSensitivity::Unknown;
@@ -159,7 +160,7 @@ fn pair_sensitivity(map: &Map<String, Value>) -> ValueSensitivity {
     found.unwrap_or(ValueSensitivity::Unknown)
 }
 
-/// JSON pointers (RFC 6901) of the texts that hold a placeholder in the place of a secret.
+/// The JSON pointers (RFC 6901) of the strings that contain a placeholder instead of a secret.
 pub fn find_placeholders(document: &Value) -> Vec<String> {
     let mut found = Vec::new();
     collect_placeholders(document, &mut String::new(), &mut found);
@@ -188,7 +189,7 @@ fn collect_placeholders(value: &Value, pointer: &mut String, found: &mut Vec<Str
     }
 }
 
-/// Appends one reference token, escaped after RFC 6901.
+/// Appends one reference token to a JSON pointer, escaped according to RFC 6901.
 pub fn push_token(pointer: &mut String, token: &str) {
     pointer.push('/');
     for c in token.chars() {
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
     use crate::placeholder;
 
-    /// Every kind of place where KrakenD's configurations have secrets.
+    /// A document with a secret in every kind of position where KrakenD configurations have them.
     fn document() -> Value {
         json!({
             "host": ["http://user:s3cret@10.0.0.1:8000"],

@@ -1,7 +1,7 @@
-//! What in a configuration, and in texts about one, is a secret. The one rule for everybody who shows them.
+//! Detects and redacts secrets in configurations and in text about them. All code that displays such content uses these rules.
 //!
-//! It goes by names, by what secrets look like, and by where they stand. It cannot know a secret that is called `x` and looks like
-//! a word.
+//! Detection relies on names, on the appearance of values, and on their position. It cannot recognise a secret that is named `x`
+//! and looks like an ordinary word.
 
 mod heuristics;
 mod json;
@@ -14,14 +14,14 @@ pub use json::{find_placeholders, push_token, redact_json};
 pub use names::{is_secret_name, may_name_secret};
 pub use text::redact_text;
 
-/// Gives what stands in the place of a secret.
+/// A callback that returns the replacement text for a secret.
 pub type SecretReplacer<'m> = &'m mut dyn FnMut(&str) -> String;
 
-/// How every placeholder begins, also those of earlier versions.
+/// The prefix of every placeholder, including those written by earlier releases.
 pub const PLACEHOLDER_PREFIX: &str = "(hidden";
 const PLACEHOLDER: &str = "(hidden secret";
 
-/// What readers see in the place of a secret; a number tells several apart.
+/// The text that is shown instead of a secret. The optional number distinguishes several secrets.
 pub fn placeholder(number: Option<usize>) -> String {
     match number {
         Some(number) => format!("{PLACEHOLDER} {number})"),
@@ -29,12 +29,12 @@ pub fn placeholder(number: Option<usize>) -> String {
     }
 }
 
-/// Whether a text holds such a placeholder, or is one as earlier versions wrote it.
+/// Whether the text contains a placeholder for a secret, or is one in the format of earlier releases.
 pub fn is_placeholder(text: &str) -> bool {
     text.contains(PLACEHOLDER) || text == "(hidden)" || text.starts_with("(hidden, value ")
 }
 
-/// A text for readers who may not see the configuration: names of backends, a gateway's words.
+/// Redacts text, such as backend names or a gateway's output, for readers who are not allowed to see the configuration.
 pub fn without_secrets(text: &str) -> String {
     text::redact(text, text::SecretDetectionMode::Document, &mut |_| {
         placeholder(None)

@@ -1,6 +1,6 @@
-//! Which names tell of a secret: keys of a document, headers, parameters, settings.
+//! Decides which names of document keys, headers, parameters and settings indicate a secret.
 
-/// Ends of names that always have a secret behind them; KrakenD's `secret_url` holds a key.
+/// Suffixes of names whose value is always a secret. KrakenD's `secret_url` contains a key.
 const SECRET_SUFFIXES: [&str; 17] = [
     "apikey",
     "privatekey",
@@ -20,7 +20,7 @@ const SECRET_SUFFIXES: [&str; 17] = [
     "secreturl",
     "secretid",
 ];
-/// Parts of names with a secret behind them, unless the name is that of something beside it.
+/// Substrings of names whose value is a secret, unless the name ends in one of the [`METADATA_SUFFIXES`].
 const SECRET_SUBSTRINGS: [&str; 11] = [
     "password",
     "passwd",
@@ -34,17 +34,17 @@ const SECRET_SUBSTRINGS: [&str; 11] = [
     "apikey",
     "privatekey",
 ];
-/// Bytes of the shortest of them.
+/// The length in bytes of the shortest secret suffix or substring.
 const MIN_SECRET_NAME_LENGTH: usize = 5;
-/// Last words of names for something beside a secret: where it is, what it is called, for how long it holds.
+/// Last words of names that hold metadata about a secret, such as its location, name or lifetime.
 const METADATA_SUFFIXES: [&str; 20] = [
     "file", "files", "path", "dir", "id", "ids", "name", "names", "key", "keys", "url", "uri",
     "endpoint", "ttl", "age", "timeout", "at", "type", "count", "total",
 ];
 
-/// Last words of names that may have a secret behind them, or what something is called.
+/// Last words of names whose value may be either a secret or an identifier.
 const AMBIGUOUS_SUFFIXES: [&str; 7] = ["key", "keys", "auth", "sig", "signature", "appid", "pin"];
-/// Parameters of addresses with a secret behind them, too short for names elsewhere; Azure signs with `sig`.
+/// URL parameters that hold a secret, but are too short to count as secret names elsewhere. Azure puts signatures in `sig`.
 const SECRET_PARAMETERS: [&str; 3] = ["sig", "pwd", "pass"];
 
 /// Whether a parameter of this name is a secret.
@@ -54,7 +54,7 @@ pub fn is_secret_parameter(name: &str) -> bool {
         .any(|it| name.eq_ignore_ascii_case(it))
 }
 
-/// Whether what stands behind this name can be a secret. If it is, it does not look like a name.
+/// Whether the value under this name may be a secret. It only counts as one if it does not look like an identifier.
 pub fn may_name_secret(name: &str) -> bool {
     let last = last_word(name);
     AMBIGUOUS_SUFFIXES
@@ -63,12 +63,12 @@ pub fn may_name_secret(name: &str) -> bool {
         && !is_public(name)
 }
 
-/// A key that everybody may have.
+/// Whether the name marks its value as public, as in `public_key`.
 pub fn is_public(name: &str) -> bool {
     name.to_ascii_lowercase().contains("public")
 }
 
-/// Whether what stands behind this name is a secret.
+/// Whether the value under this name is a secret.
 pub fn is_secret_name(name: &str) -> bool {
     if name.len() < MIN_SECRET_NAME_LENGTH {
         return false;
@@ -82,7 +82,7 @@ pub fn is_secret_name(name: &str) -> bool {
     {
         return true;
     }
-    // KrakenD's `auth/client-credentials` holds more than those; `auth/api-keys` was found above.
+    // A namespace such as KrakenD's `auth/client-credentials` holds more than secrets. `auth/api-keys` has already matched above.
     if name.contains('/') || normalized.starts_with("max") {
         return false;
     }
@@ -98,7 +98,7 @@ pub fn is_secret_name(name: &str) -> bool {
         .any(|word| last.eq_ignore_ascii_case(word))
 }
 
-/// `id` of `client_id`, `client-id` and `clientId`.
+/// The last word of a name, such as `id` in `client_id`, `client-id` and `clientId`.
 fn last_word(name: &str) -> &str {
     let name = name.trim_end_matches(|c: char| !c.is_alphanumeric());
     let mut next_char = None;

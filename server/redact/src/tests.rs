@@ -1,10 +1,10 @@
-//! Secrets as people's configurations have them, and everything beside them.
+//! Tests that secrets in realistic configurations are redacted, and that everything else stays readable.
 
 use serde_json::{Value, json};
 
 use super::{placeholder, redact_json};
 
-/// Where each stands in a configuration, with `S` in the place of the secret, and the secret.
+/// Pairs of a configuration fragment, in which `S` marks the secret's position, and the secret.
 fn secrets() -> Vec<(Value, &'static str)> {
     let header = |name: &str| json!({"modifier/martian": {"header.Modifier": {"scope": ["request"], "name": name, "value": "S"}}});
     let pattern = |text: &str| json!({ "url_pattern": text });

@@ -1,4 +1,4 @@
-//! Secrets in texts: by the name before them, by what they look like, and by where they stand in an address.
+//! Redacts secrets in free text. They are recognised by the preceding name, by their appearance, and by their position in a URL.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::{
     names::{is_secret_name, is_secret_parameter, may_name_secret},
 };
 
-/// Beginnings that no name has: of join tokens, API tokens, JSON Web Tokens, hashes of passwords, tokens of well-known services.
+/// Prefixes that only secrets have: join tokens, API tokens, JSON Web Tokens, password hashes, and tokens of well-known services.
 const SECRET_PREFIXES: [&str; 27] = [
     "kjt1.",
     "kcm_",
@@ -38,27 +38,27 @@ const SECRET_PREFIXES: [&str; 27] = [
     "NRAK-",
     "shpat_",
 ];
-/// Parts of the addresses of webhooks, whose paths are secrets: who knows one may write there.
+/// Substrings that identify webhook URLs. Their paths are secrets, because knowing the path is enough to post to the webhook.
 const WEBHOOK_URL_PARTS: [&str; 2] = ["hook", "/services/T"];
-/// Shorter ones are words.
+/// Shorter strings count as ordinary words, even with a secret prefix.
 const MIN_TOKEN_LENGTH: usize = 12;
-/// A longer word of letters is no word of a sentence.
+/// A longer run of letters is not treated as a word of a sentence.
 const MAX_PROSE_WORD_LENGTH: usize = 16;
 const PEM_BEGIN: &str = "-----BEGIN ";
 const PEM_END: &str = "-----END ";
 
-/// How far looks alone tell of a secret.
+/// Selects which values count as secrets by their appearance alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretDetectionMode {
-    /// Not at all, beyond beginnings that only secrets have: what stands here is public, and may be generated.
+    /// Only values with a known secret prefix. For text that is public but may look generated.
     Public,
-    /// Also generated keys, as far as logs have nothing alike: they are full of digests and ids.
+    /// Also random-looking keys, except those that resemble the digests and IDs that are common in logs.
     Prose,
-    /// Also hexadecimal ones.
+    /// Like `Prose`, and also hexadecimal keys.
     Document,
 }
 
-/// The text with `mark` of each secret in its place. Everything else stays as it is.
+/// Replaces each secret in the text with the result of `replace`, and leaves everything else unchanged.
 pub fn redact_text(text: &str, replace: SecretReplacer<'_>) -> String {
     redact(text, SecretDetectionMode::Prose, replace)
 }
@@ -85,15 +85,15 @@ pub fn redact(text: &str, mode: SecretDetectionMode, replace: SecretReplacer<'_>
     redactor.out
 }
 
-/// What the next word may be.
+/// Whether the preceding text suggests that the next word is a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextWordHint {
     Anything,
-    /// The value of something secret.
+    /// The next word is the value of a secret name.
     Secret,
-    /// The value of something that may be secret: then it looks like none that a person would choose.
+    /// The next word is the value of an ambiguous name, and is a secret if it does not look like a human-chosen word.
     MaybeSecret,
-    /// The name of something secret stood in a sentence.
+    /// A secret name occurred in a sentence, so the next word is a secret unless it is an ordinary word.
     Prose,
 }
 
@@ -102,9 +102,9 @@ struct TextRedactor<'m> {
     replace: SecretReplacer<'m>,
     mode: SecretDetectionMode,
     next: NextWordHint,
-    /// Within `[` and `]` behind the name of something secret.
+    /// Whether the scanner is inside a `[…]` list that follows a secret name.
     in_secret_list: bool,
-    /// Behind the name of something secret that is the first of a call's arguments: `headers("Authorization", "x")`.
+    /// Whether the scanner has just passed a secret name as the first argument of a call, as in `headers("Authorization", "x")`.
     in_secret_call: bool,
 }
 
@@ -114,7 +114,7 @@ impl TextRedactor<'_> {
         self.out.push_str(&replacement);
     }
 
-    /// `scheme://user:password@host` loses user and password; the rest is read word by word.
+    /// Redacts the user and password in `scheme://user:password@host`, and scans the rest word by word.
     fn scan_urls(&mut self, text: &str) {
         let mut consumed = 0;
         let mut offset = 0;
@@ -160,7 +160,8 @@ impl TextRedactor<'_> {
             '[' => self.in_secret_list = self.next == NextWordHint::Secret,
             ',' if self.in_secret_list => self.next = NextWordHint::Secret,
             ',' if self.in_secret_call => self.in_secret_call = false,
-            // `token: x` and `"token": "x"` go on; the next field of anything else does not.
+            // These separators end the field. Colons, quotes and spaces do not, so that `token: x` and `"token": "x"` are
+            // recognised.
             ',' | ';' | '&' | '{' | '}' | ')' | '|' | '\n' => self.end_field(),
             ']' if self.in_secret_list => self.end_field(),
             _ => {}
@@ -173,7 +174,7 @@ impl TextRedactor<'_> {
     }
 
     fn word(&mut self, word: &str, following: &str) {
-        // `${secret:NAME}` only says which one a node is to fill in.
+        // `${secret:NAME}` only names the secret that a node fills in.
         let is_reference = self.out.ends_with("${secret:") && following.starts_with('}');
         if is_reference || !word.contains(char::is_alphanumeric) {
             self.out.push_str(word);
@@ -202,19 +203,20 @@ impl TextRedactor<'_> {
         self.next = next;
     }
 
-    /// `token = request:headers("x")`: code, which names where the value comes from.
+    /// Whether the word is code that computes the value rather than the value itself, as in `token = request:headers("x")`.
     fn is_expression(&self, following: &str) -> bool {
         following.starts_with('(')
             || (self.mode == SecretDetectionMode::Document && self.out.ends_with("= "))
     }
 
-    /// A word that nothing before it made a secret: it, or parts of the path that it is, may look like one.
+    /// Handles a word that its context does not mark as secret. The word, or its segments if it is a path, may still look like a
+    /// secret.
     fn scan_segments(&mut self, word: &str) {
         let is_path = word.starts_with(['/', '@']) || word.contains("://");
         if !is_path || self.mode == SecretDetectionMode::Public {
             return self.redact_if_generated(word, false);
         }
-        // The host is no secret, whatever it is called.
+        // A host name is never treated as a secret, however random it looks.
         let host = word.find("://").map_or(0, |offset| offset + 3);
         let path = word[host..]
             .find('/')
@@ -242,7 +244,7 @@ impl TextRedactor<'_> {
     }
 }
 
-/// The first block in PEM, and whether it holds a private key. A key that is cut reaches to the text's end.
+/// Finds the first PEM block, and whether it holds a private key. A truncated key extends to the end of the text.
 fn find_pem_block(text: &str) -> Option<(Range<usize>, bool)> {
     let start = text.find(PEM_BEGIN)?;
     let (label, rest) = text[start + PEM_BEGIN.len()..].split_once("-----")?;
@@ -265,17 +267,17 @@ fn ends_authority(c: char) -> bool {
 }
 
 fn is_separator(c: char) -> bool {
-    // A colon belongs to addresses and times as well: it separates only at a word's end.
+    // The colon is not listed, because it also occurs in addresses and times. It separates only at the end of a word.
     c.is_whitespace() || "\"'`,;=&?{}[]()<>|".contains(c)
 }
 
-/// Where the value begins in `password:value`.
+/// The offset of the value in a word such as `password:value`.
 fn inline_value_offset(word: &str) -> Option<usize> {
     let (name, value) = word.split_once(':')?;
     (!value.is_empty() && !name.contains('/') && is_secret_name(name)).then_some(name.len() + 1)
 }
 
-/// What a word and the text behind it say of the next word.
+/// Derives the hint for the next word from this word and the text that follows it.
 fn hint_after(word: &str, following: &str) -> NextWordHint {
     let name = word.trim_end_matches([':', '\\']);
     if name.eq_ignore_ascii_case("bearer") || name.eq_ignore_ascii_case("basic") {
@@ -288,9 +290,9 @@ fn hint_after(word: &str, following: &str) -> NextWordHint {
     if hint == NextWordHint::Anything {
         return hint;
     }
-    // Also `["token"] = "x"`.
+    // Skip closing quotes and brackets, as in `["token"] = "x"`.
     let value = following.trim_start_matches(['"', '\'', '\\', ']']);
-    // Also `token : x` and `token = x`.
+    // Skip spaces, as in `token : x` and `token = x`.
     let value = value.trim_start_matches(' ');
     match word.ends_with(':') || value.starts_with([':', '=']) {
         true => hint,
@@ -299,9 +301,9 @@ fn hint_after(word: &str, following: &str) -> NextWordHint {
     }
 }
 
-/// What follows this name, where something follows.
+/// The hint for a value that follows this name.
 fn hint_for_name(name: &str) -> NextWordHint {
-    // A path names nothing.
+    // A path is not the name of a value.
     match name.contains('/') {
         true => NextWordHint::Anything,
         false if is_secret_name(name) => NextWordHint::Secret,
@@ -310,7 +312,7 @@ fn hint_for_name(name: &str) -> NextWordHint {
     }
 }
 
-/// The first of a call's arguments, in quotes, with another behind it.
+/// Whether the word between `before` and `following` is the quoted first argument of a call that has further arguments.
 fn is_first_argument(before: &str, following: &str) -> bool {
     let quote = before
         .chars()
@@ -327,12 +329,12 @@ fn has_secret_prefix(word: &str) -> bool {
     word.len() >= MIN_TOKEN_LENGTH && SECRET_PREFIXES.iter().any(|it| word.starts_with(it))
 }
 
-/// A value that is none.
+/// Whether the word is a keyword such as `null` or a variable reference, and thus not a secret.
 fn is_keyword_or_reference(word: &str) -> bool {
     matches!(word, "null" | "nil" | "true" | "false" | "none") || is_reference(word)
 }
 
-/// A word of a sentence, as they stand behind "token" in messages.
+/// Whether this is an ordinary word of a sentence, such as those that follow "token" in messages.
 fn is_prose(word: &str) -> bool {
     let word = word.trim_end_matches(['.', ':', '!', '?']);
     word.len() <= MAX_PROSE_WORD_LENGTH && word.chars().all(|c| c.is_ascii_alphabetic() || c == '-')
@@ -421,7 +423,7 @@ mod tests {
             redact(&format!("{truncated}{key}")),
             format!("{truncated}[gone]")
         );
-        // As a log has it.
+        // Logs contain the key with escaped line breaks.
         assert_eq!(
             redact(&format!("{} x", key.replace('\n', "\\n"))),
             "[gone] x"

@@ -1,16 +1,16 @@
-//! Hosts and ports as people write them: with a scheme in front, with and without brackets around IPv6.
+//! Parses hosts and ports leniently: a scheme may precede them, and the brackets around an IPv6 address are optional.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::text::is_invisible;
 
-/// A port below that is hardly meant by the last group of an IPv6 address.
+/// If the last group of an IPv6 address without brackets is below this number, it is unlikely to be meant as a port.
 const MIN_LIKELY_PORT: u16 = 1_024;
 
-/// `host:port`, with `usual` where none was written.
+/// Normalises an address to `host:port`, using `default_port` if it has no port.
 ///
 /// # Errors
-/// Why it is no address, and what to write.
+/// The address is invalid. The message says why, and what to write instead.
 pub fn host_and_port(input: &str, default_port: u16) -> Result<String, String> {
     let (host, port) = split_host_port(input, default_port)?;
     match host.as_str() {
@@ -21,10 +21,11 @@ pub fn host_and_port(input: &str, default_port: u16) -> Result<String, String> {
     }
 }
 
-/// `host:port` to listen on. `:port` and `*:port` are that port on `every` address, which stands as before a port.
+/// Normalises a listen address to `host:port`. For `:port` and `*:port` the host is `wildcard_host`, which must be in brackets if
+/// it is IPv6.
 ///
 /// # Errors
-/// Why it is no address, and what to write.
+/// The address is invalid. The message says why, and what to write instead.
 pub fn listen_address(
     input: &str,
     wildcard_host: &str,
@@ -44,10 +45,10 @@ pub fn listen_address(
     }
 }
 
-/// The same where the host must be an address of this machine. `localhost` is one.
+/// Like [`listen_address`], but the host must be an IP address or `localhost`.
 ///
 /// # Errors
-/// Why it is no address, and what to write.
+/// The address is invalid. The message says why, and what to write instead.
 pub fn bind_address(input: &str) -> Result<SocketAddr, String> {
     let wildcard_host = Ipv4Addr::UNSPECIFIED.to_string();
     let default_port = 8080;
@@ -60,10 +61,10 @@ pub fn bind_address(input: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| invalid())
 }
 
-/// A host without a port, as it stands before one: IPv6 in brackets.
+/// Parses a host without a port. An IPv6 address is returned in brackets, so that a port can be appended.
 ///
 /// # Errors
-/// Why it is no host, and what to write.
+/// The host is invalid. The message says why, and what to write instead.
 pub fn host(input: &str) -> Result<String, String> {
     let input = clean(input);
     if let Ok(address) = input.parse::<Ipv6Addr>() {
@@ -82,7 +83,7 @@ fn clean(input: &str) -> String {
     visible.trim().trim_matches(['"', '\'']).trim().to_owned()
 }
 
-/// The host as it stands before a port, and the port if there is one.
+/// Splits an address into its host, with IPv6 in brackets, and its port, if it has one.
 fn split_host_port(input: &str, default_port: u16) -> Result<(String, Option<u16>), String> {
     let input = clean(input);
     let text = input.split_once("://").map_or(&*input, |it| it.1);
@@ -117,7 +118,7 @@ fn split_host_port(input: &str, default_port: u16) -> Result<(String, Option<u16
     }
 }
 
-/// IPv6 without brackets: the last group may be a port.
+/// Parses an IPv6 address without brackets, whose last group may be meant as a port.
 fn parse_bare_ipv6(text: &str, default_port: u16) -> Result<(String, Option<u16>), String> {
     let whole: Option<Ipv6Addr> = text.parse().ok();
     let parts = text.rsplit_once(':').and_then(|(address, port)| {

@@ -1,6 +1,8 @@
+//! Collects the errors and warnings that occur while settings are read.
+
 use std::{fmt, path::PathBuf};
 
-/// One setting that cannot hold, or a source that cannot be read.
+/// One invalid setting, or a source of settings that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     #[error("the settings file {} cannot be read: {source}", path.display())]
@@ -20,7 +22,7 @@ pub enum SettingsError {
     },
 }
 
-/// All that was found wrong, one on each line. A program ends with 78.
+/// All errors in the settings, displayed one per line. The process exits with status 78 (`EX_CONFIG`).
 #[derive(Debug, thiserror::Error)]
 pub struct InvalidSettingsError(pub Vec<SettingsError>);
 
@@ -34,16 +36,16 @@ impl fmt::Display for InvalidSettingsError {
     }
 }
 
-/// What came up while settings were read. Reading goes on behind an error, so that all are told at once.
+/// The errors and warnings from reading the settings. Reading continues after an error, so that all errors are reported at once.
 #[derive(Debug, Default)]
 pub struct SettingsDiagnostics {
     pub errors: Vec<SettingsError>,
-    /// Nothing to stop for.
+    /// Problems that do not prevent the process from starting.
     pub warnings: Vec<String>,
 }
 
 impl SettingsDiagnostics {
-    /// A value, or what stands in for one that cannot hold.
+    /// Returns the value, or records the error and returns the default as a placeholder.
     pub fn value_or_default<T: Default>(&mut self, result: Result<T, SettingsError>) -> T {
         result.unwrap_or_else(|error| {
             self.errors.push(error);
@@ -51,10 +53,10 @@ impl SettingsDiagnostics {
         })
     }
 
-    /// The settings if nothing is wrong with them.
+    /// Returns the settings if no error was recorded.
     ///
     /// # Errors
-    /// All that is.
+    /// Returns all recorded errors.
     pub fn finish<T>(self, settings: T) -> Result<T, InvalidSettingsError> {
         match self.errors.is_empty() {
             true => Ok(settings),

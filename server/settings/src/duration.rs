@@ -1,4 +1,6 @@
-/// Seconds of `90s`, `15m`, `24h`, `30d`, or several of them: `1h30m`.
+//! Parses durations that are written with a unit.
+
+/// Parses a duration such as `90s`, `15m`, `24h`, `30d` or `1h30m`, and returns it in seconds.
 pub fn parse_duration(text: &str) -> Result<u64, String> {
     let help = || format!("{text:?} is not a duration: use for example 90s, 15m, 24h or 30d");
     let text = text.trim().to_lowercase().replace(' ', "");

@@ -1,15 +1,17 @@
+//! Reads settings from environment variables.
+
 use serde::de::DeserializeOwned;
 use serde_yaml_ng::{Mapping, Value};
 
 use crate::{SettingsDiagnostics, SettingsError, SettingsSources, keys, text};
 
-/// This process's variables, as far as they are text.
+/// The environment variables of this process, except those that are not valid UTF-8.
 pub fn variables() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// A command line that takes an empty variable for one that is not set.
+/// Makes a command and its subcommands treat an empty environment variable as unset.
 pub fn without_empty_variables(command: clap::Command) -> clap::Command {
     let is_empty = |argument: &clap::Arg| {
         let value = argument.get_env().and_then(std::env::var_os);
@@ -23,8 +25,8 @@ pub fn without_empty_variables(command: clap::Command) -> clap::Command {
 }
 
 impl SettingsSources {
-    /// Reads settings from variables. Empty ones are not set, unknown ones are told of and do nothing: whoever runs
-    /// the program may have set them for something else.
+    /// Reads settings from environment variables. Empty variables count as unset. Unknown ones only produce a warning, because
+    /// the operator may have set them for another purpose.
     pub fn read_environment<P: Default + DeserializeOwned + clap::Args>(
         &self,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -57,12 +59,12 @@ impl SettingsSources {
                 }),
             }
         }
-        // Each key parsed alone, so they parse together.
+        // This cannot fail: each key was deserialised successfully on its own.
         serde_yaml_ng::from_value(map.into()).unwrap_or_default()
     }
 }
 
-/// As text where the setting is one, else as the number that it says.
+/// Converts a variable's value to a YAML string if the setting accepts one, and otherwise to a number.
 fn parse<P: DeserializeOwned>(key: &str, value: &str) -> Result<Value, serde_yaml_ng::Error> {
     let validate = |value: &Value| {
         let mut mapping = Mapping::new();
@@ -117,7 +119,7 @@ mod tests {
             ("port_8080_tcp_port", "8080"),
             ("port_8080_tcp_addr", "10.0.0.1"),
             ("port_7000_udp_addr", "10.0.0.1"),
-            // Of a service that is called krakend-node-api.
+            // The variables of a service that is called krakend-node-api.
             ("api_port", "tcp://10.0.0.1:8080"),
             ("api_service_host", "10.0.0.1"),
             ("api_port_7080_tcp_addr", "10.0.0.1"),

@@ -1,4 +1,4 @@
-//! The settings file: flat YAML, a key on each line.
+//! Reads the settings file, which is flat YAML with one key per line.
 
 use std::{io::Read, net::Ipv6Addr, path::Path};
 
@@ -7,11 +7,11 @@ use serde_yaml_ng::Value;
 
 use crate::{SettingsDiagnostics, SettingsError, SettingsSources, decode, keys, text};
 
-/// Largest file that is read.
+/// The maximum size of a settings file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Errors that are told at once.
+/// The maximum number of errors that are reported for one file.
 const MAX_ERRORS: usize = 20;
-/// As errors call them, and as people do.
+/// The type names in serde's errors, each with the plain description that replaces it.
 const TYPE_DESCRIPTIONS: [(&str, &str); 5] = [
     ("u32", "a whole number"),
     ("u64", "a whole number"),
@@ -21,8 +21,8 @@ const TYPE_DESCRIPTIONS: [(&str, &str); 5] = [
 ];
 
 impl SettingsSources {
-    /// Reads a file that was named, so it must exist, or the usual one, which may be missing. What is wrong with it is found,
-    /// and the rest is read.
+    /// Reads the file at `explicit_path`, which must exist, or else the default file, which may be missing. Errors are added to
+    /// `diagnostics`, and the valid settings are still returned.
     pub fn read_file<P: Default + DeserializeOwned + clap::Args>(
         &self,
         explicit_path: Option<&Path>,
@@ -68,7 +68,7 @@ impl SettingsSources {
         }
     }
 
-    /// What can be read, and why the rest cannot.
+    /// Returns the settings that are valid, and an error message for each one that is not.
     fn parse<P: Default + DeserializeOwned>(
         &self,
         text: &str,
@@ -78,7 +78,7 @@ impl SettingsSources {
         if text.trim().is_empty() {
             return (P::default(), Vec::new());
         }
-        // One mistake in the form is told alone: what stands behind it may be read wrongly.
+        // A syntax error is reported on its own, because the text after it may be misread.
         match serde_yaml_ng::from_str::<Value>(&text) {
             Ok(Value::Null) => return (P::default(), Vec::new()),
             Ok(Value::Mapping(_)) => {}
@@ -91,7 +91,7 @@ impl SettingsSources {
                 Ok(settings) => return (settings.unwrap_or_default(), reasons),
                 Err(error) => error,
             };
-            // The parser names every place but the very first.
+            // The parser omits the location if the error is at the very start of the file.
             let default_location = match error.to_string().contains(" at line ") {
                 true => "",
                 false => " at line 1 column 1",
@@ -105,7 +105,8 @@ impl SettingsSources {
         }
     }
 
-    /// Without the names of Rust's types, and with the key that was probably meant instead of all that there are.
+    /// Rewrites a serde error for users: replaces Rust's type names, and suggests the key that was probably meant instead of
+    /// listing all keys.
     pub(crate) fn friendly_message(&self, reason: &str, known_keys: &[String]) -> String {
         let Some((before, key)) = reason.split_once("unknown field `") else {
             return TYPE_DESCRIPTIONS.iter().fold(
@@ -132,7 +133,7 @@ impl SettingsSources {
     }
 }
 
-/// One byte more than is taken, so that it is noticed.
+/// Reads at most one byte more than the limit, so that the caller can detect an oversized file.
 fn read_limited(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = std::fs::File::open(path)?;
@@ -140,7 +141,7 @@ fn read_limited(path: &Path) -> std::io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text without slips of editors and fingers that leave no doubt.
+/// Corrects editor artefacts and typing mistakes whose intended meaning is certain.
 fn normalize(text: &str, known_keys: &[String]) -> String {
     let text = text::normalize_whitespace(text);
     let lines = text
@@ -152,7 +153,7 @@ fn normalize(text: &str, known_keys: &[String]) -> String {
 fn normalize_line(line: &str, known_keys: &[String]) -> String {
     let content = line.trim_start();
     let indent = &line[..line.len() - content.len()];
-    // YAML takes no tab where a line begins.
+    // YAML does not allow tabs in indentation.
     let mut line = indent.replace('\t', "  ") + &content.replace('\t', " ");
     let Some((key, value)) = line.split_once(':') else {
         return quote_ipv6(&line);
@@ -168,9 +169,9 @@ fn normalize_line(line: &str, known_keys: &[String]) -> String {
         is_whole_value.then_some(content.trim())
     });
     line = match content {
-        // Nothing is set.
+        // An empty string counts as unset.
         Some("") => String::new(),
-        // A number in quotes is one.
+        // A quoted number is treated as a number.
         Some(text) if text.parse::<f64>().is_ok() && !text.contains(char::is_alphabetic) => {
             format!("{key}: {text}")
         }
@@ -179,7 +180,7 @@ fn normalize_line(line: &str, known_keys: &[String]) -> String {
     quote_ipv6(&line)
 }
 
-/// `[fd00::1]:7000` would be a list to YAML.
+/// Quotes addresses such as `[fd00::1]:7000`, which YAML would otherwise parse as a list.
 fn quote_ipv6(line: &str) -> String {
     let (mut output, mut rest) = (String::new(), line);
     while let Some(index) = rest.find('[') {
@@ -209,7 +210,7 @@ fn quote_ipv6(line: &str) -> String {
     output + rest
 }
 
-/// The text without the key to which a line (from 1) belongs; the others stay on their lines.
+/// Blanks out the key to which `line` (counted from 1) belongs, and its value. The other keys keep their line numbers.
 fn blank_out_key(text: &str, line: usize) -> String {
     let starts_key = |line: &str| !line.is_empty() && !line.starts_with([' ', '#', '-', ']', '}']);
     let lines: Vec<&str> = text.split('\n').collect();

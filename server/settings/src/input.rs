@@ -1,4 +1,4 @@
-//! `-` in the place of a file: standard input or output.
+//! Supports `-` as a file name, meaning standard input or output.
 
 use std::{
     fs,
@@ -7,7 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
-/// What came on standard input. It comes once, and programs look at their files again.
+/// The contents of standard input. They are cached, because they can be read only once, but callers may read a file repeatedly.
 static CACHED_STDIN: OnceLock<Vec<u8>> = OnceLock::new();
 
 /// Whether a path stands for standard input or output.
@@ -20,10 +20,10 @@ pub fn exists(path: &Path) -> bool {
     is_stdio(path) || path.exists()
 }
 
-/// What a file holds, or standard input where the path is `-`.
+/// Reads a file, or standard input if the path is `-`.
 ///
 /// # Errors
-/// It cannot be read, or nothing came.
+/// Reading fails, or standard input is empty.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     if !is_stdio(path) {
         return fs::read(path);

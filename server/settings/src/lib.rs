@@ -1,5 +1,5 @@
-//! What people write into settings, variables and secret files, read the same way by every program: as it was meant where
-//! that is certain, else refused with what, where and what to do.
+//! Parses settings files, environment variables and secret files in the same way for every binary. Sloppy input is accepted if
+//! its meaning is certain. Otherwise the error says what is wrong, where, and how to fix it.
 
 mod address;
 mod diagnostics;
@@ -27,22 +27,22 @@ pub use secret::{
 pub use text::{TextEncodingError, decode, read_text};
 pub use value::{choice, socket_address, texts, yes_or_no};
 
-/// Where one program's settings come from beside its command line.
+/// Describes the sources of a binary's settings other than its command line: the environment and the settings file.
 #[derive(Clone, Copy, Debug)]
 pub struct SettingsSources {
-    /// The program, whose `--help` lists all settings.
+    /// The name of the binary, whose `--help` lists all settings.
     pub program: &'static str,
-    /// What its variables begin with.
+    /// The prefix of the binary's environment variables.
     pub prefix: &'static str,
-    /// The file that is read where none is named.
+    /// The default settings file, which is read if no other is given.
     pub file: &'static str,
-    /// Variables with that prefix which are no settings, in lower case and without it.
+    /// Environment variables that have the prefix but are not settings. They are listed in lower case, without the prefix.
     pub other_variables: &'static [&'static str],
     /// Secrets that a settings file must not hold, and the setting that names a file for each.
     pub secrets: &'static [(&'static str, &'static str)],
 }
 
-/// Names of all settings: the flags that stand for them.
+/// The names of all settings, taken from the corresponding command-line flags.
 pub fn keys<P: clap::Args>() -> Vec<String> {
     let command = P::augment_args(clap::Command::new("settings"));
     let flags = command.get_arguments().map(|it| it.get_id().to_string());
@@ -50,7 +50,7 @@ pub fn keys<P: clap::Args>() -> Vec<String> {
 }
 
 impl SettingsSources {
-    /// What was probably meant by a name that is no setting's.
+    /// Returns a hint for an unknown key: the setting that was probably meant, or else a pointer to `--help`.
     fn hint(&self, key: &str, known: &[String]) -> String {
         let known = || known.iter().map(String::as_str);
         let has_prefix = |known: &&str| !key.is_empty() && known.starts_with(key);

@@ -1,6 +1,9 @@
+//! Parses list-valued settings, which can be written in several notations.
+
 use crate::text::is_invisible;
 
-/// The items of a list, however it was written: `a,b`, `a, b,`, a line for each, `["a", "b"]`, or as several items.
+/// Splits values into list items, in any of these notations: `a,b`, `a, b,`, one item per line, `["a", "b"]`, or one item per
+/// value.
 pub fn parse_list(values: &[String]) -> Vec<String> {
     let mut items = Vec::new();
     for text in values {
@@ -12,7 +15,7 @@ pub fn parse_list(values: &[String]) -> Vec<String> {
     items
 }
 
-/// Without the brackets around a whole list. Those of an IPv6 address stay where more follows.
+/// Strips the brackets around a whole list. The brackets of an IPv6 address are preserved if more text follows them.
 fn without_brackets(text: &str) -> &str {
     match text.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
         Some(inside) if !inside.contains(']') || inside.find('[') < inside.find(']') => inside,

@@ -1,4 +1,6 @@
-/// The known name that is nearest to what was typed, when it is near enough for a typing error.
+//! Suggests the name that a user probably meant, for "did you mean" hints.
+
+/// Returns the known name that is closest to `typed`, if the difference is small enough to be a typo.
 pub fn nearest<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let normalize = |name: &str| name.to_lowercase().replace('-', "_");
     let typed = normalize(typed);

@@ -1,4 +1,4 @@
-//! Files that hold a secret: the group's, tokens, keys.
+//! Reads files that contain a secret, such as the group's secret, a token or a key.
 
 use std::{
     collections::BTreeSet,
@@ -16,20 +16,20 @@ use zeroize::Zeroizing;
 
 use crate::{TextEncodingError, decode, is_stdio, read, text};
 
-/// Tokens have some hundred characters, keys some thousand.
+/// The maximum size of a secret file. Tokens have a few hundred characters, and keys a few thousand.
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// What others than owner and group may do.
+/// The permission bits that let users other than the owner and the group read or write a file.
 const OTHERS_READ_WRITE: u32 = 0o006;
 const GROUP_READ_WRITE: u32 = 0o060;
 
-/// A file's text. It is never printed.
+/// The contents of a secret file. They are never printed.
 pub struct LoadedSecret {
     pub text: Zeroizing<String>,
-    /// Who else may read it, where somebody may.
+    /// A warning if the file's permissions let other users read it.
     pub warning: Option<String>,
 }
 
-/// A secret that cannot be had. None of these has a word of it.
+/// The reason why a secret cannot be read. No message contains any part of the secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     #[error("{} cannot be read: {source}", display_unless_secret(path))]
@@ -53,7 +53,8 @@ pub enum SecretError {
     },
 }
 
-/// A setting that takes a file's name is easily given the secret itself, which must not reach a log.
+/// Formats a path, unless it looks like a secret. Users easily pass the secret itself instead of its file name, and it must not
+/// reach a log.
 fn display_unless_secret(path: &Path) -> String {
     const MIN_SECRET_CHARS: usize = 24;
     let name = path.to_string_lossy();
@@ -72,20 +73,20 @@ impl SecretError {
     }
 }
 
-/// Reads a secret that not everybody may read. That a group may is how systemd's credentials and Kubernetes' `fsGroup` hand
-/// it over. For a file of this process's own account, that is logged once.
+/// Reads a secret from a file that must not be world-readable. Group access is allowed, because systemd's credentials and
+/// Kubernetes' `fsGroup` rely on it. If the file belongs to this process's own account, group access is logged once.
 ///
 /// # Errors
-/// The file is missing, empty, readable by everybody, or no text.
+/// The file is missing, empty, world-readable, or not text.
 pub fn read_secret(path: &Path) -> Result<LoadedSecret, SecretError> {
     read_with_mode_check(path, OTHERS_READ_WRITE)
 }
 
-/// Reads a token, which opens less than the group's secret and can be revoked. Scripts and mounted volumes often leave such a file
-/// open to everybody: that is a warning.
+/// Reads a token, which grants less than the group's secret and can be revoked. Scripts and mounted volumes often leave such a
+/// file world-readable, so that only produces a warning.
 ///
 /// # Errors
-/// The file is missing, empty, or no text.
+/// The file is missing, empty, or not text.
 pub fn read_token(path: &Path) -> Result<LoadedSecret, SecretError> {
     read_with_mode_check(path, 0)
 }
@@ -95,7 +96,7 @@ fn read_with_mode_check(path: &Path, forbidden_mode: u32) -> Result<LoadedSecret
         path: path.into(),
         source,
     };
-    // A pipe or a terminal has no readers but this one.
+    // A pipe or a terminal counts as private, because this process is its only reader.
     let (mode, file): (u32, Box<dyn Read>) = if is_stdio(path) {
         let input = read(path).map(Zeroizing::new).map_err(unreadable)?;
         (0o600, Box::new(Cursor::new(input)))
@@ -104,7 +105,8 @@ fn read_with_mode_check(path: &Path, forbidden_mode: u32) -> Result<LoadedSecret
         let metadata = file.metadata().map_err(unreadable)?;
         let mode = metadata.permissions().mode() & 0o777;
         let mode = if metadata.is_file() { mode } else { 0o600 };
-        // Another account's file can reach this process only through its group, as with Kubernetes' `fsGroup`.
+        // Do not warn about group access to another account's file: it is the only way for this process to read it, as with
+        // Kubernetes' `fsGroup`.
         let mode = if metadata.uid() == rustix::process::geteuid().as_raw() {
             mode
         } else {
@@ -149,7 +151,8 @@ fn read_with_mode_check(path: &Path, forbidden_mode: u32) -> Result<LoadedSecret
     Ok(LoadedSecret { text, warning })
 }
 
-/// Before a secret is printed: `… > token` makes a file that everybody may read.
+/// If standard output is a file, removes its permissions for other users. Call this before printing a secret, because `… > token`
+/// creates a world-readable file.
 pub fn restrict_stdout_permissions() {
     if let Ok(output) = std::io::stdout().as_fd().try_clone_to_owned() {
         restrict_permissions(&output.into());
@@ -163,19 +166,20 @@ fn restrict_permissions(file: &File) {
     };
     let mode = metadata.permissions().mode();
     if mode & OTHERS_READ_WRITE != 0 {
-        // Somebody else's file stays as its owner wants it.
+        // This fails for another user's file, which then keeps the permissions that its owner chose.
         let _ = file.set_permissions(Permissions::from_mode(mode & !0o007));
     }
 }
 
-/// Some files are read again and again.
+/// Returns true only the first time for each path, so that a file that is read repeatedly produces a single warning.
 fn is_first_warning(path: &Path) -> bool {
     static WARNED_PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let mut warned = WARNED_PATHS.lock().unwrap_or_else(PoisonError::into_inner);
     warned.insert(path.into())
 }
 
-/// The secrets of a file or variable that may hold several, separated by lines, blanks or commas. Lines that begin with `#` are comments.
+/// Splits the contents of a file or variable into secrets, which are separated by whitespace or commas. Lines that begin with `#`
+/// are comments.
 pub fn split_secrets(text: &str) -> Vec<Zeroizing<String>> {
     let lines = text
         .lines()
@@ -187,7 +191,8 @@ pub fn split_secrets(text: &str) -> Vec<Zeroizing<String>> {
         .collect()
 }
 
-/// A token without what came along when it was copied: line ends, also within it, and blanks.
+/// Removes all whitespace and invisible characters from a token, including line breaks inside it, which copying and pasting may
+/// have added.
 pub fn strip_whitespace(text: &str) -> Zeroizing<String> {
     let visible = text
         .chars()

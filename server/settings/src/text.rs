@@ -1,8 +1,8 @@
-//! Text as editors, shells and web pages save it.
+//! Decodes and normalises text in the forms that editors, shells and web pages produce.
 
 use std::{io, path::Path};
 
-/// Bytes that are no text.
+/// The reason why bytes cannot be decoded as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextEncodingError {
     #[error("it is not UTF-8 (byte {0}): save it as UTF-8")]
@@ -11,10 +11,10 @@ pub enum TextEncodingError {
     InvalidUtf16,
 }
 
-/// UTF-8 with or without a mark in front, and UTF-16 with one, as Windows' editors and shells write it.
+/// Decodes UTF-8 with or without a byte order mark, or UTF-16 with one, as editors and shells on Windows write it.
 ///
 /// # Errors
-/// It is neither.
+/// The bytes are valid in neither encoding.
 pub fn decode(bytes: &[u8]) -> Result<String, TextEncodingError> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
@@ -35,17 +35,17 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextEncodingError> {
     }
 }
 
-/// A file's text, with every line end as `\n`.
+/// Reads a text file, and converts every line ending to a line feed.
 ///
 /// # Errors
-/// The file cannot be read, or holds no text.
+/// The file cannot be read, or does not contain text.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let text = decode(&crate::read(path)?);
     let text = text.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
     Ok(normalize_whitespace(&text))
 }
 
-/// Characters that nobody sees: zero-width ones, and marks of an encoding within the text.
+/// Whether a character is invisible, such as a zero-width character or a byte order mark within the text.
 pub fn is_invisible(character: char) -> bool {
     matches!(
         character,
@@ -53,7 +53,8 @@ pub fn is_invisible(character: char) -> bool {
     )
 }
 
-/// Every line end as `\n`, every blank as the common one, and nothing that is not seen.
+/// Converts every line ending to a line feed and all other whitespace except tabs to a plain space, and removes invisible
+/// characters.
 pub fn normalize_whitespace(text: &str) -> String {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let visible = text.chars().filter(|it| !is_invisible(*it));

@@ -1,4 +1,4 @@
-//! Values of a settings file that are taken in more than one spelling: for `deserialize_with`.
+//! Functions for `deserialize_with` that accept a setting's value in more than one notation.
 
 use std::{fmt, net::SocketAddr};
 
@@ -7,10 +7,10 @@ use serde::{
     de::{self, SeqAccess, Visitor},
 };
 
-/// One text or a list of them; [`crate::list`] takes it apart.
+/// Deserialises a string or a list of strings. [`crate::parse_list`] splits them into items.
 ///
 /// # Errors
-/// It is neither.
+/// The value is neither a string nor a list of strings.
 pub fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     struct StringListVisitor;
     impl<'de> Visitor<'de> for StringListVisitor {
@@ -39,20 +39,20 @@ pub fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<St
     deserializer.deserialize_any(StringListVisitor)
 }
 
-/// An address of this machine with a port.
+/// Deserialises a local IP address with a port.
 ///
 /// # Errors
-/// It is none.
+/// The value is not such an address.
 pub fn socket_address<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<SocketAddr>, D::Error> {
     deserializer.deserialize_option(ParsingVisitor(crate::bind_address))
 }
 
-/// One of a flag's words, in capitals as well.
+/// Deserialises one of a flag's possible values, ignoring case.
 ///
 /// # Errors
-/// It is none of them; they are named.
+/// The value is unknown. The message lists the possible values.
 pub fn choice<'de, D: Deserializer<'de>, T: clap::ValueEnum>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -67,10 +67,10 @@ pub fn choice<'de, D: Deserializer<'de>, T: clap::ValueEnum>(
     }))
 }
 
-/// `true` and `false`, also as `yes`, `on`, `1` and their opposites.
+/// Deserialises a boolean from `true`, `yes`, `on` or `1`, or from their opposites.
 ///
 /// # Errors
-/// It is none of them.
+/// The value is none of these.
 pub fn yes_or_no<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     deserializer.deserialize_option(ParsingVisitor(|text: &str| {
         match text.trim().to_lowercase().as_str() {
@@ -81,7 +81,7 @@ pub fn yes_or_no<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bo
     }))
 }
 
-/// Reads a text where it stands, so that an error has its place.
+/// Parses a string during deserialisation, so that an error carries its position in the file.
 struct ParsingVisitor<T>(fn(&str) -> Result<T, String>);
 
 impl<'de, T> Visitor<'de> for ParsingVisitor<T> {

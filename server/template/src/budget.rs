@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use crate::TemplateErrorKind;
 use crate::error::Result;
 
-/// Template calls, blocks and parentheses that are being executed at once. Together with
-/// `MAX_VALUE_DEPTH`, this keeps an unoptimised build well within a stack of 2 MiB.
+/// The maximum nesting of template calls, blocks and parentheses during execution. Together with `MAX_VALUE_DEPTH`, this keeps an
+/// unoptimised build well within a stack of 2 MiB.
 pub(crate) const MAX_CALL_DEPTH: usize = 400;
-/// Levels of lists and dictionaries that a function descends into.
+/// The maximum depth of nested lists and dictionaries that a function descends into.
 const MAX_VALUE_DEPTH: usize = 200;
 const MAX_STRING_BYTES: usize = 16 << 20;
-/// The string arguments of one call together. The time is not checked between arguments.
+/// The maximum total size of one call's string arguments. It is bounded because the time limit is not checked between arguments.
 const MAX_ARGUMENT_BYTES: usize = 4 * MAX_STRING_BYTES;
-/// Items of one list.
+/// The maximum number of items in one list.
 const MAX_ITEMS: usize = 1_000_000;
-/// The sum over all values created, including those already freed.
+/// The maximum total size of all values that a rendering creates, including those already freed.
 const MAX_ALLOCATED_BYTES: usize = 256 << 20;
 
 /// The time and memory that a rendering has left.

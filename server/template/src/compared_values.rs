@@ -9,15 +9,16 @@ use gotmpl::parse::{Expr, ListNode, Node, Number, PipeNode};
 use crate::parse::TemplatesByName;
 use crate::variable_uses::{is_function, literal_name, stages};
 
-/// Functions whose literal arguments only shape a value.
+/// Functions that use their literal arguments as a default or a format, and not for a comparison.
 const SHAPING_FUNCTIONS: [&str; 2] = ["default", "printf"];
 
 /// The values that are likely to change what a template renders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ComparedValues {
-    /// By environment variable: the literals of the calls that take its value.
+    /// For each environment variable, the literal arguments of the calls that receive its value.
     pub by_variable: BTreeMap<String, BTreeSet<String>>,
-    /// Every literal argument, for values that reach a comparison through a template's argument or a dictionary.
+    /// Every literal argument in the templates. This covers variables that reach a comparison indirectly, through a template's
+    /// argument or a dictionary.
     pub literals: BTreeSet<String>,
 }
 

@@ -14,13 +14,13 @@ use crate::{
 };
 use crate::{SettingsReference, TemplateError, TemplateVariable};
 
-/// Entries of each of a rendering's lists of missing things.
+/// The maximum length of each warning list of a rendering: missing values, includes and settings.
 const MAX_WARNINGS: usize = 100;
-/// Estimated bytes of an allocation beside its content.
+/// The estimated overhead of an allocation, in addition to its content.
 const ALLOCATION_OVERHEAD_BYTES: usize = 48;
 /// Estimated bytes of a dictionary entry, including its share of a half-full tree node.
 const ENTRY_BYTES: usize = 80;
-/// Bytes of the tree node that even a dictionary with one entry has.
+/// The size of a B-tree node, which even a dictionary with one entry allocates.
 const MAP_NODE_BYTES: usize = 450;
 
 pub(crate) struct RenderContext<'a> {
@@ -33,7 +33,8 @@ pub(crate) struct RenderContext<'a> {
     host: &'a mut dyn TemplateHost,
     options: &'a RenderOptions,
     placeholders: BTreeSet<String>,
-    /// Emptied at the end, so that a dictionary that contains itself does not leak.
+    /// The dictionaries that functions have modified. They are emptied on drop, so that a dictionary that contains itself does
+    /// not leak.
     modified_maps: Vec<Weak<MapValue>>,
     rendering: RenderOutput,
 }
@@ -70,7 +71,7 @@ impl<'a> RenderContext<'a> {
             TemplateErrorKind::UnusableText(message) => {
                 TemplateErrorKind::UnusableText(self.secrets.redact(&message))
             }
-            // The other messages contain no values.
+            // The other kinds of error contain no template values, so they need no redaction.
             other => other,
         };
         TemplateError::new(self.file, self.line, kind)
@@ -201,7 +202,7 @@ impl<'a> RenderContext<'a> {
                 self.budget
                     .allocate(MAP_NODE_BYTES + entries.len() * ENTRY_BYTES)?;
                 for (key, value) in entries.iter() {
-                    // The keys of `split` are `_0`, `_1` and so on, whatever its input.
+                    // Skip the keys of a `split` result: they are `_0`, `_1` and so on, and do not derive from the input.
                     if map.element_type == ElementType::Any {
                         self.account_for_string(key, new_strings)?;
                     }

@@ -44,7 +44,8 @@ pub enum TemplateErrorKind {
     /// An action failed while rendering.
     #[error("{0}")]
     Execution(String),
-    /// Go would go on, but this crate holds only UTF-8 and reads only what its host allows.
+    /// Go would continue rendering here, but this crate supports only UTF-8 strings and reads only the files that its
+    /// `TemplateHost` allows.
     #[error("{0}")]
     UnusableText(String),
     /// The template exceeded a bound on time, depth or size. The message names the bound.

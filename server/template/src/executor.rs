@@ -13,7 +13,7 @@ use crate::settings_tracker::SettingsTracker;
 use crate::value::{MapEntries, Value};
 use crate::{RenderOutput, TemplateError, TemplateErrorKind, format};
 
-/// How a node ended.
+/// Whether execution proceeds to the next node, or has reached a `break` or `continue`.
 #[derive(Clone, Copy, PartialEq)]
 enum LoopControl {
     Next,
@@ -86,7 +86,8 @@ impl<'a> TemplateExecutor<'a> {
         Ok(root)
     }
 
-    /// An error ends the rendering, so no error path restores the depth, variables or position.
+    /// Enters one nesting level, and checks the depth and time limits. An error ends the rendering, so no error path restores the
+    /// depth, variables or position.
     fn enter(&mut self) -> Result<()> {
         self.depth += 1;
         if self.depth > MAX_CALL_DEPTH {
@@ -344,7 +345,8 @@ impl<'a> TemplateExecutor<'a> {
         dot: &Value,
     ) -> Result<Value> {
         let line = self.context.line;
-        // Parsing rejects unknown functions, and rendering the unsupported ones, unless it skips them.
+        // Only an unsupported function can be missing here, and only when `unsupported_result` is set. Unknown functions are
+        // rejected while parsing.
         let Some(function) = functions::find(name) else {
             return Ok(self.context.unsupported_result().into());
         };
@@ -413,7 +415,7 @@ fn select_fields(
 ) -> Result<Value> {
     for field in fields {
         value = match &value {
-            // Go ignores the arguments in this case.
+            // Go ignores the arguments when the receiver is a missing value.
             Value::Missing => return Ok(value),
             Value::Map(map) => map.get(field).unwrap_or(Value::Missing),
             other => {

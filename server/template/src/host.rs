@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Supplies the inputs that KrakenD takes from its environment and file system.
 pub trait TemplateHost {
-    /// The value for `env` and `expandenv`. KrakenD treats an unset variable as empty text.
+    /// Returns a variable's value for `env` and `expandenv`. KrakenD treats an unset variable as empty text.
     fn variable(&mut self, name: &str) -> TemplateVariable;
 
     /// The text for `include`.
@@ -17,7 +17,7 @@ pub trait TemplateHost {
 #[derive(Clone, PartialEq, Eq)]
 pub enum TemplateVariable {
     Plain(String),
-    /// Kept out of error messages and listed in [`Rendering::secrets`](crate::Rendering::secrets).
+    /// Kept out of error messages and listed in [`RenderOutput::secrets`](crate::Rendering::secrets).
     Secret(String),
     /// Stands for a value that is not known yet, and behaves as its text.
     /// See [`RenderOptions::placeholders_are_empty`](crate::RenderOptions::placeholders_are_empty).

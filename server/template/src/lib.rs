@@ -5,7 +5,7 @@
 //! immutable, whereas Sprig's `set`, `unset` and `merge` change their argument.
 //!
 //! The crate reads neither files nor the process environment: the caller passes the sources and
-//! settings, and a [`Host`] supplies variables and partials. `README.md` lists the functions,
+//! settings, and a [`TemplateHost`] supplies variables and partials. `README.md` lists the functions,
 //! the limits and the differences from Go.
 
 mod budget;

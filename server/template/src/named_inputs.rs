@@ -1,4 +1,4 @@
-//! Finds the partials and settings that templates name, in every branch and without rendering.
+//! Finds the partials and settings that templates refer to by name, in every branch and without rendering.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use gotmpl::parse::{Expr, ListNode, Node, PipeNode, SmolStr};
 use crate::parse::TemplateDefinition;
 use crate::{SettingsReference, SourcePosition};
 
-/// The inputs that one template names.
+/// The partials and settings that one template refers to by name.
 #[derive(Default)]
 pub(crate) struct NamedInputs {
     /// The literal arguments of `include`.
     pub includes: BTreeSet<String>,
-    /// The fields of the template's own argument, which for the main file are its settings.
+    /// The fields that the template reads from its own argument. For the main file, these are the settings files.
     pub fields: Vec<SettingsReference>,
     file: String,
 }

@@ -13,7 +13,7 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// Appears in errors. Its last component is the name of the template.
+    /// The path that errors show. Its last component is the name of the template.
     pub path: String,
     /// The content, without a byte order mark.
     pub text: String,
@@ -63,7 +63,7 @@ impl TemplateProgram {
         ComparedValues::collect(&self.definitions)
     }
 
-    /// The names that any of the templates gives `include` as literals.
+    /// The file names that the templates pass to `include` as literals.
     pub fn literal_includes(&self) -> BTreeSet<String> {
         let definitions = self.definitions.values();
         definitions
@@ -71,7 +71,7 @@ impl TemplateProgram {
             .collect()
     }
 
-    /// The settings that the main file names. Those that only other templates name show when it is rendered.
+    /// The settings files that the main file refers to. References in other templates are only found by rendering.
     pub fn named_settings(&self) -> Vec<SettingsReference> {
         NamedInputs::of(&self.definitions[&self.main_name]).fields
     }
@@ -81,9 +81,10 @@ impl TemplateProgram {
         self.definitions.len() > 1
     }
 
-    /// The position of the first `block` or `define` that `file` would replace if it were among the templates.
+    /// The position of the first `block` or `define` that `file` would override if it were among the templates.
     ///
-    /// A file with text outside its definitions is another main file, unless the text itself is the replacement.
+    /// A file with text outside its definitions counts as another main file, so only the template that is named after the file
+    /// can override a definition.
     pub fn definition_replaced_by(&self, file: &SourceFile) -> Option<SourcePosition> {
         let mut replacements = parse::parse_file(file).ok()?;
         replacements.retain(|_, it| !it.body.is_empty_tree());

@@ -33,7 +33,8 @@ impl SecretTracker {
         Ok(())
     }
 
-    /// Records each of a function's new strings that lacks a secret found in its arguments.
+    /// Records the strings that a function derived from a secret in its arguments. A result that still contains those secrets
+    /// verbatim needs no entry of its own.
     pub fn record_derived(
         &mut self,
         arguments: &[Value],
@@ -88,7 +89,7 @@ impl SecretTracker {
 
     /// Replaces every secret with `${secret:NAME}`, also where secrets overlap.
     pub fn redact(&self, message: &str) -> String {
-        // A host's message may quote the name that it was given.
+        // Also match each secret's escaped form, because the host's error message may quote the file name that it was given.
         let escaped: Vec<_> = self
             .variables
             .iter()

@@ -20,12 +20,13 @@ const COPYING_FUNCTIONS: [&str; 8] = [
     "pick",
 ];
 
-/// Recognises the dictionary of all settings files.
+/// Tracks the root dictionary, which holds all settings files, in order to detect lookups of missing files.
 #[derive(Default)]
 pub(crate) struct SettingsTracker {
-    /// By address, which the weak reference keeps from being reused.
+    /// The root dictionary and its copies, keyed by address. The weak reference prevents the address from being reused.
     roots: HashMap<*const MapValue, Weak<MapValue>>,
-    /// One file may be optional, but without any the directory was probably not found. Copies of the root then count as the root.
+    /// Whether no settings file was loaded. A single file may be optional, but if there are none, the directory was probably not
+    /// found. Copies of the root dictionary are then tracked too.
     has_no_files: bool,
 }
 
@@ -56,7 +57,7 @@ impl SettingsTracker {
             && arguments.iter().any(|it| self.is_root(it))
     }
 
-    /// For a value whose entries are all read.
+    /// Records missing settings if a template reads all entries of the root dictionary and it is empty.
     pub fn check_iteration(&self, value: &Value, context: &mut RenderContext<'_>) {
         let is_empty = matches!(value, Value::Map(map) if map.entries.borrow().is_empty());
         if is_empty && self.is_root(value) {
@@ -64,7 +65,8 @@ impl SettingsTracker {
         }
     }
 
-    /// Records the file that is missing if `path` leads from `value` through the root, as `.root.auth` can.
+    /// Follows `path` from `value`, and records a missing settings file if a key is absent from the root dictionary. The root may
+    /// be in the middle of the path, as in `.root.auth`.
     pub fn check_path<'p>(
         &self,
         value: &Value,
@@ -84,7 +86,8 @@ impl SettingsTracker {
         }
     }
 
-    /// An unset variable selects no file. Whether it may be unset is decided elsewhere.
+    /// Records a missing settings file. An empty name, which an unset variable produces, refers to no particular file. Whether
+    /// the variable may be unset is checked elsewhere.
     fn record(&self, name: &str, context: &mut RenderContext<'_>) {
         if context.is_true(&name.into()) {
             context.record_missing_settings(name);

@@ -179,7 +179,7 @@ impl Value {
         }
     }
 
-    /// The type in the words of an error message.
+    /// Describes the value's type for an error message.
     pub fn description(&self) -> &'static str {
         match self {
             Self::Missing => "a missing value",

@@ -13,19 +13,20 @@ use std::{
 use anyhow::{Context, Result, bail};
 use rand::Rng;
 
-/// Below the range from which the kernel takes ports for outgoing connections: a port of a stopped program must still be free
-/// when the program comes back, though thousands of connections were opened meanwhile.
+/// The ports to choose from. They are below the kernel's ephemeral range, so that the port of a stopped process is still free
+/// when it restarts, even if thousands of outgoing connections were opened meanwhile.
 const PORT_RANGE: std::ops::Range<u16> = 15_000..32_000;
 
-/// Ports that this process gave out, each with its locked file: they stay free until somebody's programs start, and tests run side
-/// by side, in one process or in many. The system unlocks the files when the process ends, however it ends.
+/// The ports that this process has reserved, each with its lock file. The locks are needed because a port stays unbound until the
+/// test starts its processes, and tests run concurrently, in one process or in many. The kernel releases the locks when the
+/// process exits, even after a crash.
 static RESERVED_PORTS: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 
-/// Finds ports that are free for TCP and UDP, all different, and gives them up only when all are found. None is given out twice
-/// while the process that got it lives.
+/// Reserves `count` distinct ports that are free for both TCP and UDP. The probing sockets stay bound until all are found. No
+/// port is handed out again while the process that reserved it is alive.
 ///
 /// # Errors
-/// After too many taken ports in a row, or where there is no place for the files.
+/// Too many of the ports tried are in use, or the directory for the lock files cannot be created.
 pub fn reserve_many(count: usize) -> Result<Vec<u16>> {
     let dir = std::env::temp_dir().join("krakend-test-ports");
     std::fs::create_dir_all(&dir).with_context(|| format!("make {}", dir.display()))?;
@@ -59,26 +60,26 @@ pub fn reserve_many(count: usize) -> Result<Vec<u16>> {
     Ok(bound.iter().map(|(port, _, _)| *port).collect())
 }
 
-/// One reserved port.
+/// Reserves one port.
 ///
 /// # Panics
-/// Where [`free`] fails.
+/// Panics if [`reserve_many`] fails.
 pub fn reserve() -> u16 {
     reserve_many(1).expect("a free port")[0]
 }
 
-/// Nothing where another process has the port, or another user the file.
+/// Locks a port's file. Returns `None` if another process has reserved the port, or if the file belongs to another user.
 fn try_lock_file(file: PathBuf) -> Option<File> {
     let file = File::create(file).ok()?;
     file.try_lock().ok().map(|()| file)
 }
 
-/// `port` when it is free, otherwise `otherwise`.
+/// Returns `port` if it is free, and `fallback` otherwise.
 pub fn prefer(port: u16, fallback: u16) -> u16 {
     TcpListener::bind(loopback(port)).map_or(fallback, |_| port)
 }
 
-/// `127.0.0.1:port`.
+/// Returns the address `127.0.0.1:port`.
 pub fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
@@ -90,7 +91,7 @@ mod tests {
     #[test]
     fn no_port_is_given_out_twice_although_nobody_has_taken_it_yet() {
         let mut ports = std::collections::BTreeSet::new();
-        // So many that the same one would come again by chance.
+        // Reserve enough ports that a purely random choice would repeat one.
         for _ in 0..40 {
             for port in reserve_many(50).expect("free ports") {
                 assert!(ports.insert(port), "{port} was given out twice");
@@ -102,7 +103,7 @@ mod tests {
     fn a_port_that_another_process_has_been_given_is_not_given_out() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("15000");
-        // Two files opened apart hold each other off as two processes do.
+        // The locks of two separately opened handles exclude each other, like those of two processes.
         let first = try_lock_file(file.clone()).expect("free");
         assert!(try_lock_file(file.clone()).is_none(), "somebody has it");
         drop(first);

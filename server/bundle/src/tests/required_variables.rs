@@ -1,4 +1,4 @@
-//! The variables that a node must have.
+//! Tests of which template variables a node is required to set.
 
 use super::*;
 
@@ -140,7 +140,7 @@ fn a_variable_is_required_whichever_value_switches_a_protection_on() {
             r#"and (eq (env "X") "prod") (eq (env "Y") "eu") (env "Z")"#,
             &["X", "Y", "Z"],
         ),
-        // Unset, it leaves the protection on.
+        // The variable is not required here, because the protection stays on when it is unset.
         ("", r#"ne (env "X") "dev""#, &[]),
     ] {
         let published = publish(&guarded(before, condition), &[]).expect(condition);

@@ -1,3 +1,5 @@
+//! Tests of migrating configurations, templates and settings files to syntax version 4.
+
 use super::*;
 
 const LONG_NAME: &str = "github.com/devopsfaith/krakend-lua/proxy/backend";

@@ -1,3 +1,5 @@
+//! Tests reading settings from files and environment variables.
+
 use std::net::SocketAddr;
 
 use serde::Deserialize;

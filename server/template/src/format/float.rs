@@ -3,13 +3,13 @@
 /// All digits of an `f64` beyond this precision are zero. Rust rejects very large precisions.
 const MAX_EXACT_PRECISION: usize = 1100;
 
-/// `%f`.
+/// Formats a number like Go's `%f`.
 pub(super) fn fixed(number: f64, precision: usize) -> String {
     let exact = precision.min(MAX_EXACT_PRECISION);
     format!("{number:.exact$}") + &"0".repeat(precision - exact)
 }
 
-/// `%e`.
+/// Formats a number like Go's `%e`.
 pub(super) fn scientific(number: f64, precision: usize) -> String {
     let exact = precision.min(MAX_EXACT_PRECISION);
     let mut decimal = DecimalDigits::new(number, Some(exact));
@@ -17,7 +17,7 @@ pub(super) fn scientific(number: f64, precision: usize) -> String {
     decimal.scientific()
 }
 
-/// `%g`. Without a precision, it uses the fewest digits that identify the number.
+/// Formats a number like Go's `%g`. Without a precision, uses the fewest digits that identify the number.
 pub(super) fn general(number: f64, precision: Option<usize>) -> String {
     let precision = precision.map(|digits| digits.clamp(1, MAX_EXACT_PRECISION));
     let mut decimal = DecimalDigits::new(number, precision.map(|digits| digits - 1));

@@ -17,7 +17,7 @@ use crate::error::Result;
 use crate::value::Value;
 use printer::ValuePrinter;
 
-/// The text of `%v`. A string is returned as it is, without a copy.
+/// Formats a value like Go's `%v`. A string is returned as it is, without a copy.
 pub(crate) fn to_text(value: &Value, budget: &RenderBudget) -> Result<Arc<str>> {
     if let Value::String(text) = value {
         return Ok(text.clone());
@@ -27,7 +27,7 @@ pub(crate) fn to_text(value: &Value, budget: &RenderBudget) -> Result<Arc<str>> 
     Ok(printer.output.into_string().into())
 }
 
-/// The text of `%v` for a float: 1000000 is `1e+06`.
+/// Formats a float like Go's `%v`: 1000000 is `1e+06`.
 pub(crate) fn float_text(number: f64) -> String {
     let sign = if number.is_sign_negative() { "-" } else { "" };
     format!("{sign}{}", float::general(number.abs(), None))

@@ -94,7 +94,7 @@ impl<'a> ValuePrinter<'a> {
             (Value::Float(_), 'b' | 'x' | 'X') => {
                 Err(unsupported_error(&format!("%{verb} for a float")))
             }
-            // Go reports a verb that does not fit in the output: `%!d(float64=8080)`.
+            // When a verb does not match the value's type, Go prints the error into the output: `%!d(float64=8080)`.
             _ => {
                 self.output
                     .push_str(&format!("%!{verb}({}=", value.type_name()))?;

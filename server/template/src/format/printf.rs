@@ -96,7 +96,7 @@ impl<'a> PrintfInterpreter<'a> {
         };
     }
 
-    /// Reads `[n]`, and returns whether there was a well-formed one.
+    /// Reads an argument index (`[n]`), and returns whether a well-formed index was present.
     fn read_index(&mut self) -> bool {
         if !self.consume('[') {
             return false;

@@ -14,7 +14,7 @@ pub(crate) fn is_printable(c: char) -> bool {
     PRINTABLE.is_match(c.encode_utf8(&mut [0; 4]))
 }
 
-/// `%q` for a string.
+/// Quotes a string like Go's `%q`.
 pub(crate) fn quote(text: &str) -> String {
     quote_with(text, '"', is_printable)
 }

@@ -8,7 +8,7 @@ use crate::value::{ElementType, Value};
 use crate::{TemplateErrorKind, format};
 
 pub(super) const FUNCTIONS: &[TemplateFunction] = &[
-    // The executor stops at a decisive operand. Without one, the result is the last argument.
+    // The executor handles short-circuiting. If no operand short-circuits, the result is the last argument.
     TemplateFunction::variadic("and or", &[Any, Any], |call| {
         Ok(call.value(call.arguments.len() - 1).clone())
     }),

@@ -67,7 +67,7 @@ fn to_lower(c: char) -> char {
     c.to_lowercase().next().unwrap_or(c)
 }
 
-/// Maps each character, given the one before it. A space precedes the first.
+/// Converts each character with a function that also receives the previous character, or a space at the start of the text.
 fn map_chars(text: &str, convert: fn(previous: char, c: char) -> char) -> Result<Value> {
     let previous = std::iter::once(' ').chain(text.chars());
     let converted = previous
@@ -80,13 +80,13 @@ fn is_connector(c: char) -> bool {
     matches!(c, '-' | '_') || c.is_whitespace()
 }
 
-/// Removes one connector before each word but the first, and capitalizes the words.
-/// The capitals that directly follow an initial capital become lower case.
+/// Removes one connector (`-`, `_` or white space) before each word but the first, and capitalizes the words. The capitals that
+/// directly follow an initial capital become lower case.
 fn to_pascal_case(text: &str) -> String {
     let words = text.trim_start_matches(is_connector);
     let mut output = text[..text.len() - words.len()].to_owned();
     if words.is_empty() {
-        // Sprig repeats the last connector of a text without words.
+        // If the text consists only of connectors, Sprig repeats the last one.
         output.extend(text.chars().last());
     }
     let mut previous = None;

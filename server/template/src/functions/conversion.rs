@@ -47,7 +47,7 @@ pub(super) fn to_integer(value: &Value) -> i64 {
     match value {
         Value::Bool(value) => i64::from(*value),
         Value::Float(number) if number.abs() < i64::MAX as f64 => *number as i64,
-        // Go leaves this case to the processor. This is the result on amd64.
+        // In Go, converting an out-of-range float depends on the processor. This is the result on amd64.
         Value::Float(_) => i64::MIN,
         Value::String(text) => parse_integer(text).unwrap_or(0),
         other => other.as_integer().unwrap_or(0),

@@ -4,7 +4,7 @@ use num_bigint::{BigInt, Sign};
 
 use crate::error::{Result, execution_error};
 
-/// The decimal places of a quotient.
+/// The number of decimal places that the result of a division is rounded to.
 const QUOTIENT_PLACES: i64 = 16;
 
 /// The number `coefficient × 10^exponent`.
@@ -14,7 +14,7 @@ pub(super) struct BigDecimal {
 }
 
 impl BigDecimal {
-    /// Takes the shortest decimal that identifies the float.
+    /// Converts a float to the shortest decimal that round-trips to it.
     pub fn from_float(number: f64) -> Result<Self> {
         let parse = |text: String| {
             let (mantissa, exponent) = text.split_once('e')?;

@@ -100,7 +100,7 @@ fn filter(call: &FunctionCall, retain: fn(is_listed: bool) -> bool) -> Result<Va
     Ok(Value::map(entries))
 }
 
-/// `dig KEY… DEFAULT DICTIONARY`
+/// Implements `dig KEY… DEFAULT DICTIONARY`, which follows the keys through nested dictionaries.
 fn dig(call: &mut FunctionCall) -> Result<Value> {
     let key_count = call.arguments.len() - 2;
     if !call.arguments[..key_count]
@@ -129,10 +129,10 @@ fn dig(call: &mut FunctionCall) -> Result<Value> {
     Ok(current)
 }
 
-/// The side whose value stays when both dictionaries have a key.
+/// Which value wins a merge when both dictionaries have the same key.
 #[derive(Clone, Copy, PartialEq)]
 enum MergePrecedence {
-    /// The target's, unless that value is empty.
+    /// The target's value wins, unless it is empty.
     Target,
     Source,
 }

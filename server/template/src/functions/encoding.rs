@@ -142,7 +142,8 @@ fn base32_error_offset(text: &str) -> usize {
     }
 }
 
-/// Ignores an execution error, as the forms without `must` do. A limit still ends the rendering.
+/// Replaces an execution error with `fallback`, as Sprig's functions without the `must` prefix do. Exceeding a limit still ends
+/// the rendering.
 fn or_fallback(result: Result<Value>, fallback: Value) -> Result<Value> {
     match result {
         Err(TemplateErrorKind::Execution(_)) => Ok(fallback),

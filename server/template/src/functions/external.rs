@@ -47,7 +47,7 @@ fn parse_reference(text: &str) -> (&str, usize) {
             .split_once('}')
             .map_or(("", 1), |(name, _)| (name, name.len() + 2));
     }
-    // As in a shell, digits and some signs are names of one character.
+    // As in a shell, a digit or a special character such as `*` is a one-character variable name.
     let length = if text.starts_with(|c: char| c.is_ascii_digit() || "*#$@!?-".contains(c)) {
         1
     } else {

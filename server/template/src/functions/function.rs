@@ -192,7 +192,7 @@ impl<'c> FunctionCall<'c, '_> {
         self.value(index).as_integer().unwrap_or(0)
     }
 
-    /// Any argument as `%v` prints it.
+    /// Formats an argument of any type like Go's `%v`.
     pub fn printed(&self, index: usize) -> Result<Arc<str>> {
         format::to_text(self.value(index), self.budget())
     }

@@ -25,7 +25,8 @@ pub(crate) use function::ParameterType;
 use function::{FunctionCall, TemplateFunction};
 pub(crate) use regexes::RegexCache;
 
-/// The Sprig functions that [`Program::parse`](crate::Program::parse) refuses by name.
+/// The Sprig functions that this crate does not implement. [`TemplateProgram::render`](crate::TemplateProgram::render) rejects
+/// them with an error that names the function.
 #[rustfmt::skip]
 pub const UNSUPPORTED_FUNCTIONS: &[&str] = &[
     // Dates and durations

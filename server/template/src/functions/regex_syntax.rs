@@ -3,7 +3,8 @@
 //! In Go, `\d`, `\s`, `\w` and `\b` cover only ASCII, a brace that starts no repetition is
 //! literal, classes neither nest nor have set operators, and `\Q…\E` quotes text.
 
-/// The compiled size to allow. Go accepts `\pL{1,1000}`, which is far beyond the default of the `regex` crate.
+/// The maximum size of a compiled regular expression. Go accepts `\pL{1,1000}`, which is far beyond the default limit of the
+/// `regex` crate.
 pub const MAX_REGEX_BYTES: usize = 64 << 20;
 
 /// Returns a pattern that matches in the `regex` crate what `pattern` matches in Go.

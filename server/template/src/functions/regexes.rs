@@ -53,7 +53,7 @@ const MAX_SEARCH_COST: u64 = 1 << 33;
 const MAX_PATTERN_NESTING: u32 = 50;
 const MAX_CACHED_REGEXES: usize = 16;
 
-/// Compiled expressions by pattern and size limit, because loops repeat the same call.
+/// Caches compiled expressions by pattern and size limit, because loops repeat the same call.
 #[derive(Default)]
 pub(crate) struct RegexCache(HashMap<(String, usize), Rc<Regex>>);
 
@@ -91,7 +91,7 @@ fn convert_error(error: regex::Error) -> TemplateErrorKind {
     if let regex::Error::CompiledTooBig(limit) = error {
         return size_error(limit);
     }
-    // The lines before the last show the translated pattern, which may derive from a secret.
+    // Use only the last line of the error. The earlier lines show the translated pattern, which may derive from a secret.
     let message = error.to_string();
     let reason = message
         .lines()

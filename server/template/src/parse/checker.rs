@@ -10,7 +10,8 @@ use crate::{TemplateError, TemplateErrorKind};
 
 type CheckResult = Result<(), TemplateError>;
 
-/// Returns the first call of a function that Sprig has and this crate has not, as the error that rendering gives.
+/// Checks a template's body. If it is valid but calls an unsupported Sprig function, returns the error that rendering reports for
+/// the first such call.
 pub(super) fn check(file: &str, body: &ListNode) -> Result<Option<TemplateError>, TemplateError> {
     let mut checker = SyntaxChecker {
         file,
@@ -27,7 +28,7 @@ struct SyntaxChecker<'a> {
     file: &'a str,
     /// The variables in scope.
     variables: HashSet<&'a str>,
-    /// The same variables without `$`, so that a block can remove the ones it declared.
+    /// The variables in scope except `$`, in order of declaration, so that a block can remove the ones it declared.
     declaration_order: Vec<&'a str>,
     range_depth: usize,
     unsupported: Option<TemplateError>,
@@ -72,7 +73,7 @@ impl<'a> SyntaxChecker<'a> {
     }
 
     fn check_pipeline(&mut self, pipeline: &'a PipeNode) -> CheckResult {
-        // Go's parser counts an assignment as a declaration; a wrong one fails when it runs.
+        // Go's parser treats an assignment as a declaration. Assigning to an undeclared variable only fails at run time.
         for name in &pipeline.decl {
             if self.variables.insert(name) {
                 self.declaration_order.push(name);

@@ -18,11 +18,11 @@ use crate::{SourceFile, TemplateError, TemplateErrorKind};
 pub(crate) struct TemplateDefinition {
     pub file: String,
     pub body: ListNode,
-    /// The first call of a function that only a real KrakenD has.
+    /// The error for the first call of a function that KrakenD supports and this crate does not.
     pub unsupported: Option<TemplateError>,
 }
 
-/// Templates by name.
+/// Maps each template's name to its definition.
 pub(crate) type TemplatesByName = BTreeMap<String, TemplateDefinition>;
 
 pub(crate) fn parse_file(file: &SourceFile) -> Result<TemplatesByName, TemplateError> {

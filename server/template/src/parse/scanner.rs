@@ -8,13 +8,14 @@
 use super::string_literal;
 use crate::{SourceFile, TemplateError, TemplateErrorKind};
 
-/// Open blocks plus open parentheses. Below `gotmpl`'s own bound, whose error has no line.
+/// The maximum number of open blocks plus open parentheses. It is lower than `gotmpl`'s own limit, whose error has no line
+/// number.
 const MAX_NESTING: usize = 90;
-/// `else if` and `else with` branches of all open blocks. Each one nests in the syntax tree.
+/// The maximum number of `else if` and `else with` branches across all open blocks. Each branch adds a level to the syntax tree.
 const MAX_CHAINED_BRANCHES: usize = 200;
 /// The only characters that Go treats as white space in actions and next to trim markers.
 const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
-/// Renders as nothing, and stops a neighbouring trim marker.
+/// An empty template comment. It renders as nothing, and keeps a neighbouring trim marker from trimming past it.
 const TRIM_BARRIER: &str = "{{/**/}}";
 const BLOCK_KEYWORDS: [&str; 5] = ["if", "range", "with", "define", "block"];
 

@@ -9,7 +9,7 @@ use crate::TemplateErrorKind;
 use crate::error::Result;
 
 pub(super) struct StringLiteral {
-    /// Bytes in the source, including the quotes.
+    /// The literal's length in the source in bytes, including the quotes.
     pub source_length: usize,
     /// An equivalent literal with the same number of line feeds.
     pub normalized: String,

@@ -26,10 +26,10 @@ const TEXTS: &str = "a¦ ¦\n¦\r\n¦\t b ¦\u{a0}¦é¦}}¦\"k\": ¦{ ¦-";
 pub struct TemplateGenerator {
     random: StdRng,
     signatures: Vec<FunctionSignature>,
-    /// The signature that the next single call exercises, so that every one gets its turn.
+    /// The index of the signature for single-call cases. It advances round-robin, so that every signature is exercised.
     next_signature: usize,
     is_in_range: bool,
-    /// Templates call only `leaf`, which calls none.
+    /// Whether the generated body may call a template. Only the main body may, which rules out recursion.
     may_call_template: bool,
 }
 
@@ -186,7 +186,7 @@ impl TemplateGenerator {
         )
     }
 
-    /// Sometimes has the wrong type.
+    /// Generates an argument, occasionally of the wrong type.
     fn argument(&mut self, kind: char, depth: usize) -> String {
         if !"LDp".contains(kind) && self.random.random_bool(0.02) {
             return self.pick("nil¦$.s.null¦$.s.absent¦2.0¦1.5¦`a`¦true¦(add 1)¦$.s.zero¦(list)¦(split `` ``)").to_owned();
@@ -255,7 +255,8 @@ impl TemplateGenerator {
         }
     }
 
-    /// Leaves `#`, `%b` and `%x` to `edge_cases.txt`, because floats do not support them.
+    /// Generates a `printf` format. `#`, `%b` and `%x` are left to `edge_cases.txt`, because this crate does not support them for
+    /// floats.
     fn format(&mut self) -> String {
         let directives = (0..self.random.random_range(1..3)).map(|_| {
             let flags = self.pick_several("+¦-¦ ¦0", 2);

@@ -38,7 +38,7 @@ fn settings() -> BTreeMap<String, Value> {
     BTreeMap::from([("s".to_owned(), settings)])
 }
 
-/// The main file, then the templates. They are named `0.tmpl`, `1.tmpl` and so on.
+/// The source texts of one test case: the main file, then the templates. They are named `0.tmpl`, `1.tmpl` and so on.
 struct TemplateCase(Vec<String>);
 
 impl TemplateCase {

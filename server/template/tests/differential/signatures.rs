@@ -17,7 +17,8 @@
 //!
 //! A `*` repeats the type before it zero to three times.
 
-/// Names, parameters, result, and a pipeline that makes a random result comparable.
+/// Each row has function names, parameter types, the result type, and a pipeline suffix that makes a nondeterministic result
+/// comparable.
 #[rustfmt::skip]
 const TABLE: &[[&str; 4]] = &[
     ["and or coalesce default", "aa*", "a", ""],

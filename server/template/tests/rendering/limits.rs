@@ -27,7 +27,7 @@ fn assert_limit(text: &str, limit: &str) {
     assert_limit_with(text, limit, &options);
 }
 
-/// Three quarters of a default thread's stack, which leaves the rest to the caller.
+/// Runs a test with three quarters of a default thread's stack, to show that rendering leaves the rest to its caller.
 fn on_small_stack(test: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(1536 << 10);
     thread.spawn(test).unwrap().join().unwrap();

@@ -1,4 +1,4 @@
-//! Settings and partials that a template names, with and without rendering.
+//! Tests finding the settings and partials that a template refers to, with and without rendering.
 
 use krakend_template::SettingsReference;
 
