@@ -1,3 +1,5 @@
+//! Atomic, durable replacement of a file, and fsync of directories.
+
 use std::{
     fs::{self, File, OpenOptions},
     io::Write,
@@ -7,7 +9,7 @@ use std::{
 
 use crate::FileError;
 
-/// Replaces a file so that after a crash at any point either the old or the new content is there, whole.
+/// Replaces a file so that a crash at any point leaves either the complete old or the complete new content.
 ///
 /// Durable on return: the file and its directory are fsynced. Only the owner may read it (0600).
 pub fn write_atomic(path: &Path, content: &[u8]) -> Result<(), FileError> {

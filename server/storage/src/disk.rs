@@ -1,4 +1,4 @@
-//! How much room is left where the data lies, and a file that is given up when there is hardly any.
+//! Measures free disk space, and manages a reserve file that is deleted when the disk is almost full.
 
 use std::{
     fs::{self, File},
@@ -11,20 +11,20 @@ use crate::{FileError, atomic_file::sync_parent};
 const FILE: &str = "reserve";
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// A file system's room, in bytes.
+/// The total and available space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     pub total: u64,
-    /// What this program may still use.
+    /// The space that this process may still use.
     pub available: u64,
 }
 
-/// The reserve where nobody has set one: so much, or so large a part of the disk where that is less.
+/// The default reserve is `RESERVE_BYTES`, or the disk's size divided by `RESERVE_DIVISOR` if that is less.
 const RESERVE_BYTES: u64 = 512 * 1024 * 1024;
 const RESERVE_DIVISOR: u64 = 20;
 
 impl DiskSpace {
-    /// Of the file system that `dir` lies on.
+    /// Measures the file system that contains `dir`.
     pub fn of(dir: &Path) -> io::Result<Self> {
         let stats = rustix::fs::statvfs(dir)?;
         Ok(Self {
@@ -33,14 +33,14 @@ impl DiskSpace {
         })
     }
 
-    /// What has to stay free for the group's log, in bytes, where the settings name nothing.
+    /// Returns how many bytes must stay free for the Raft log if no reserve is configured.
     pub fn default_reserve(&self) -> u64 {
         RESERVE_BYTES.min(self.total / RESERVE_DIVISOR)
     }
 }
 
-/// Room that is taken in good times, so that votes, purges and snapshots can be written on a disk that others have
-/// filled.
+/// A file that reserves disk space in advance, so that votes, purges and snapshots can still be written after other processes
+/// have filled the disk.
 #[derive(Debug)]
 pub struct ReserveFile {
     path: PathBuf,
@@ -48,7 +48,7 @@ pub struct ReserveFile {
 }
 
 impl ReserveFile {
-    /// Takes nothing yet.
+    /// Creates the handle without allocating any space.
     pub fn new(dir: &Path, bytes: u64) -> Self {
         Self {
             path: dir.join(FILE),
@@ -56,7 +56,7 @@ impl ReserveFile {
         }
     }
 
-    /// In bytes, once it is taken.
+    /// Returns the size of the file once it is allocated, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -65,7 +65,7 @@ impl ReserveFile {
         fs::metadata(&self.path).is_ok_and(|it| it.len() == self.bytes)
     }
 
-    /// Writes the file, with real blocks. A half-written one is removed.
+    /// Fills the file with zeros, so that it occupies real blocks. A partly written file is removed.
     pub fn allocate(&self) -> Result<(), FileError> {
         let write = || -> io::Result<()> {
             let mut file = File::create(&self.path)?;
@@ -84,7 +84,7 @@ impl ReserveFile {
         sync_parent(&self.path)
     }
 
-    /// Gives its room to what must be written.
+    /// Deletes the file, to free its space for essential writes.
     pub fn release(&self) -> Result<(), FileError> {
         match fs::remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

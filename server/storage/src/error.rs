@@ -1,10 +1,12 @@
+//! The error types of file operations, the Raft log, the state store and snapshots.
+
 use std::{io, path::PathBuf};
 
 /// A file operation that failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{action} {}: {source}", path.display())]
 pub struct FileError {
-    /// What was tried, as a verb: `read`, `write`, `fsync`.
+    /// The operation that failed, as a verb: `read`, `write`, `fsync`.
     pub action: &'static str,
     pub path: PathBuf,
     pub source: io::Error,

@@ -1,6 +1,6 @@
-//! Places at which a test can have the process die, as a crash would. Compiled out of release builds.
+//! Failpoints, at which a test can abort the process to simulate a crash. Compiled out of release builds.
 
-/// Every place. A test goes through all of them.
+/// The names of all failpoints. A test crashes the process at each of them.
 pub const NAMES: [&str; 17] = [
     "log-append",
     "log-appended",
@@ -30,14 +30,15 @@ mod armed {
 
     static ARMED: OnceLock<(String, AtomicU64)> = OnceLock::new();
 
-    /// The process dies when it comes to `place` for the `nth` time, counted from 1. Once in a process.
+    /// Makes the process abort when it reaches the failpoint `name` for the `nth` time, counted from 1. May be called only once
+    /// per process.
     pub fn arm(name: &str, nth: u64) {
         assert!(super::NAMES.contains(&name), "{name} is no failpoint");
         let was_unarmed = ARMED.set((name.into(), AtomicU64::new(nth))).is_ok();
         assert!(was_unarmed, "a failpoint is armed already");
     }
 
-    /// Where a failpoint may be armed.
+    /// Marks a failpoint. Aborts the process if this failpoint is armed and its count is reached.
     pub fn reach(name: &'static str) {
         debug_assert!(super::NAMES.contains(&name), "{name} is not listed");
         if let Some((armed, remaining)) = ARMED.get()
@@ -52,7 +53,7 @@ mod armed {
 #[cfg(debug_assertions)]
 pub use armed::{arm, reach};
 
-/// Where a failpoint may be armed, in other builds.
+/// Marks a failpoint. Does nothing in release builds.
 #[cfg(not(debug_assertions))]
 #[inline(always)]
 pub fn reach(_: &'static str) {}

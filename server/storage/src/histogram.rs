@@ -1,28 +1,30 @@
+//! A lock-free histogram of durations with a precision of two significant digits.
+
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-/// Up to here each microsecond has a bucket of its own.
+/// Up to this duration, each microsecond has its own bucket.
 const LINEAR_RANGE_US: u64 = 100;
-/// Above, two digits are told apart: 11 to 100 of a unit that grows tenfold.
+/// Above the linear range, buckets resolve two significant digits: 11 to 100 times a width that grows tenfold with each decade.
 const BUCKETS_PER_DECADE: u64 = 90;
-/// Up to 100 s; what took longer is in the last bucket.
+/// The buckets reach up to 100 s. Longer durations count in the last bucket.
 const DECADES: u64 = 6;
 const BUCKETS: usize = (LINEAR_RANGE_US + 1 + BUCKETS_PER_DECADE * DECADES) as usize;
 
-/// Counts how long something took since the start. Who notes and who reads wait for nobody.
+/// A histogram of all durations recorded since startup. Neither recording nor reading ever blocks.
 #[derive(Debug)]
 pub struct DurationHistogram {
     buckets: [AtomicU64; BUCKETS],
     sum_us: AtomicU64,
 }
 
-/// What a [`Meter`] has counted.
+/// The counts of a [`DurationHistogram`] at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistogramSnapshot {
     counts: Vec<u64>,
-    /// Of all of them, in microseconds.
+    /// The sum of all recorded durations, in microseconds.
     pub sum_us: u64,
 }
 
@@ -52,7 +54,7 @@ impl DurationHistogram {
 }
 
 impl HistogramSnapshot {
-    /// How many took at most so long. Exact for bounds of at most two digits, in whatever unit.
+    /// Returns how many durations were at most `bound`. Exact for bounds with at most two significant digits.
     pub fn count_at_most(&self, bound: Duration) -> u64 {
         let bound = u64::try_from(bound.as_micros()).unwrap_or(u64::MAX);
         self.counts.iter().take(bucket(bound) + 1).sum()
@@ -62,7 +64,7 @@ impl HistogramSnapshot {
         self.counts.iter().sum()
     }
 
-    /// What came after `earlier` was read from the same meter.
+    /// Returns the durations recorded since `earlier`, a snapshot of the same histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let before = earlier.counts.iter().copied().chain(std::iter::repeat(0));
@@ -73,7 +75,7 @@ impl HistogramSnapshot {
         }
     }
 
-    /// What a share `q` (0 to 1) of them did not exceed, rounded up to two digits; `None` where nothing was counted.
+    /// Returns the quantile `q` (0 to 1), rounded up to two significant digits, or `None` if nothing was recorded.
     pub fn quantile(&self, q: f64) -> Option<Duration> {
         let rank = (self.count() as f64 * q).ceil().max(1.0) as u64;
         let mut cumulative = 0;
@@ -97,7 +99,7 @@ fn bucket(us: u64) -> usize {
     (LINEAR_RANGE_US + decade * BUCKETS_PER_DECADE + digits - 10) as usize
 }
 
-/// The longest that a bucket counts, in microseconds.
+/// Returns a bucket's inclusive upper bound, in microseconds.
 fn upper_bound(bucket: u64) -> u64 {
     match bucket.checked_sub(LINEAR_RANGE_US + 1) {
         None => bucket,

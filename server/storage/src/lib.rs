@@ -1,13 +1,14 @@
-//! Everything a manager keeps on disk, and the only crate that names the engines behind it.
+//! Everything that a manager stores on disk. This is the only crate that depends on the storage engines.
 //!
-//! - [`LogStore`]: Raft log, vote and committed position. An answer means: fsynced.
-//! - [`StateStore`]: the applied records, written behind. Rebuildable, so it may lag and may be deleted.
-//! - [`SnapshotFiles`]: whole states in checksummed files; the log is purged up to one of these and no further.
-//! - [`BackupWriter`], [`BackupReader`]: whole states for operators, with where they come from.
-//! - [`Replacement`]: other content for a data directory, all of it or nothing.
-//! - [`Identity`]: who this data directory belongs to, and [`DataDirLock`]: that one process uses it.
+//! - [`LogStore`]: the Raft log, the vote and the committed position. A write is acknowledged only after its fsync.
+//! - [`StateStore`]: a write-behind store of the applied records. It can be rebuilt, so it may lag and may be deleted.
+//! - [`SnapshotFiles`]: complete states in checksummed files. The log is never purged beyond a snapshot.
+//! - [`BackupWriter`], [`BackupReader`]: complete states for operators, with metadata about their origin.
+//! - [`DataDirReplacement`]: replaces the content of a data directory atomically.
+//! - [`ManagerIdentity`]: which manager owns the data directory.
+//! - [`DataDirLock`]: ensures that only one process uses the data directory.
 //!
-//! What the bytes mean is not known here: neither Raft's types nor the domain's.
+//! The stored bytes are opaque to this crate, which knows neither Raft's types nor the domain's.
 
 mod atomic_file;
 mod backup;

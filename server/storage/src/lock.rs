@@ -1,3 +1,5 @@
+//! The file lock that keeps two processes from using the same data directory.
+
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     path::{Path, PathBuf},
@@ -5,14 +7,14 @@ use std::{
 
 use crate::FileError;
 
-/// Holds a data directory for this process. The kernel releases it when the process ends, however it ends.
+/// An exclusive lock on a data directory. The kernel releases it when the process ends, even after a crash.
 #[derive(Debug)]
 pub struct DataDirLock {
     _file: File,
     path: PathBuf,
 }
 
-/// The data directory cannot be taken.
+/// The data directory cannot be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirLockError {
     #[error("the data directory {} is in use by another process: stop it, or give this manager a `data_dir` of its own", dir.display())]
@@ -22,7 +24,7 @@ pub enum DataDirLockError {
 }
 
 impl DataDirLock {
-    /// Creates the directory where it is missing, and takes it.
+    /// Creates the directory if it is missing, and locks it.
     pub fn acquire(dir: &Path) -> Result<Self, DataDirLockError> {
         fs::create_dir_all(dir).map_err(FileError::of("create", dir))?;
         let path = dir.join("lock");
@@ -39,7 +41,7 @@ impl DataDirLock {
         }
     }
 
-    /// The lock file.
+    /// Returns the path of the lock file.
     pub fn path(&self) -> &Path {
         &self.path
     }

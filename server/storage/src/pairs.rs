@@ -1,19 +1,19 @@
-//! The body of snapshots and of backups: keys and values with their lengths, then [`END`] and their number.
+//! The body format of snapshots and backups: length-prefixed keys and values, then [`END_MARKER`] and the record count.
 
 use std::io::{self, Read};
 
-/// Stands where the length of another key would.
+/// Written in place of the next key's length to mark the end of the records.
 pub(crate) const END_MARKER: u32 = u32::MAX;
-/// Longest key or value.
+/// The maximum length of a key or value.
 pub(crate) const MAX_FIELD_BYTES: u32 = 64 * 1024 * 1024;
 
 /// One record's key and value.
 pub(crate) type KeyValuePair = (Vec<u8>, Vec<u8>);
 
-/// Reads pairs until their end or the first error.
+/// Reads key-value pairs up to the end marker or the first error.
 pub(crate) struct KeyValueReader<R> {
     body: R,
-    /// Verifies what the file's format has after the pairs.
+    /// Verifies the format-specific data that follows the pairs.
     verify_trailer: fn(&mut R) -> io::Result<()>,
     count: u64,
     ended: bool,
@@ -29,7 +29,7 @@ impl<R: Read> KeyValueReader<R> {
         }
     }
 
-    /// Where the reader is, for messages.
+    /// Describes the reader's position, for error messages.
     pub(crate) fn location(&self) -> String {
         format!("record {}", self.count)
     }

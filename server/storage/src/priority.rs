@@ -1,12 +1,14 @@
+//! Lowers the scheduling priority of background threads.
+
 use rustix::{process::setpriority_process, thread::gettid};
 
-/// The lowest there is.
+/// The nice value of the lowest scheduling priority.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// Has this thread run when no other of this machine wants to. For work that nobody waits for, done by a thread that
-/// holds no lock while it works.
+/// Gives the current thread the lowest scheduling priority. Use it only for background work that no caller waits for, on a thread
+/// that holds no lock while it works.
 pub fn lower_thread_priority() {
-    // On Linux a thread has a priority of its own, under its own number.
+    // On Linux each thread has its own priority, which is set through its thread id.
     if let Err(error) = setpriority_process(Some(gettid()), LOWEST_PRIORITY) {
         tracing::debug!(%error, "a background thread keeps its priority");
     }

@@ -1,4 +1,4 @@
-//! Where damaged files go: beside the others, under the time at which they were found, for whoever wants to look.
+//! Quarantines damaged files in a timestamped subdirectory of the data directory, where an operator can inspect them.
 
 use std::{
     fs,
@@ -9,11 +9,11 @@ use std::{
 use crate::{FileError, atomic_file::sync_dir, write_atomic};
 
 const PREFIX: &str = "damaged-";
-/// Directories that stay; the oldest goes when one more is needed.
+/// How many quarantine directories are retained. The oldest is deleted when another one is needed.
 const MAX_QUARANTINE_DIRS: usize = 3;
 
-/// Moves `names`, as far as they exist, from `dir` into a new directory `damaged-<seconds since 1970>`, in this order,
-/// with the reason in a file beside them. Durable on return. After a crash in between it may be called again.
+/// Moves those of `names` that exist, in this order, from `dir` into a new directory `damaged-<Unix seconds>`, and writes the
+/// reason to a file there. Durable on return. Safe to call again after a crash midway.
 pub fn quarantine_files(dir: &Path, names: &[&str], reason: &str) -> Result<PathBuf, FileError> {
     let target = next_dir_path(dir)?;
     fs::create_dir(&target).map_err(FileError::of("create", &target))?;
@@ -36,7 +36,7 @@ pub fn quarantine_files(dir: &Path, names: &[&str], reason: &str) -> Result<Path
     Ok(target)
 }
 
-/// What was set aside and is still there, oldest first.
+/// Lists the existing quarantine directories, oldest first.
 pub fn quarantine_dirs(dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     Ok(numbered_dirs(dir)?
         .into_iter()
@@ -58,7 +58,8 @@ fn numbered_dirs(dir: &Path) -> Result<Vec<(u64, PathBuf)>, FileError> {
     Ok(found)
 }
 
-/// Later than every other, so that the order of the names is the order in which they were made.
+/// Returns a path whose timestamp is later than that of every existing quarantine directory, so that the names sort in order of
+/// creation.
 fn next_dir_path(dir: &Path) -> Result<PathBuf, FileError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let seconds = now.map_or(0, |since| since.as_secs());

@@ -1,4 +1,4 @@
-//! How one stored value looks: a format marker, a checksum over key and value, the value.
+//! The envelope of a stored value: a format marker, a checksum over key and value, then the value.
 
 /// Format marker of every value this version writes.
 const FORMAT_MARKER: u8 = 1;
@@ -13,7 +13,7 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Gives the value back, or says why it cannot be trusted.
+/// Verifies the envelope and returns the value. The error describes why it is invalid.
 pub(crate) fn open<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((header, value)) = sealed.split_at_checked(HEADER_BYTES) else {
         return Err(format!("{} bytes are too few", sealed.len()));
@@ -31,7 +31,7 @@ pub(crate) fn open<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], String>
     Ok(value)
 }
 
-/// The key takes part so that a value found under another key is noticed.
+/// The checksum includes the key, so that a value stored under the wrong key is detected.
 pub(crate) fn checksum(key: &[u8], value: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(key);

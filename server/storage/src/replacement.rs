@@ -1,9 +1,9 @@
-//! Replaces a data directory's log, snapshots, records and identity as one: after a crash anywhere either the old or
-//! the new is there, never a mix.
+//! Replaces a data directory's log, snapshots, records and identity atomically: a crash at any point leaves either the old or the
+//! new content, never a mix.
 //!
-//! The new content is prepared in `replacement.new`. Renaming that directory to `replacement` is the one step that
-//! decides; whoever opens the data directory next carries it out, as often as it is interrupted. What was there
-//! before is kept in `replaced-<name>`.
+//! The new content is prepared in `replacement.new`. Renaming that directory to `replacement` is the commit point. The next
+//! process that opens the data directory completes the replacement, however often it is interrupted. The old content is archived
+//! in `replaced-<name>`.
 
 use std::{
     fs, io,
@@ -16,17 +16,18 @@ const PREPARED_DIR: &str = "replacement.new";
 const COMMITTED_DIR: &str = "replacement";
 const ARCHIVE_PREFIX: &str = "replaced-";
 const NAME_FILE: &str = "name";
-/// Everything that a replacement covers. The identity goes last: until then the directory is still the old manager's.
+/// The entries of the data directory that are replaced. The identity goes last, so that the directory belongs to the old manager
+/// until then.
 const REPLACED_ITEMS: [&str; 4] = ["state", "log", "snapshots", "identity.json"];
 
-/// New content of a data directory, not yet in force. Whoever makes one holds the directory's lock.
+/// New content for a data directory that is not committed yet. The caller must hold the directory's lock.
 #[derive(Debug)]
 pub struct DataDirReplacement {
     data_dir: PathBuf,
 }
 
 impl DataDirReplacement {
-    /// Begins one, and forgets what an interrupted attempt had prepared. `name` becomes part of the archive's name.
+    /// Begins a replacement, and discards the leftovers of an interrupted attempt. `name` becomes part of the archive's name.
     pub fn begin(data_dir: &Path, name: &str) -> Result<Self, FileError> {
         let prepared = data_dir.join(PREPARED_DIR);
         remove_tree(&prepared)?;
@@ -37,12 +38,13 @@ impl DataDirReplacement {
         })
     }
 
-    /// Where the new content is put: `log`, `snapshots`, `identity.json`, each durable before [`Self::commit`].
+    /// Returns the directory for the new `log`, `snapshots` and `identity.json`, each of which must be durable before
+    /// [`Self::commit`].
     pub fn path(&self) -> PathBuf {
         self.data_dir.join(PREPARED_DIR)
     }
 
-    /// Puts it in force. Says where the old content is kept, if there was any.
+    /// Commits and applies the replacement. Returns the archive of the old content, if there was any.
     pub fn commit(self) -> Result<Option<PathBuf>, FileError> {
         self.mark_committed()?;
         apply_committed(&self.data_dir)
@@ -57,14 +59,14 @@ impl DataDirReplacement {
     }
 }
 
-/// Carries out a replacement that was decided and interrupted, and forgets one that was not decided. To be called
-/// under the directory's lock before anything in it is read.
+/// Completes a committed replacement that was interrupted, and discards an uncommitted one. Call this under the directory's lock,
+/// before reading anything in it.
 pub fn finish_replacement(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
     remove_tree(&data_dir.join(PREPARED_DIR))?;
     apply_committed(data_dir)
 }
 
-/// Whether a replacement was decided that nobody has carried out yet.
+/// Whether a replacement was committed but has not been applied completely.
 pub fn is_replacement_pending(data_dir: &Path) -> bool {
     data_dir.join(COMMITTED_DIR).exists()
 }
@@ -77,7 +79,7 @@ fn apply_committed(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
     let name_file = committed.join(NAME_FILE);
     let name = match fs::read_to_string(&name_file) {
         Ok(name) => name,
-        // It is removed last, so everything else is in its place.
+        // The name file is removed last, so everything else has already been moved.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             remove_tree(&committed)?;
             sync_dir(data_dir)?;
@@ -95,8 +97,8 @@ fn apply_committed(data_dir: &Path) -> Result<Option<PathBuf>, FileError> {
     Ok(archive.exists().then_some(archive))
 }
 
-/// The old one into the archive, then the new one into its place. The records (`state`) have no new one: they are
-/// rebuilt from the snapshot.
+/// Moves the old item into the archive, then the new item into its place. There is no new `state` directory, because the records
+/// are rebuilt from the snapshot.
 fn move_item(
     data_dir: &Path,
     committed: &Path,
@@ -134,7 +136,7 @@ fn remove_tree(path: &Path) -> Result<(), FileError> {
     }
 }
 
-/// Makes all files and directories below durable.
+/// Fsyncs all files and directories under `path`.
 fn sync_tree(path: &Path) -> Result<(), FileError> {
     for entry in fs::read_dir(path).map_err(FileError::of("list", path))? {
         let entry = entry.map_err(FileError::of("list", path))?.path();
@@ -222,7 +224,7 @@ mod tests {
         assert_eq!(content(dir.path()), ["new"; 3]);
     }
 
-    /// Every prefix of the steps, as a crash leaves it, then the next start.
+    /// Simulates a crash after each number of steps, followed by a restart.
     #[test]
     fn a_crash_between_any_two_steps_ends_with_the_new_content() {
         let steps: Vec<(String, String)> = REPLACED_ITEMS

@@ -1,3 +1,5 @@
+//! Writes a backup to a temporary file and moves it to its target path atomically.
+
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
@@ -11,8 +13,8 @@ use crate::{FileError, atomic_file::sync_dir};
 
 const TEMP_SUFFIX: &str = "part";
 
-/// A backup on its way to its name: written beside it, readable by its owner only. Dropped without
-/// [`BackupFile::publish`], it leaves nothing behind.
+/// A backup that is being written to a temporary file next to its target, readable only by its owner. Dropping it without
+/// [`BackupFile::publish`] deletes the temporary file.
 #[derive(Debug)]
 pub struct BackupFile {
     file: File,
@@ -20,7 +22,7 @@ pub struct BackupFile {
     target: PathBuf,
 }
 
-/// The file cannot get its name. Nothing was replaced.
+/// The backup cannot be stored at its target path. No existing file was replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupTargetError {
     #[error("{} exists: name another file, or replace it with --force", file.display())]
@@ -32,7 +34,7 @@ pub enum BackupTargetError {
 }
 
 impl BackupFile {
-    /// Begins a file that will be called `target`; `replace`: whether it may replace one of that name.
+    /// Creates the temporary file for `target`. Fails if `target` exists, unless `replace` is set.
     pub fn create(target: &Path, replace: bool) -> Result<Self, BackupTargetError> {
         if target.is_dir() {
             return Err(BackupTargetError::Directory {
@@ -60,12 +62,12 @@ impl BackupFile {
         })
     }
 
-    /// Where the bytes are until they are published.
+    /// Returns the path of the temporary file.
     pub fn path(&self) -> &Path {
         &self.temporary
     }
 
-    /// Gives it its name. Durable on return: file and directory are fsynced.
+    /// Moves the file to its target path. Durable on return: the file and its directory are fsynced.
     pub fn publish(self, replace: bool) -> Result<(), BackupTargetError> {
         self.file
             .sync_all()
@@ -83,7 +85,8 @@ impl BackupFile {
         Ok(sync_dir(dir)?)
     }
 
-    /// A link fails where the name is taken, also when somebody took it a moment ago; a rename would not.
+    /// Publishes without overwriting. Unlike a rename, a hard link fails if the target exists, even if another process has only
+    /// just created it.
     fn publish_new(&self) -> Result<(), BackupTargetError> {
         let exists_error = || BackupTargetError::Exists {
             file: self.target.clone(),
@@ -91,7 +94,7 @@ impl BackupFile {
         match fs::hard_link(&self.temporary, &self.target) {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists_error()),
-            // Some file systems have no links.
+            // Some file systems have no hard links, so fall back to a check and a rename.
             Err(_) if self.target.symlink_metadata().is_ok() => Err(exists_error()),
             Err(_) => Ok(fs::rename(&self.temporary, &self.target)
                 .map_err(FileError::of("rename to", &self.target))?),
@@ -111,7 +114,7 @@ impl Write for BackupFile {
 
 impl Drop for BackupFile {
     fn drop(&mut self) {
-        // Renamed away already in one of the ways; then the error is expected.
+        // This fails harmlessly if `publish` has already renamed the file.
         let _ = fs::remove_file(&self.temporary);
     }
 }

@@ -1,9 +1,10 @@
-//! Backup files: a whole state for operators, streamed, compressed, and verified before a byte of it is believed.
+//! Backup files, which give operators a complete copy of the state. They are streamed, compressed, and fully verified before any
+//! content is used.
 //!
-//! Layout: magic, format version, length and bytes of the caller's metadata, CRC-32 of all that; one zstd frame with
-//! records as length-prefixed key and value, an end mark and their number; then a closing mark and the SHA-256 of
-//! everything before it. The closing mark tells a file that was cut from one that was changed. Unlike a
-//! [`crate::SnapshotFiles`] snapshot, which never leaves its group, a backup says where it comes from.
+//! The header has the magic, the format version, the length and bytes of the caller's metadata, and a CRC-32 of all that. The
+//! body is one zstd frame with the records as length-prefixed keys and values, an end marker and the record count. The trailer
+//! has its own magic and the SHA-256 of everything before the digest. The trailer's magic distinguishes a truncated file from a
+//! modified one. Unlike a [`crate::SnapshotFiles`] snapshot, which never leaves its group, a backup records its origin.
 
 mod file;
 mod reader;
@@ -17,11 +18,11 @@ pub use writer::{BackupWriter, WrittenBackup};
 
 const MAGIC: &[u8; 8] = b"KRKNBKUP";
 const FORMAT: u32 = 1;
-/// Comes before the digest.
+/// The marker that precedes the digest at the end of the file.
 const TRAILER_MAGIC: &[u8; 8] = b"KRKNBEND";
 const DIGEST_BYTES: usize = 32;
 const TRAILER_BYTES: usize = TRAILER_MAGIC.len() + DIGEST_BYTES;
-/// Magic, format, length of the metadata, its CRC-32.
+/// The size of the header without the metadata: magic, format version, metadata length and CRC-32.
 const FIXED_HEADER_BYTES: usize = 20;
-/// Longest metadata that is believed, in bytes.
+/// The largest metadata that is accepted, in bytes.
 const MAX_META_BYTES: u32 = 1024 * 1024;

@@ -1,3 +1,5 @@
+//! Verifies and reads backup files.
+
 use std::{
     fs::File,
     io::{self, BufReader, Read, Seek, SeekFrom, Take},
@@ -14,7 +16,7 @@ use crate::{
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A backup that cannot be used. Nothing of it was used.
+/// A backup is unusable. None of its content was applied.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("{} is not a cluster backup: create one with `krakend-cluster-manager snapshot save FILE`", file.display())]
@@ -39,7 +41,7 @@ pub enum BackupError {
     File(#[from] FileError),
 }
 
-/// Reads a backup record by record. The digest over all of it was verified before the first one.
+/// Reads a backup record by record. The digest of the whole file is verified before the first record is returned.
 pub struct BackupReader {
     pairs: KeyValueReader<zstd::Decoder<'static, BufReader<Take<File>>>>,
     path: PathBuf,
@@ -49,7 +51,7 @@ pub struct BackupReader {
 }
 
 impl BackupReader {
-    /// Opens the file and verifies it completely: one pass over its bytes, in pieces.
+    /// Opens the file and verifies it completely, in one streaming pass.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let read_error = |error| FileError::of("read", path)(error);
         let mut file = File::open(path).map_err(FileError::of("open", path))?;
@@ -79,12 +81,12 @@ impl BackupReader {
         read_meta(&mut file, path, meta_bytes)
     }
 
-    /// The caller's metadata.
+    /// Returns the metadata that was supplied when the backup was written.
     pub fn meta(&self) -> &[u8] {
         &self.meta
     }
 
-    /// Length of the file.
+    /// Returns the size of the backup file in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -115,7 +117,7 @@ fn expect_eof(body: &mut impl Read) -> io::Result<()> {
     }
 }
 
-/// Whether this is a backup at all, and one that this program reads. Gives the length of the metadata.
+/// Checks that the file is a backup in a supported format. Returns the length of the metadata.
 fn verify_header(file: &mut File, path: &Path, bytes: u64) -> Result<u32, BackupError> {
     let mut header = Vec::new();
     file.take(MAGIC.len() as u64 + 8)
@@ -148,11 +150,11 @@ fn verify_header(file: &mut File, path: &Path, bytes: u64) -> Result<u32, Backup
     Ok(meta_bytes)
 }
 
-/// Digests the file in pieces. Gives the SHA-256 of all of it.
+/// Verifies the digest in the trailer, reading the file in chunks. Returns the SHA-256 of the whole file.
 fn verify_digest(file: &mut File, path: &Path, bytes: u64) -> Result<[u8; 32], BackupError> {
     let read_error = |error: io::Error| FileError::of("read", path)(error);
     file.seek(SeekFrom::Start(0)).map_err(read_error)?;
-    // The closing mark is under the digest, the digest is not.
+    // The digest covers the trailer's magic, but not itself.
     let mut remaining = bytes - (TRAILER_BYTES - TRAILER_MAGIC.len()) as u64;
     let mut hash = Sha256::new();
     let mut chunk = vec![0; CHUNK_BYTES];

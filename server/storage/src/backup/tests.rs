@@ -1,3 +1,5 @@
+//! Tests of the backup format, its detection of corruption, and atomic publishing.
+
 use std::{fs, io::Write, os::unix::fs::PermissionsExt, path::Path};
 
 use super::*;
@@ -114,7 +116,7 @@ fn a_well_digested_file_with_nonsense_inside_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("nonsense.backup");
     let (content, _) = backup(3);
-    // The body is not a frame; the digest is made to fit.
+    // Truncate the zstd frame, and recompute the digest so that it still matches.
     let mut corrupted = content[..content.len() - TRAILER_BYTES - 8].to_vec();
     corrupted.extend_from_slice(TRAILER_MAGIC);
     use sha2::Digest as _;

@@ -1,3 +1,5 @@
+//! Writes backups in a streaming fashion.
+
 use std::io::{self, Write};
 
 use sha2::{Digest as _, Sha256};
@@ -5,16 +7,16 @@ use sha2::{Digest as _, Sha256};
 use super::{FORMAT, MAGIC, MAX_META_BYTES, TRAILER_MAGIC};
 use crate::pairs::{END_MARKER, MAX_FIELD_BYTES};
 
-/// Speed matters more than size: a leader writes this while it serves.
+/// Speed matters more than size, because the leader writes backups while it serves requests.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// Writes one backup to anything, record by record; it keeps no more than a compression window in memory.
+/// Writes one backup to any output, record by record. It buffers no more than one compression window.
 pub struct BackupWriter<W: Write> {
     body: zstd::Encoder<'static, HashingWriter<W>>,
     count: u64,
 }
 
-/// What was written.
+/// The size and digest of a finished backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrittenBackup {
     pub bytes: u64,
@@ -23,7 +25,7 @@ pub struct WrittenBackup {
 }
 
 impl<W: Write> BackupWriter<W> {
-    /// Writes the head. What `meta` means is the caller's.
+    /// Writes the header. `meta` is opaque to this crate.
     pub fn begin(out: W, meta: &[u8]) -> io::Result<Self> {
         let length = checked_length("metadata", meta, MAX_META_BYTES)?;
         let mut header = Vec::with_capacity(super::FIXED_HEADER_BYTES + meta.len());
@@ -45,7 +47,7 @@ impl<W: Write> BackupWriter<W> {
         })
     }
 
-    /// Adds one record. The caller keeps the order.
+    /// Appends one record. The caller is responsible for the order of the records.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         let key_bytes = checked_length("a key", key, MAX_FIELD_BYTES)?;
         let value_bytes = checked_length("a value", value, MAX_FIELD_BYTES)?;
@@ -57,7 +59,7 @@ impl<W: Write> BackupWriter<W> {
         Ok(())
     }
 
-    /// Completes the backup and hands the output back; flushing or fsyncing that is the caller's.
+    /// Completes the backup and returns the output, which the caller must flush or fsync.
     pub fn finish(mut self) -> io::Result<(W, WrittenBackup)> {
         self.body.write_all(&END_MARKER.to_le_bytes())?;
         self.body.write_all(&self.count.to_le_bytes())?;
@@ -83,7 +85,7 @@ fn checked_length(field: &str, bytes: &[u8], limit: u32) -> io::Result<u32> {
     })
 }
 
-/// Counts and digests what passes.
+/// Counts and hashes the bytes that are written through it.
 struct HashingWriter<W> {
     out: W,
     hash: Sha256,

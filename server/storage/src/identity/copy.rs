@@ -1,5 +1,5 @@
-//! The copy of the identity beside the log. It says whose log that is: a log that somebody put there, or took away,
-//! must not be voted with.
+//! The copy of the identity in the log's directory, which identifies the log's owner. A manager must not vote if its log was
+//! swapped or removed.
 
 use std::{fs, io, path::Path};
 
@@ -9,7 +9,7 @@ use crate::{FileError, record, write_atomic};
 const LOG_DIR: &str = "log";
 const FILE: &str = "identity";
 
-/// `None` where there is no copy; the error says why it cannot be read.
+/// Reads the copy, or returns `None` if there is none. The error describes why it is unreadable.
 pub(super) fn read(dir: &Path) -> Result<Option<ManagerIdentity>, String> {
     let path = dir.join(LOG_DIR).join(FILE);
     let sealed = match fs::read(&path) {
@@ -23,21 +23,21 @@ pub(super) fn read(dir: &Path) -> Result<Option<ManagerIdentity>, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Does nothing where there is no log.
+/// Writes the copy. Does nothing if there is no log directory.
 pub(super) fn write(dir: &Path, identity: &ManagerIdentity) -> Result<(), FileError> {
     let log = dir.join(LOG_DIR);
     if !log.is_dir() {
         return Ok(());
     }
     let sealed = record::seal(FILE.as_bytes(), &file::encode(identity));
-    // Each start comes by here, also on a full disk.
+    // Skip an unchanged copy, because this runs at every start, even on a full disk.
     if fs::read(log.join(FILE)).is_ok_and(|existing| existing == sealed) {
         return Ok(());
     }
     write_atomic(&log.join(FILE), &sealed)
 }
 
-/// Whether any log file lies in `dir`.
+/// Whether the data directory `dir` contains any log file.
 pub(super) fn has_log(dir: &Path) -> Result<bool, FileError> {
     let wal = dir.join(LOG_DIR).join("wal");
     let entries = match fs::read_dir(&wal) {

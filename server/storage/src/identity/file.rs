@@ -1,4 +1,5 @@
-//! `identity.json`: readable, with a checksum over what it says. A flipped bit in an id would give another valid id.
+//! Encodes and decodes `identity.json`. The file is human-readable and has a checksum, because a flipped bit in an id would give
+//! another valid id.
 
 use std::{fs, io, path::Path};
 
@@ -9,7 +10,7 @@ use crate::FileError;
 
 const CHECKSUM: &str = "checksum";
 
-/// `None` where there is no file.
+/// Reads the identity file, or returns `None` if it does not exist.
 pub(super) fn read(path: &Path) -> Result<Option<ManagerIdentity>, IdentityError> {
     match fs::read(path) {
         Ok(content) => decode(path, &content).map(Some),
@@ -64,6 +65,6 @@ fn checksum(identity: &ManagerIdentity) -> String {
 }
 
 fn to_value(identity: &ManagerIdentity) -> Value {
-    // Ids and numbers only: this cannot fail, and a null would not be read back.
+    // Serialising ids and numbers cannot fail. If it did, the resulting null would be rejected on reading.
     serde_json::to_value(identity).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! Who a data directory belongs to: a readable file with a checksum, and a second copy inside the log's directory,
-//! which also tells whose log that is.
+//! Records which manager owns a data directory, in a human-readable file with a checksum. A second copy in the log's directory
+//! also identifies the owner of the log.
 
 mod copy;
 mod file;
@@ -14,54 +14,55 @@ use uuid::Uuid;
 use crate::{FileError, write_atomic};
 
 const FILE: &str = "identity.json";
-/// Format 1 had no checksum; it is read, and written anew at once.
+/// The current file format. Format 1 had no checksum; such a file is still read, and upgraded immediately.
 const FORMAT: u32 = 2;
 
-/// Who a data directory belongs to. Made at the first start and kept for good.
+/// Identifies the manager that owns a data directory. Created at the first start and stored permanently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ManagerIdentity {
-    /// Format of this file.
+    /// The format version of the identity file.
     pub format: u32,
     /// The manager's id, independent of its address.
     pub manager_id: Uuid,
-    /// Tells this disk from a wiped one that carries the same manager id.
+    /// Distinguishes this disk from a wiped one with the same manager id.
     pub store_id: Uuid,
     /// The group this manager belongs to. Never changes once set.
     pub group_id: Option<Uuid>,
-    /// What this manager has promised while the group is being formed, or until it is certain to have joined one.
+    /// This manager's promise to join a group. Set while the group is being formed, or until the manager is certain that it has
+    /// joined.
     pub grant: Option<MembershipGrant>,
-    /// Whom this manager was before its log or vote was damaged, oldest first. Empty once the group has given it that
-    /// place again.
+    /// The identities that this manager had before its log or vote was damaged, oldest first. Cleared once the group has admitted
+    /// it as their replacement.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<GrantMember>,
 }
 
-/// Whether a log directory is this identity's.
+/// Whether a log directory belongs to this identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogOwnership {
-    /// It is, or there is no log yet and need not be.
+    /// The log belongs to this identity, or there is no log and none is expected yet.
     Ours,
-    /// Somebody else's: of another manager, or of this one before it was wiped.
+    /// The log belongs to another manager, or to this one before its disk was wiped.
     Foreign(Uuid),
     /// This manager belongs to a group, and its log is gone.
     Missing,
 }
 
-/// A promise to become a member of one certain group, given before that group exists.
+/// A manager's promise to become a member of one specific group, given before that group exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MembershipGrant {
     pub group_id: Uuid,
     /// The manager that will initialise the group.
     pub initiator: Uuid,
-    /// Grows when the same initiator asks again with another member set.
+    /// Increases when the same initiator retries with a different member set.
     pub round: u64,
     /// All members, ordered by id. Empty when an existing group is joined.
     pub members: Vec<GrantMember>,
 }
 
-/// One member in a [`Grant`].
+/// One member in a [`MembershipGrant`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GrantMember {
@@ -81,7 +82,7 @@ pub enum IdentityError {
 }
 
 impl ManagerIdentity {
-    /// Somebody new, in no group.
+    /// Generates a new identity that belongs to no group.
     pub fn generate() -> Self {
         Self {
             format: FORMAT,
@@ -93,8 +94,8 @@ impl ManagerIdentity {
         }
     }
 
-    /// Reads the identity of `dir`, or makes one where there is none yet. A damaged file of a manager that belongs to
-    /// a group is written anew from the copy beside the log.
+    /// Reads the identity of `dir`, or creates one if there is none. If the file is damaged and the manager belongs to a group,
+    /// the file is restored from the copy in the log's directory.
     pub fn load_or_create(dir: &Path) -> Result<Self, IdentityError> {
         let path = dir.join(FILE);
         let damage = match file::read(&path) {
@@ -122,23 +123,23 @@ impl ManagerIdentity {
         }
     }
 
-    /// Reads the identity of `dir` and changes nothing; `None` where there is none yet.
+    /// Reads the identity of `dir` without writing anything. Returns `None` if there is none yet.
     pub fn load(dir: &Path) -> Result<Option<Self>, IdentityError> {
         file::read(&dir.join(FILE))
     }
 
-    /// Durable on return.
+    /// Writes the identity file and its copy. Durable on return.
     pub fn save(&self, dir: &Path) -> Result<(), IdentityError> {
         write_atomic(&dir.join(FILE), &file::encode(self))?;
         self.save_copy(dir)
     }
 
-    /// Marks the log in `dir`, where there is one, as this identity's. Durable on return.
+    /// Writes the copy that marks the log in `dir`, if there is one, as belonging to this identity. Durable on return.
     pub fn save_copy(&self, dir: &Path) -> Result<(), IdentityError> {
         Ok(copy::write(dir, self)?)
     }
 
-    /// Whose log lies in `dir`. Asked before the log is opened: opening makes a missing one.
+    /// Determines the owner of the log in `dir`. Call this before opening the log, because opening creates a missing one.
     pub fn log_owner(&self, dir: &Path) -> Result<LogOwnership, IdentityError> {
         let owner = match copy::read(dir) {
             Ok(owner) => owner,
@@ -150,8 +151,8 @@ impl ManagerIdentity {
         if let Some(owner) = owner.filter(|owner| owner.store_id != self.store_id) {
             return Ok(LogOwnership::Foreign(owner.manager_id));
         }
-        // The mark is written after the log was begun, and the group is joined after that. A log without a mark is
-        // older than the marks.
+        // The log is created first, then the identity's copy, and the group is joined last, so a member must have a log. A log
+        // without a copy comes from a release that wrote none.
         if self.group_id.is_some() && !copy::has_log(dir)? {
             return Ok(LogOwnership::Missing);
         }

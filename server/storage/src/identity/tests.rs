@@ -1,3 +1,5 @@
+//! Tests of storing, repairing and upgrading the identity file, and of log ownership.
+
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::*;
@@ -39,7 +41,7 @@ fn any_flipped_bit_in_an_identity_is_noticed() {
         let mut flipped = content.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         if let Ok(read) = file::decode(&path, &flipped) {
-            // White space, or a digit's case.
+            // The flip changed only white space or the case of a hex digit.
             assert_eq!(read, identity, "bit {bit}");
         }
     }
@@ -97,7 +99,7 @@ fn a_missing_or_foreign_log_is_detected() {
         identity.log_owner(dir.path()).unwrap(),
         LogOwnership::Missing
     );
-    // A log of the time before the marks.
+    // A log from a release that wrote no copy of the identity.
     fs::write(dir.path().join("log/wal/r-0.wal"), b"").unwrap();
     assert_eq!(identity.log_owner(dir.path()).unwrap(), LogOwnership::Ours);
     identity.save_copy(dir.path()).unwrap();

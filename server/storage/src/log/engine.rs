@@ -1,4 +1,4 @@
-//! The engine's types, filled in with ours. The layouts written here are stored formats.
+//! Adapts the storage engine, the `raft-log` crate, to our types. The encodings defined here are on-disk formats.
 
 use std::{
     cmp::Ordering,
@@ -15,9 +15,9 @@ use raft_log::{
 
 use super::{LogPosition, LogSettings, VoteRecord};
 
-/// Longest entry that is believed: a length beyond this is damage, not a wish for memory.
+/// The largest entry that is accepted. A greater length is treated as corruption instead of being allocated.
 const MAX_PAYLOAD_BYTES: u32 = 64 * 1024 * 1024;
-/// Entries up to this length are read into as much room as they take.
+/// Entries up to this length are read into a buffer of exactly their size.
 const MAX_PREALLOCATED_BYTES: u32 = 64 * 1024;
 const READ_BUFFER_BYTES: usize = 1024 * 1024;
 
@@ -43,7 +43,7 @@ impl Types for LogEngineTypes {
     }
 }
 
-/// Runs on the engine's thread after the fsync.
+/// A callback that runs on the engine's thread after an fsync.
 pub(super) struct FsyncCallback(pub Box<dyn FnOnce(io::Result<()>) + Send>);
 
 impl Callback for FsyncCallback {
@@ -68,7 +68,7 @@ impl Decode for EntryPayload {
 }
 
 impl PartialOrd for VoteRecord {
-    /// Two votes of one rank count as equal here: which of them may replace the other is Raft's to know.
+    /// Votes of the same rank compare as equal here, because only Raft knows which of them may replace the other.
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.rank().cmp(&other.rank()))
     }
@@ -111,8 +111,8 @@ fn read_bytes(reader: &mut impl Read) -> io::Result<Vec<u8>> {
             format!("a length of {length} bytes is beyond the limit"),
         ));
     }
-    // Exact for what is usual, because many stay in memory; beyond that grown by what is there, so that a flipped length
-    // does not allocate.
+    // Allocate exactly for typical entries, because many stay in memory. Larger buffers grow with the data actually read, so that
+    // a corrupt length cannot cause a huge allocation.
     let mut bytes = Vec::with_capacity(length.min(MAX_PREALLOCATED_BYTES) as usize);
     let bytes_read = reader.take(u64::from(length)).read_to_end(&mut bytes)?;
     if bytes_read < length as usize {
@@ -126,12 +126,12 @@ pub(super) fn open(dir: &Path, settings: &LogSettings) -> io::Result<LogEngine> 
     let mut config = Config::new(dir.display());
     config.wal.read_buffer_size = Some(READ_BUFFER_BYTES);
     config.wal.chunk_max_size = Some(settings.file_bytes);
-    // The engine would cut anything that does not decode; what may be cut is decided in `tail`.
+    // The engine would truncate at any record that does not decode. The `tail` module decides what is safe to truncate.
     config.wal.truncate_incomplete_record = Some(false);
-    // One fsync is in flight and the next covers all that came since, so waiting here only adds latency.
+    // The next fsync already covers everything appended during the one in flight, so a batching delay would only add latency.
     config.wal.flush_batch_wait = Some(std::time::Duration::ZERO);
-    // It begins an fsync from the thread that ended the one before, which therefore must not wait for room: what it
-    // waits for is what that thread does next. What may be queued is bounded where entries come from.
+    // The engine's own thread queues the next fsync when the previous one ends. It also drains this queue, so waiting for room
+    // would deadlock. The amount queued is bounded by the producers of the entries instead.
     config.wal.flush_queue_max_bytes = Some(usize::MAX);
     config.log_cache_capacity = Some(settings.cache_bytes);
     RaftLog::open(Arc::new(config))

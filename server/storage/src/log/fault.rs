@@ -1,3 +1,5 @@
+//! Injects disk faults into the Raft log, for tests.
+
 use std::{
     io,
     sync::{
@@ -7,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-/// Makes fsyncs fail or hang, in tests of what follows from that.
+/// Makes the log's fsyncs fail or hang, so that tests can check the consequences.
 #[derive(Clone, Debug, Default)]
 pub struct DiskFaultInjector {
     failing: Arc<AtomicBool>,
@@ -16,17 +18,17 @@ pub struct DiskFaultInjector {
 }
 
 impl DiskFaultInjector {
-    /// From now on no fsync succeeds.
+    /// Makes all further fsyncs fail.
     pub fn fail(&self) {
         self.failing.store(true, Ordering::SeqCst);
     }
 
-    /// No fsync returns while this is set.
+    /// Blocks all fsyncs while set to true.
     pub fn stall(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::SeqCst);
     }
 
-    /// The log thread gets on with nothing while this is set, as when a read does not return.
+    /// Blocks the log thread while set to true, to simulate a read that hangs.
     pub fn hang_reads(&self, hanging: bool) {
         self.hanging.store(hanging, Ordering::SeqCst);
     }

@@ -1,4 +1,5 @@
-//! The Raft log: entries are appended at once, one fsync is in flight, and the next covers everything since.
+//! The Raft log, with group commit: entries are appended immediately, at most one fsync is in flight, and the next fsync covers
+//! everything appended meanwhile.
 
 mod engine;
 mod fault;

@@ -1,46 +1,48 @@
+//! The value types of the Raft log: positions, entries, votes and the summary.
+
 use bytes::Bytes;
 
-/// Where an entry stands: the term that proposed it, then its index. Ordered in this way.
+/// Identifies a log entry by the term in which it was proposed and its index. Ordered by term, then by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     pub term: u64,
     pub index: u64,
 }
 
-/// One entry. What the bytes mean is the caller's.
+/// One log entry. Its bytes are opaque to this crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
     pub position: LogPosition,
     pub bytes: Bytes,
 }
 
-/// A vote as stored. Term and commitment order it; the bytes are the caller's.
+/// A stored Raft vote, ordered by `term` and then `committed`. Its bytes are opaque to this crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoteRecord {
     pub term: u64,
-    /// A quorum has granted it.
+    /// Whether a quorum has granted the vote.
     pub committed: bool,
     pub bytes: Vec<u8>,
 }
 
 impl VoteRecord {
-    /// What must never go back.
+    /// The vote's ordering key, which must never decrease.
     pub(crate) fn rank(&self) -> (u64, bool) {
         (self.term, self.committed)
     }
 }
 
-/// The ends of the log, all of them as of the last call that was sent to it.
+/// The log's boundary positions, vote and size, reflecting all earlier calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSummary {
     pub last: Option<LogPosition>,
-    /// Everything up to here is gone, covered by a snapshot file.
+    /// The last purged entry. A snapshot file covers everything up to it.
     pub purged: Option<LogPosition>,
     pub committed: Option<LogPosition>,
     pub vote: Option<VoteRecord>,
     /// Size of all log files, in bytes.
     pub bytes_on_disk: u64,
-    /// Where the next record goes, in bytes since the log was begun; never goes back. 0 before the first write
-    /// after opening.
+    /// The offset of the next record, in bytes since the log was created. It never decreases, except that it is 0 between opening
+    /// and the first write.
     pub end_offset: u64,
 }

@@ -1,3 +1,5 @@
+//! Shares the open log between the log thread, appending callers and the engine's thread.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use super::{
@@ -6,19 +8,18 @@ use super::{
     writer::{DurableWriteCallback, FsyncOutcome, LogWriter},
 };
 
-/// The log, for whoever has the turn: the log thread; the caller who appends, when nobody else works on the log, so
-/// that an entry is on its way to the disk without another thread having to wake up; and the engine's thread after an
-/// fsync, which begins the next one.
+/// The log behind a mutex, with three users. The log thread executes commands. A caller appends directly if the lock is free, so
+/// that no other thread has to wake up. The engine's thread starts the next fsync when one completes.
 #[derive(Default)]
 pub(super) struct SharedRaftLog {
-    /// `None` after the end.
+    /// `None` once the log is closed.
     log: Mutex<Option<LogWriter>>,
-    /// What is waited for, and how many appends wait for the log thread.
+    /// Tracks the pending disk operations and the appends that are queued for the log thread.
     pub(super) stalls: Arc<DiskStallTracker>,
-    /// How an fsync went. A slot of its own, because the engine's thread must not wait for the log: whoever has it may
-    /// be waiting for the engine's thread.
+    /// The outcome of the last fsync. It has its own mutex, because the engine's thread must not wait for the log's lock, whose
+    /// holder may be waiting for the engine's thread.
     sync_outcome: Mutex<Option<FsyncOutcome>>,
-    /// What is committed and not written yet.
+    /// The committed position that has not been written to the log yet.
     committed: Mutex<Option<LogPosition>>,
 }
 
@@ -29,7 +30,7 @@ impl std::fmt::Debug for SharedRaftLog {
 }
 
 impl SharedRaftLog {
-    /// Once, when the log is open.
+    /// Stores the log. Called once, after it has been opened.
     pub(super) fn install(&self, log: LogWriter) {
         *self.lock() = Some(log);
     }
@@ -52,7 +53,7 @@ impl SharedRaftLog {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends at once, unless somebody else works on the log; then `done` comes back.
+    /// Appends on the caller's thread. Returns `done` as the error if the log is in use or needs a new file.
     pub(super) fn try_append(
         &self,
         records: &mut Vec<LogRecord>,
@@ -74,12 +75,12 @@ impl SharedRaftLog {
         Ok(())
     }
 
-    /// Keeps what is committed until something is written.
+    /// Buffers the committed position until the next write.
     pub(super) fn set_committed(&self, committed: LogPosition) {
         *self.committed() = Some(committed);
     }
 
-    /// What was noted since the last time.
+    /// Takes the committed position, if it was set since the last call.
     pub(super) fn take_committed(&self) -> Option<LogPosition> {
         self.committed().take()
     }
@@ -90,18 +91,18 @@ impl SharedRaftLog {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How the last fsync went, once.
+    /// Takes the outcome of the last fsync, if it has not been processed yet.
     pub(super) fn take_sync_outcome(&self) -> Option<FsyncOutcome> {
         self.sync_outcome().take()
     }
 
-    /// From the engine's thread, after each fsync.
+    /// Reports the outcome of an fsync. Called on the engine's thread.
     pub(super) fn report_sync(&self, sync_outcome: FsyncOutcome) {
         *self.sync_outcome() = Some(sync_outcome);
         self.drive_sync();
     }
 
-    /// Looks after an fsync that has ended. When somebody else has the log, that one does it before it goes.
+    /// Processes a completed fsync. If another thread holds the log's lock, that thread processes it before returning.
     pub(super) fn drive_sync(&self) {
         while self.sync_outcome().is_some() {
             let Some(mut guard) = self.try_lock() else {

@@ -1,24 +1,26 @@
+//! Measures how long the log has been waiting for the disk, so that a stalled disk can be detected.
+
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     time::{Duration, Instant},
 };
 
-/// Since when the log waits for its disk. Whoever asks must not wait with it, so no lock is taken.
+/// Tracks when the log's pending disk operations began. It is lock-free, so that a stalled disk does not block the readers too.
 #[derive(Debug)]
 pub(super) struct DiskStallTracker {
     opened_at: Instant,
-    /// Fsyncs, on the engine's thread.
+    /// The start of the fsync in flight on the engine's thread.
     pub(super) sync: OperationStartTime,
-    /// Whatever the log thread does. A read that hangs, or the fsync of the directory with a new file, holds up all appends
-    /// behind it, and no fsync tells of them.
+    /// The start of the log thread's current command. A hanging read, or the directory fsync for a new file, blocks all later
+    /// appends without showing up in `sync`.
     pub(super) command: OperationStartTime,
-    /// Since appends wait for the log thread, and none of them was done.
+    /// When the queue of appends for the log thread last made progress or became non-empty.
     appends: OperationStartTime,
-    /// Appends that wait for the log thread. While there are any, the next one has to wait as well.
+    /// The number of appends that are queued for the log thread. While there are any, new appends must queue as well.
     queued: AtomicUsize,
 }
 
-/// When something was begun that is not over, in microseconds since the log was opened; 0 where there is nothing.
+/// The start time of a pending operation, in microseconds since the log was opened, or 0 if none is pending.
 #[derive(Debug, Default)]
 pub(super) struct OperationStartTime(AtomicU64);
 
@@ -43,7 +45,7 @@ impl DiskStallTracker {
         operation.0.store(0, Ordering::Relaxed);
     }
 
-    /// Says that an append waits for the log thread.
+    /// Records that an append was queued for the log thread.
     pub(super) fn queue_append(&self) {
         if self.queued.load(Ordering::Acquire) == 0 {
             self.begin(&self.appends);
@@ -51,9 +53,9 @@ impl DiskStallTracker {
         self.queued.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Says that the log thread has done one that waited.
+    /// Records that the log thread has completed a queued append.
     pub(super) fn finish_queued_append(&self) {
-        // Counted anew: a line that moves is no disk that stands still.
+        // Restart the timer, because a queue that makes progress does not indicate a stalled disk.
         self.begin(&self.appends);
         self.queued.fetch_sub(1, Ordering::AcqRel);
     }
@@ -62,7 +64,7 @@ impl DiskStallTracker {
         self.queued.load(Ordering::Acquire) > 0
     }
 
-    /// The longest of what is not over.
+    /// Returns the age of the oldest pending operation, or zero if there is none.
     pub(super) fn longest_wait(&self) -> Duration {
         let appends = self.has_queued().then_some(&self.appends);
         let all = [Some(&self.sync), Some(&self.command), appends];

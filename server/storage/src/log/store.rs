@@ -1,3 +1,5 @@
+//! The public, asynchronous interface of the Raft log.
+
 use std::{
     fs, io,
     path::Path,
@@ -19,15 +21,15 @@ use super::{
 };
 use crate::{DurationHistogram, FileError, HistogramSnapshot, LogStoreError};
 
-/// Calls that may wait for the log thread.
+/// The maximum number of commands that are queued for the log thread.
 const COMMAND_QUEUE_CAPACITY: usize = 4096;
 
-/// Sizes, in bytes.
+/// The settings of the Raft log. Sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct LogSettings {
-    /// Entries kept in memory, for followers that are close behind.
+    /// The size of the in-memory entry cache, which serves followers that lag only slightly.
     pub cache_bytes: usize,
-    /// A log file is closed above this, and deleted once everything in it is purged.
+    /// A log file is closed when it exceeds this size, and deleted once all its entries are purged.
     pub file_bytes: usize,
     /// Lets tests fail the next fsync.
     pub fault: Option<DiskFaultInjector>,
@@ -43,8 +45,8 @@ impl Default for LogSettings {
     }
 }
 
-/// Handle of the log. Clones share it. Appends take effect in the order in which they are made, and what is awaited
-/// before them is done before them.
+/// A handle to the Raft log, shared by all clones. Appends take effect in call order, and after any operation that was awaited
+/// before them.
 #[derive(Clone, Debug)]
 pub struct LogStore {
     commands: mpsc::Sender<LogCommand>,
@@ -56,7 +58,7 @@ pub struct LogStore {
 impl LogStore {
     /// Opens the log in `dir`, verifies it, and starts its thread. Blocks while it reads.
     pub fn open(dir: &Path, settings: LogSettings) -> Result<Self, LogStoreError> {
-        // The engine complains about every file in its directory that is not its own.
+        // The engine gets its own subdirectory, because it complains about any foreign file there.
         let wal = dir.join("wal");
         fs::create_dir_all(&wal).map_err(FileError::of("create", &wal))?;
         let fsynced = watermark::read(dir)?;
@@ -83,7 +85,7 @@ impl LogStore {
         })
     }
 
-    /// Appends entries. Returns when they are queued; `done` runs when they are fsynced, or with the reason why not.
+    /// Appends entries, and returns once they are queued. `done` is called when they are fsynced, or with the error.
     pub async fn append(
         &self,
         records: Vec<LogRecord>,
@@ -99,19 +101,19 @@ impl LogStore {
         }
     }
 
-    /// Durable on return, twice: in the log and in a file of its own.
+    /// Stores the vote both in the log and in the vote file. Both are durable on return.
     pub async fn save_vote(&self, vote: VoteRecord) -> Result<(), LogStoreError> {
         self.call(|done| LogCommand::SaveVote { vote, done })
             .await?
     }
 
-    /// Notes what is committed. Written with the next entries: it only shortens recovery.
+    /// Records the committed position. It is written with the next entries, because it only speeds up recovery.
     pub async fn save_committed(&self, committed: LogPosition) -> Result<(), LogStoreError> {
         self.shared.set_committed(committed);
         Ok(())
     }
 
-    /// Removes everything after `keep`, or everything. Durable on return.
+    /// Removes all entries after `keep`, or all entries if it is `None`. Durable on return.
     pub async fn truncate_after(&self, keep: Option<LogPosition>) -> Result<(), LogStoreError> {
         self.call(|done| LogCommand::TruncateAfter { keep, done })
             .await?
@@ -122,7 +124,7 @@ impl LogStore {
         self.call(|done| LogCommand::Purge { upto, done }).await?
     }
 
-    /// Entries of `from..to`, in order. Ends early when `max_bytes` are reached, but not before the first entry.
+    /// Reads the entries `from..to` in order. Stops early at `max_bytes`, but always includes the first entry.
     pub async fn read(
         &self,
         from: u64,
@@ -138,23 +140,23 @@ impl LogStore {
         .await?
     }
 
-    /// The ends of the log.
+    /// Returns the log's boundary positions, vote and size.
     pub async fn summary(&self) -> Result<LogSummary, LogStoreError> {
         self.call(|reply| LogCommand::Summary { reply }).await
     }
 
-    /// How long fsyncs took since the start.
+    /// Returns the histogram of fsync durations since the log was opened.
     pub fn sync_durations(&self) -> HistogramSnapshot {
         self.sync_durations.snapshot()
     }
 
-    /// How long something has been waiting for the disk: an fsync, whatever the log thread does, or appends behind that.
-    /// Zero while nothing is.
+    /// Returns how long the oldest pending operation has been waiting for the disk: an fsync, a command on the log thread, or
+    /// appends queued behind it. Zero if none is pending.
     pub fn stalled_for(&self) -> Duration {
         self.shared.stalls.longest_wait()
     }
 
-    /// Writes what is left, fsyncs and stops the thread. Later calls fail with [`LogError::Closed`].
+    /// Flushes pending writes, fsyncs and stops the thread. Later calls fail with [`LogStoreError::Closed`].
     pub async fn close(&self) {
         let stopped = self.call(|done| LogCommand::Stop { done }).await;
         if stopped.is_ok() {
@@ -164,7 +166,7 @@ impl LogStore {
                 .unwrap_or_else(|poisoned| poisoned.into_inner())
                 .take();
             if let Some(thread) = thread {
-                // It has answered and only has to drop its files.
+                // The thread has already replied, and only has to close its files.
                 let _ = tokio::task::spawn_blocking(move || thread.join()).await;
             }
         }
@@ -187,7 +189,8 @@ impl LogStore {
     }
 }
 
-/// The oldest file may be missing without a gap between the others; then the first entries after the purged ones are.
+/// Checks that the first entry after the purged ones is readable. This detects the loss of the oldest log file, which leaves no
+/// gap between the remaining files.
 fn verify_first_entry(wal: &Path, log: &LogEngine) -> Result<(), LogStoreError> {
     let state = log.log_state();
     let Some(last) = state.last().map(|id| id.1) else {

@@ -1,12 +1,12 @@
-//! What a crash may leave at the end of the log, and what it may not.
+//! Verifies the log at startup, and distinguishes a torn tail left by a crash from corruption.
 //!
-//! A record that was being written when the power went is torn: it was never acknowledged and may be cut. It can
-//! only lie beyond the fsynced watermark, and nothing valid can follow it. Everything else is damage, and cutting it
-//! would forget entries that others count on.
+//! A record that was being written when the power failed is torn. It was never acknowledged and may be truncated. It can only lie
+//! beyond the fsynced watermark, and no valid record can follow it. Anything else is corruption, and truncating it would lose
+//! entries that other managers rely on.
 //!
-//! The engine makes the next file while the last records of the one before it are still to be written, and writes nothing into it before
-//! those are fsynced. So a crash may leave files at the end that hold nothing, more than one where the disk is slow, and the file
-//! before them may be torn. Once the next file holds anything, the one before it is whole.
+//! The engine creates the next file before the last records of the previous file are written, and writes nothing to it until
+//! those are fsynced. So a crash may leave empty files at the end (several if the disk is slow), and the file before them may be
+//! torn. Once a file has any content, its predecessor is complete.
 
 use std::{
     fs::{self, OpenOptions},
@@ -18,13 +18,13 @@ use raft_log::codeq::Decode;
 use super::engine::LogEngineRecord;
 use crate::{FileError, LogStoreError};
 
-/// One log file and the offset it starts at: that is its name.
+/// A log file and its start offset, which is encoded in the file name.
 struct LogFile {
     start: u64,
     path: PathBuf,
 }
 
-/// Verifies every record of every log file, and cuts a torn tail. Says how many bytes were cut.
+/// Verifies every record of every log file, and truncates a torn tail. Returns the number of bytes removed.
 pub(super) fn verify(dir: &Path, watermark: u64) -> Result<u64, LogStoreError> {
     let mut files = log_files(dir)?;
     let unwritten_start = pop_unwritten(&mut files, watermark)?;
@@ -45,7 +45,8 @@ pub(super) fn verify(dir: &Path, watermark: u64) -> Result<u64, LogStoreError> {
     verify_newest(&newest, watermark, unwritten_start)
 }
 
-/// Takes away the files at the end that were made and never written, which the engine deletes. Where the first of them begins.
+/// Removes from the list the trailing files that were created but never written; the engine deletes them. Returns the start
+/// offset of the first such file.
 fn pop_unwritten(files: &mut Vec<LogFile>, watermark: u64) -> Result<Option<u64>, LogStoreError> {
     let mut unwritten_start = None;
     while let [_, .., newest] = files.as_slice()
@@ -58,13 +59,13 @@ fn pop_unwritten(files: &mut Vec<LogFile>, watermark: u64) -> Result<Option<u64>
     Ok(unwritten_start)
 }
 
-/// Some file systems give a file its length before its content: then it is full of zeros.
+/// Whether the file is empty or all zeros. Some file systems persist a file's length before its content, which leaves zeros.
 fn is_unwritten(path: &Path) -> Result<bool, LogStoreError> {
     let content = fs::read(path).map_err(FileError::of("read", path))?;
     Ok(content.iter().all(|byte| *byte == 0))
 }
 
-/// A file that another one with content follows is complete: all of it is valid, and the next begins where it ends.
+/// Verifies a file whose successor has content. It must be valid throughout, and end exactly where the successor starts.
 fn verify_closed(file: &LogFile, next_start: u64) -> Result<(), LogStoreError> {
     let content = fs::read(&file.path).map_err(FileError::of("read", &file.path))?;
     let prefix = valid_prefix(&content);
@@ -88,7 +89,8 @@ fn verify_closed(file: &LogFile, next_start: u64) -> Result<(), LogStoreError> {
     Ok(())
 }
 
-/// The newest file with content. It may be shorter than where the next one was begun, and not longer.
+/// Verifies the newest file with content, and truncates a torn tail. The file may end before the start of an unwritten successor,
+/// but not after it.
 fn verify_newest(
     file: &LogFile,
     watermark: u64,
@@ -186,11 +188,11 @@ fn valid_prefix(content: &[u8]) -> ValidLogPrefix {
     }
 }
 
-/// Where a whole record lies behind a torn one, if anywhere.
+/// Returns the offset of the first valid record at or after `from`, if there is one.
 fn find_valid_record(content: &[u8], from: usize) -> Option<usize> {
     (from..content.len()).find(|offset| {
         let mut rest = &content[*offset..];
-        // Record kinds are small big-endian numbers; the test spares most of the decoding.
+        // A record starts with its kind, a small big-endian number, so checking for leading zeros avoids most decoding attempts.
         rest.starts_with(&[0, 0, 0]) && LogEngineRecord::decode(&mut rest).is_ok()
     })
 }

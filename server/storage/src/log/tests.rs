@@ -1,3 +1,5 @@
+//! Tests of the Raft log's durability, crash recovery and detection of corruption.
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -153,7 +155,7 @@ async fn the_newer_copy_of_the_vote_wins() {
     log.close().await;
 }
 
-/// A log in several small files.
+/// Writes a log that spans several small files, and returns their paths.
 async fn write_multi_file_log(dir: &Path) -> Vec<PathBuf> {
     let settings = LogSettings {
         file_bytes: 1000,
@@ -211,7 +213,7 @@ async fn a_hanging_read_counts_as_a_disk_stall() {
     };
     let log = LogStore::open(dir.path(), settings).unwrap();
     append(&log, records(1, 0..1)).await.unwrap();
-    // Until the log thread rests.
+    // Wait until the log thread is idle.
     while log.stalled_for() > Duration::ZERO {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -225,7 +227,8 @@ async fn a_hanging_read_counts_as_a_disk_stall() {
     log.close().await;
 }
 
-/// What a log in several files has on disk while it is open: a kill leaves that, without the watermark of a clean stop.
+/// Writes a log of several files and returns their content while it is still open. A killed process leaves this state, without
+/// the watermark of a clean shutdown.
 async fn files_after_kill(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let settings = LogSettings {
         file_bytes: 600,
@@ -259,7 +262,7 @@ fn log_files(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// These files and no others.
+/// Replaces all log files with the given ones, and removes the watermark.
 fn replace_log_files(dir: &Path, files: &[(&PathBuf, &[u8])]) {
     for path in log_files(dir) {
         fs::remove_file(path).unwrap();
@@ -270,7 +273,7 @@ fn replace_log_files(dir: &Path, files: &[(&PathBuf, &[u8])]) {
     let _ = fs::remove_file(dir.join("watermark"));
 }
 
-/// The engine makes a file before the one in front of it is written to its end.
+/// The engine creates the next file before the previous one is completely written.
 #[tokio::test]
 async fn the_log_opens_after_a_kill_at_any_point_of_a_file_rotation() {
     let dir = tempfile::tempdir().unwrap();
@@ -279,7 +282,7 @@ async fn the_log_opens_after_a_kill_at_any_point_of_a_file_rotation() {
         let (path, content) = &files[torn];
         let mut last = 0;
         for length in (0..=content.len()).step_by(11) {
-            // As many as the disk was behind by.
+            // The further the disk was behind, the more empty files follow the torn one.
             for empty_files in 0..files.len() - torn {
                 let whole = files[..torn].iter().map(|(path, it)| (path, &it[..]));
                 let empty = files[torn + 1..][..empty_files].iter();
@@ -321,7 +324,7 @@ async fn a_file_that_ends_early_before_one_with_content_is_damaged_and_so_is_one
         replace_log_files(dir.path(), &set);
         assert_damaged(&files[short].0);
     }
-    // The last file holds nothing, and the one before it less than was promised.
+    // The last file is empty, and the previous one ends before the watermark.
     let mut set: Vec<_> = files.iter().map(|(path, it)| (path, &it[..])).collect();
     let end: usize = files[..files.len() - 1]
         .iter()
@@ -336,7 +339,7 @@ async fn a_file_that_ends_early_before_one_with_content_is_damaged_and_so_is_one
     replace_log_files(dir.path(), &set);
     super::watermark::write(dir.path(), end as u64).unwrap();
     assert_damaged(&short);
-    // And the last one had content.
+    // Now the watermark shows that the empty last file once had content.
     fs::write(&short, whole).unwrap();
     super::watermark::write(dir.path(), end as u64 + 1).unwrap();
     assert_damaged(&last);

@@ -1,3 +1,5 @@
+//! The log thread, which executes the log operations that may block.
+
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -6,7 +8,7 @@ use super::{
     writer::{DurableWriteCallback, LogReplySender},
 };
 
-/// What is done on the log thread.
+/// An operation for the log thread to execute.
 pub(super) enum LogCommand {
     Append {
         records: Vec<LogRecord>,
@@ -38,7 +40,8 @@ pub(super) enum LogCommand {
     },
 }
 
-/// Works on the log until the queue ends: what takes long, what was asked for while somebody else had the log.
+/// Executes commands until the queue closes or `Stop` arrives. The commands are slow operations, and appends that found the log
+/// in use.
 pub(super) fn run(shared: &SharedRaftLog, mut queue: mpsc::Receiver<LogCommand>) {
     let mut stop = None;
     if let Some(log) = shared.lock().as_mut() {
@@ -59,7 +62,7 @@ pub(super) fn run(shared: &SharedRaftLog, mut queue: mpsc::Receiver<LogCommand>)
                 log.refresh_file_start();
                 shared.stalls.finish_queued_append();
             }
-            // Each by itself: many that are short are no disk that stands still.
+            // Time each command separately, so that many short commands do not look like a stalled disk.
             shared.stalls.begin(&shared.stalls.command);
             next = match stop {
                 None => queue.try_recv().ok(),
@@ -72,7 +75,7 @@ pub(super) fn run(shared: &SharedRaftLog, mut queue: mpsc::Receiver<LogCommand>)
         shared.stalls.end(&shared.stalls.command);
     }
     queue.close();
-    // Ended here and not where the last handle is dropped: that may be the engine's own thread.
+    // Close the log here and not when the last handle is dropped, which may happen on the engine's own thread.
     if let Some(mut log) = shared.lock().take() {
         if let Some(committed) = shared.take_committed() {
             log.save_committed(committed);

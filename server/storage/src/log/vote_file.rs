@@ -1,4 +1,4 @@
-//! The second copy of the vote: a manager that forgets its vote may elect two leaders in one term.
+//! Stores a second copy of the vote, because a manager that forgets its vote could help elect two leaders in one term.
 
 use std::{fs, io, path::Path};
 
@@ -9,7 +9,7 @@ use crate::{FileError, LogStoreError, record, write_atomic};
 
 const FILE: &str = "vote";
 
-/// The stored vote. A damaged copy is reported and passed over: the log holds the other one.
+/// Reads the vote file. A damaged file is logged and ignored, because the Raft log has the other copy.
 pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogStoreError> {
     let path = dir.join(FILE);
     let sealed = match fs::read(&path) {
@@ -28,7 +28,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<VoteRecord>, LogStoreError> {
     }
 }
 
-/// Durable on return.
+/// Replaces the vote file. Durable on return.
 pub(super) fn write(dir: &Path, vote: &VoteRecord) -> Result<(), LogStoreError> {
     let path = dir.join(FILE);
     let mut value = Vec::new();

@@ -1,7 +1,7 @@
-//! The promise that everything before an offset of the log was fsynced, kept in a small file beside it.
+//! The watermark: a small file that records the offset up to which the log is known to be fsynced.
 //!
-//! It is written now and then and not with each fsync: a low watermark only makes the log more forgiving about a
-//! torn tail, never less durable.
+//! It is written periodically and not with each fsync. A stale watermark only makes recovery more tolerant of a torn tail, and
+//! never makes the log less durable.
 
 use std::{fs, io, path::Path};
 
@@ -9,7 +9,7 @@ use crate::{FileError, LogStoreError, record, write_atomic};
 
 const FILE: &str = "watermark";
 
-/// Offset in bytes, counted through all log files. 0 where nothing is promised.
+/// Reads the watermark, a byte offset across all log files. Returns 0 if there is no watermark file.
 pub(super) fn read(dir: &Path) -> Result<u64, LogStoreError> {
     let path = dir.join(FILE);
     let sealed = match fs::read(&path) {

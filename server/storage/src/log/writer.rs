@@ -1,3 +1,5 @@
+//! Performs the operations on the open Raft log, and batches their fsyncs.
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -18,28 +20,28 @@ use super::{
 };
 use crate::{DurationHistogram, LogStoreError, failpoint};
 
-/// How old the watermark on disk may grow while the log is written.
+/// How often the watermark file is updated while the log is being written.
 const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// More than an entry takes in the file beside its bytes.
+/// Upper bound on an entry's overhead on disk, in bytes.
 const MAX_RECORD_OVERHEAD: u64 = 128;
 
 pub(super) type DurableWriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 pub(super) type LogReplySender<T> = oneshot::Sender<Result<T, LogStoreError>>;
 
-/// Why an fsync failed, if it did.
+/// The outcome of an fsync: the error message if it failed, otherwise `None`.
 #[derive(Debug)]
 pub(super) struct FsyncOutcome(Option<String>);
 
-/// Everything that is done to it in one turn is covered by one fsync.
+/// The open log. All writes made during one acquisition of its lock are covered by one fsync.
 pub(super) struct LogWriter {
     dir: PathBuf,
     engine: LogEngine,
     fault: DiskFaultInjector,
-    /// For the engine's thread, which reports fsyncs.
+    /// Lets the engine's thread report completed fsyncs.
     shared: Weak<SharedRaftLog>,
-    /// Whom to tell after the next fsync.
+    /// The callbacks to run after the next fsync.
     sync_waiters: Vec<DurableWriteCallback>,
     sync_in_flight: bool,
     stalls: Arc<DiskStallTracker>,
@@ -47,12 +49,12 @@ pub(super) struct LogWriter {
     poisoned: Option<String>,
     end_offset: u64,
     file_bytes: u64,
-    /// Where the open file begins, `None` when nobody has looked.
+    /// The offset at which the current log file starts. `None` until it has been looked up.
     file_start: Option<u64>,
     watermark: Arc<Mutex<FsyncWatermark>>,
 }
 
-/// How far the log is known to be on disk, by a file beside it.
+/// The offset up to which the watermark file records the log as fsynced.
 struct FsyncWatermark {
     end_offset: u64,
     written_at: Instant,
@@ -90,7 +92,8 @@ impl LogWriter {
         Ok(shared)
     }
 
-    /// The newer copy of the vote wins: the file is written first, so it may be ahead by one.
+    /// Reconciles the vote in the log with the vote file. The newer copy wins; the file is written first, so it may be one vote
+    /// ahead.
     fn reconcile_vote(&mut self, file_vote: Option<VoteRecord>) -> Result<(), LogStoreError> {
         let log_vote = self.engine.log_state().vote().cloned();
         match (log_vote, file_vote) {
@@ -114,7 +117,7 @@ impl LogWriter {
         }
     }
 
-    /// Writes and fsyncs what is left, so that a clean stop leaves a log that needs no repair.
+    /// Flushes and fsyncs all pending writes, so that a clean shutdown leaves a log that needs no repair.
     pub(super) fn finish(&mut self) {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let fault = self.fault.clone();
@@ -130,7 +133,7 @@ impl LogWriter {
         }
     }
 
-    /// Takes note of an fsync that has ended, and begins the next one.
+    /// Processes the outcome of a completed fsync, if there is one, and starts the next fsync.
     pub(super) fn drive_sync(&mut self, shared: &SharedRaftLog) {
         let outcome = shared.take_sync_outcome();
         if let Some(FsyncOutcome(failure)) = outcome {
@@ -148,16 +151,16 @@ impl LogWriter {
         self.start_sync();
     }
 
-    /// Returns whom to tell about the end, when this was the command to stop.
+    /// Executes a command. For `Stop`, returns the sender to notify once the log is closed.
     pub(super) fn handle(&mut self, command: LogCommand) -> Option<oneshot::Sender<()>> {
         self.fault.block_if_hanging();
         match command {
             LogCommand::Append { records, done } => self.append(records, done),
             LogCommand::SaveVote { vote, done } => {
-                // A vote must not outlive the entries that were written before it: a group whose first entry is lost
-                // and whose vote is kept can never be begun again.
+                // Earlier entries must be durable before the vote is. If a crash lost a group's first entry but preserved its
+                // vote, the group could never be initialised again.
                 self.sync_now();
-                // The file first: if we stop in between, the newer vote is the one that counts.
+                // Write the vote file before the log. After a crash in between, the newer vote wins.
                 let written = vote_file::write(&self.dir, &vote);
                 failpoint::reach("vote-file-written");
                 self.write("a vote", done, |engine| match written {
@@ -195,7 +198,8 @@ impl LogWriter {
         None
     }
 
-    /// Whether these fit into the open file. A new one is begun by the log thread: making it waits for the disk.
+    /// Whether the records fit into the current file. Only the log thread may start a new file, because creating one blocks on
+    /// the disk.
     pub(super) fn has_room(&self, records: &[LogRecord]) -> bool {
         let bytes = records
             .iter()
@@ -256,7 +260,7 @@ impl LogWriter {
         }
     }
 
-    /// Only a hint for recovery, so one that the log cannot hold yet is left out.
+    /// Writes the committed position. It is only a hint for recovery, so a position that the log does not contain yet is skipped.
     pub(super) fn save_committed(&mut self, committed: LogPosition) {
         let state = self.engine.log_state();
         let committed = committed.into();
@@ -306,7 +310,7 @@ impl LogWriter {
         }
     }
 
-    /// Starts an fsync for everything that waits, unless one is in flight: then the next covers it.
+    /// Starts an fsync for all pending writes. If one is already in flight, the next fsync will cover them.
     pub(super) fn start_sync(&mut self) {
         if self.sync_in_flight || self.sync_waiters.is_empty() {
             return;
@@ -331,7 +335,8 @@ impl LogWriter {
             if let Some(shared) = shared.upgrade() {
                 shared.report_sync(FsyncOutcome(failure));
             }
-            // Here, where nobody waits: whoever appends must not stand still with the disk.
+            // Write the watermark here on the engine's thread, after the waiters are notified, so that appending callers never
+            // block on the disk.
             if is_synced {
                 save_watermark(&dir, &watermark, end_offset, WATERMARK_INTERVAL);
             }
@@ -342,7 +347,7 @@ impl LogWriter {
         }
     }
 
-    /// Fsyncs what waits, and waits for it and for what is on its way.
+    /// Fsyncs the pending writes, and blocks until they and any fsync in flight have completed.
     fn sync_now(&mut self) {
         if self.sync_waiters.is_empty() && !self.sync_in_flight {
             return;
@@ -367,7 +372,7 @@ impl LogWriter {
         }
     }
 
-    /// After a failed fsync nobody knows what is on disk: nothing more is acknowledged.
+    /// Fails all pending and future writes, because after a failed fsync the content of the disk is unknown.
     fn poison(&mut self, reason: String) {
         tracing::error!(dir = %self.dir.display(), reason, "the Raft log cannot be written");
         notify_waiters(
@@ -378,7 +383,7 @@ impl LogWriter {
     }
 }
 
-/// Only a hint for the next start, so it need not be as new as the log.
+/// Updates the watermark file at most once per `interval`. It is only a hint for the next start, so it may lag behind the log.
 fn save_watermark(
     dir: &Path,
     watermark: &Mutex<FsyncWatermark>,

@@ -1,3 +1,5 @@
+//! Manages the snapshot directory: writes, receives, lists, verifies and prunes snapshot files.
+
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -9,7 +11,7 @@ use uuid::Uuid;
 use super::{SnapshotReader, SnapshotWriter, incremental_sync::IncrementalSyncFile};
 use crate::{FileError, LogPosition, SnapshotError, atomic_file::sync_dir, failpoint};
 
-/// How many snapshots stay.
+/// How many snapshots are retained.
 const RETAINED_SNAPSHOTS: usize = 2;
 const SUFFIX: &str = "snapshot";
 const TEMP_SUFFIX: &str = "tmp";
@@ -25,25 +27,25 @@ pub struct SnapshotFiles {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFile {
     pub path: PathBuf,
-    /// The last entry it contains.
+    /// The last log entry that the snapshot includes.
     pub position: LogPosition,
     pub bytes: u64,
 }
 
-/// A snapshot that arrives in pieces. Dropped without [`SnapshotFiles::accept`], it leaves nothing behind.
+/// A snapshot that is being received in chunks. Dropping it without [`SnapshotFiles::accept`] deletes its temporary file.
 #[derive(Debug)]
 pub struct IncomingSnapshot {
     file: IncrementalSyncFile,
     temporary: TempFileGuard,
 }
 
-/// The name of a file that is not whole yet. Who gives up leaves nothing behind: where that was for want of room, the log
-/// needs what there was.
+/// The path of an incomplete file, which is deleted on drop. If the write failed because the disk is full, the log needs that
+/// space back.
 #[derive(Debug)]
 struct TempFileGuard(PathBuf);
 
 impl SnapshotFiles {
-    /// Opens the directory, and removes what a crash left half written.
+    /// Opens the directory, and removes temporary files that a crash left behind.
     pub fn open(dir: &Path) -> Result<Self, SnapshotError> {
         fs::create_dir_all(dir).map_err(FileError::of("create", dir))?;
         for entry in fs::read_dir(dir).map_err(FileError::of("list", dir))? {
@@ -55,7 +57,7 @@ impl SnapshotFiles {
         Ok(Self { dir: dir.into() })
     }
 
-    /// Writes a snapshot. Durable on return; older ones beyond the newest two are gone then.
+    /// Writes a snapshot, and deletes those older than the newest two. Durable on return.
     pub fn write(
         &self,
         position: LogPosition,
@@ -81,7 +83,7 @@ impl SnapshotFiles {
         Ok(IncomingSnapshot { file, temporary })
     }
 
-    /// Verifies a received snapshot completely and gives it its name. Durable on return.
+    /// Verifies a received snapshot completely and renames it to its final name. Durable on return.
     pub fn accept(
         &self,
         incoming: IncomingSnapshot,
@@ -94,7 +96,7 @@ impl SnapshotFiles {
         self.publish(path, position)
     }
 
-    /// Makes a snapshot that lies elsewhere one of these, verified.
+    /// Copies a snapshot from another directory into this one, and verifies it.
     pub fn adopt(&self, file: &SnapshotFile) -> Result<SnapshotFile, SnapshotError> {
         if file.path.parent() == Some(&*self.dir) {
             return Ok(file.clone());
@@ -127,8 +129,8 @@ impl SnapshotFiles {
         Ok(found)
     }
 
-    /// The newest snapshot that is whole. Damaged ones are named in the log, set aside under another name, and told
-    /// through `damage`. Reads the whole file.
+    /// Returns the newest intact snapshot, reading the whole file to verify it. Damaged snapshots are logged, quarantined under
+    /// another name, and reported to `on_damage`.
     pub fn newest_verified(
         &self,
         mut on_damage: impl FnMut(String),
@@ -137,7 +139,7 @@ impl SnapshotFiles {
         while let Some(file) = files.next() {
             match verify(&file.path) {
                 Ok(()) => return Ok(Some(file)),
-                // There are newer ones, then.
+                // The file was pruned meanwhile, so there are newer snapshots to list.
                 Err(SnapshotError::File(error)) if is_not_found(&error.source) => {
                     files = self.list()?.into_iter();
                 }
@@ -152,7 +154,7 @@ impl SnapshotFiles {
         Ok(None)
     }
 
-    /// The damaged snapshots that were set aside and are still there.
+    /// Lists the damaged snapshots that are in quarantine.
     pub fn damaged(&self) -> Result<Vec<PathBuf>, SnapshotError> {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.dir).map_err(FileError::of("list", &self.dir))? {
@@ -165,7 +167,7 @@ impl SnapshotFiles {
         Ok(found)
     }
 
-    /// Renamed, so that it is neither used nor lost. Of the damaged ones the newest two stay as well.
+    /// Renames a damaged snapshot, so that it is neither used nor lost. Only the newest two damaged snapshots are retained.
     fn quarantine(&self, file: &SnapshotFile) -> Result<PathBuf, SnapshotError> {
         let quarantined = file
             .path
@@ -201,7 +203,7 @@ impl SnapshotFiles {
         fs::rename(temporary, &path).map_err(FileError::of("rename to", &path))?;
         failpoint::reach("snapshot-renamed");
         sync_dir(&self.dir)?;
-        // Whoever asked for this one reads it next, also where newer ones have come meanwhile.
+        // Never prune the snapshot just written, even if newer ones have arrived meanwhile, because the caller reads it next.
         let surplus = self.list()?.into_iter().skip(RETAINED_SNAPSHOTS);
         for old in surplus.filter(|old| old.path != path) {
             ignore_not_found(fs::remove_file(&old.path))
@@ -220,7 +222,7 @@ impl SnapshotFiles {
 }
 
 impl IncomingSnapshot {
-    /// Appends the next piece. Blocks; now and then until all that came is on disk, so that little is left to the end.
+    /// Appends the next chunk. Blocks, and fsyncs periodically so that little is left for the final fsync.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         self.file
             .write_all(chunk)
@@ -231,12 +233,13 @@ impl IncomingSnapshot {
 
 impl Drop for TempFileGuard {
     fn drop(&mut self) {
-        // Once the file has its own name this one is free, and the error is expected.
+        // This fails harmlessly if the file has been renamed to its final name.
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// Snapshots are written, received and looked at by several threads, and each new one removes old ones.
+/// Maps `NotFound` to `None`. A snapshot can vanish at any time, because several threads write, receive and list snapshots, and
+/// each new one prunes old ones.
 fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if is_not_found(&error) => Ok(None),
@@ -248,7 +251,7 @@ fn is_not_found(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// Reads all of it.
+/// Verifies a snapshot by reading all of its records.
 fn verify(path: &Path) -> Result<(), SnapshotError> {
     for record in SnapshotReader::open(path)? {
         record?;

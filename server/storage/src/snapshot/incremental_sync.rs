@@ -1,13 +1,15 @@
+//! Fsyncs a large file in small steps, so that it does not delay the Raft log's fsyncs.
+
 use std::{
     fs::File,
     io::{self, Write},
     path::Path,
 };
 
-/// What may wait for the disk at a time: the log's fsyncs on the same disk would wait behind more.
+/// The file is fsynced after this many bytes. A larger backlog would delay the log's fsyncs on the same disk.
 const MAX_UNSYNCED_BYTES: usize = 4 * 1024 * 1024;
 
-/// A file that goes to the disk while it is written, and not all of it at the end.
+/// A file that is fsynced periodically while it is written, instead of all at once at the end.
 #[derive(Debug)]
 pub(super) struct IncrementalSyncFile {
     file: File,
@@ -20,7 +22,7 @@ impl IncrementalSyncFile {
         Ok(Self { file, unsynced: 0 })
     }
 
-    /// Durable on return.
+    /// Fsyncs the rest of the file, which is durable on return.
     pub(super) fn finish(&self) -> io::Result<()> {
         self.file.sync_all()
     }

@@ -1,7 +1,8 @@
-//! Snapshot files: a whole state, streamed, compressed, checksummed, replaced only as a whole.
+//! Snapshot files, each with a complete state. They are streamed, compressed, checksummed and replaced atomically.
 //!
-//! Layout: magic, format version, length and bytes of the caller's metadata, CRC-32 of all that; then one zstd
-//! frame with records as length-prefixed key and value, an end mark, their number and the CRC-32 of the content.
+//! The header has the magic, the format version, the length and bytes of the caller's metadata, and a CRC-32 of all that. The
+//! body is one zstd frame with the records as length-prefixed keys and values, an end marker, the record count and the CRC-32 of
+//! the content.
 
 mod files;
 mod incremental_sync;

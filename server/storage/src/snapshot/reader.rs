@@ -1,3 +1,5 @@
+//! Reads snapshot files and verifies their checksums.
+
 use std::{
     fs::File,
     io::{self, BufReader, Read},
@@ -10,8 +12,8 @@ use crate::{
     pairs::{KeyValuePair, KeyValueReader, MAX_FIELD_BYTES},
 };
 
-/// Reads a snapshot record by record. A damaged one ends with an error, at the latest after its last record, so
-/// nothing that was read may be used before the iterator has ended without one.
+/// Reads a snapshot record by record. Corruption may be reported as late as after the last record, so the records must not be
+/// used until the iterator has ended without an error.
 pub struct SnapshotReader {
     pairs: KeyValueReader<ChecksumReader>,
     path: PathBuf,
@@ -19,7 +21,7 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Opens the file and verifies its head.
+    /// Opens the file and verifies its header.
     pub fn open(path: &Path) -> Result<Self, SnapshotError> {
         let file = File::open(path).map_err(FileError::of("open", path))?;
         let mut file = BufReader::new(file);
@@ -33,7 +35,7 @@ impl SnapshotReader {
         })
     }
 
-    /// The caller's metadata, verified.
+    /// Returns the verified metadata that was supplied when the snapshot was written.
     pub fn meta(&self) -> &[u8] {
         &self.meta
     }
@@ -52,7 +54,7 @@ impl Iterator for SnapshotReader {
     }
 }
 
-/// The body, with the checksum of what was read of it.
+/// Decompresses the body, and computes the checksum of the bytes read so far.
 struct ChecksumReader {
     body: zstd::Decoder<'static, BufReader<File>>,
     checksum: crc32fast::Hasher,

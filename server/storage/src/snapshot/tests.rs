@@ -1,3 +1,5 @@
+//! Tests of writing, receiving, pruning and verifying snapshot files.
+
 use std::fs;
 
 use super::*;
@@ -136,7 +138,7 @@ fn any_flipped_byte_is_noticed() {
         let read = SnapshotReader::open(&file.path)
             .and_then(|reader| reader.collect::<Result<Vec<_>, _>>());
         if let Ok(read) = read {
-            // The frame's own header has bits that change nothing.
+            // Some bits of the zstd frame header do not affect the content.
             assert_eq!(read, records(20), "byte {byte}");
         }
     }
@@ -171,7 +173,7 @@ fn a_damaged_snapshot_is_set_aside_and_the_one_before_it_is_used() {
     let quarantined = files.damaged().unwrap();
     assert_eq!(quarantined.len(), 1);
     assert_eq!(fs::read(&quarantined[0]).unwrap(), content);
-    // A truncated one as well, and then there is none.
+    // A truncated snapshot is quarantined too, which leaves no usable one.
     fs::write(&found.path, &fs::read(&found.path).unwrap()[..40]).unwrap();
     assert_eq!(files.newest_verified(drop).unwrap(), None);
     assert_eq!(files.damaged().unwrap().len(), 2);

@@ -1,3 +1,5 @@
+//! Writes compressed, checksummed snapshot files.
+
 use std::{
     io::{BufWriter, Write},
     path::{Path, PathBuf},
@@ -6,10 +8,10 @@ use std::{
 use super::{FORMAT, MAGIC, incremental_sync::IncrementalSyncFile};
 use crate::{FileError, SnapshotError, pairs::END_MARKER};
 
-/// Speed matters more than size: the leader writes this while it serves.
+/// Speed matters more than size, because the leader writes snapshots while it serves requests.
 const COMPRESSION_LEVEL: i32 = 1;
 
-/// Records are handed to checksum and compressor by so much: each of them is small.
+/// Records are small, so they are buffered and passed to the checksum and the compressor in chunks of this size.
 const BUFFER_BYTES: usize = 128 * 1024;
 
 /// Writes one snapshot, record by record, to a temporary file.
@@ -18,7 +20,7 @@ pub struct SnapshotWriter {
     path: PathBuf,
     checksum: crc32fast::Hasher,
     count: u64,
-    /// What is not handed on yet.
+    /// The bytes that have not been checksummed and compressed yet.
     buffer: Vec<u8>,
 }
 
@@ -46,7 +48,7 @@ impl SnapshotWriter {
         })
     }
 
-    /// Adds one record. The caller keeps the order.
+    /// Appends one record. The caller is responsible for the order of the records.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
         self.write(&(key.len() as u32).to_le_bytes())?;
         self.write(&(value.len() as u32).to_le_bytes())?;

@@ -1,3 +1,5 @@
+//! Turns record changes into one sled batch, and compacts old packs as part of it.
+
 use super::{
     PACK_PREFIX, RECORD_PREFIX,
     location_table::RecordLocation,
@@ -6,10 +8,10 @@ use super::{
 };
 use crate::record;
 
-/// So much is copied out of old packs beside a batch, whatever its size.
+/// The compaction budget that every batch gets, however small it is.
 const MIN_COMPACTION_BYTES: usize = 64 * 1024;
 
-/// One batch in the making.
+/// Builds one sled batch, and updates the record index accordingly.
 pub(super) struct StateBatchBuilder<'a> {
     index: &'a mut RecordIndex,
     batch: sled::Batch,
@@ -46,7 +48,7 @@ impl<'a> StateBatchBuilder<'a> {
                 }
             }
             None => match self.index.remove(key) {
-                // Came and went since the last batch.
+                // The record was created and deleted since the last batch, so it was never stored.
                 None => {}
                 Some(RecordLocation::Standalone(_)) => self.batch.remove(record_key(key)),
                 Some(RecordLocation::Packed(..)) => self.add_tombstone(key),
@@ -63,13 +65,14 @@ impl<'a> StateBatchBuilder<'a> {
         }
     }
 
-    /// Older packs may mention it.
+    /// Appends a tombstone, because older packs may still have a value for the key.
     fn add_tombstone(&mut self, key: &[u8]) {
         let number = self.pack_builder.push(key, None);
         self.index.packs.add(number, key, None);
     }
 
-    /// Copies what lives in the oldest packs into new ones, twice as much as was written: so it keeps up.
+    /// Copies the live records of the oldest packs into new packs. Processes twice as many bytes as the batch writes, so that
+    /// compaction keeps up.
     pub(super) fn compact_packs(&mut self, db: &sled::Db) -> Result<(), String> {
         let mut budget = MIN_COMPACTION_BYTES + 2 * self.bytes;
         while let Some(oldest) = self.index.packs.next_to_compact()
@@ -98,7 +101,7 @@ impl<'a> StateBatchBuilder<'a> {
         Ok(())
     }
 
-    /// What the engine reads and writes for this batch, in bytes and at most.
+    /// Returns an upper bound on the bytes that sled reads and writes for this batch.
     pub(super) fn io_bytes(&self) -> usize {
         self.bytes + 2 * self.compacted_bytes
     }

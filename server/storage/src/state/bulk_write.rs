@@ -1,20 +1,22 @@
+//! Writes a complete state to the store in chunks of bounded size.
+
 use super::{
     StateRecord, batch_builder::StateBatchBuilder, engine::SledEngine,
     packs::MAX_PACKED_VALUE_BYTES, record_index::RecordIndex,
 };
 use crate::failpoint;
 
-/// What is written in one batch when everything is replaced, so that no more of it is in memory at a time.
+/// The batch size when the whole store is replaced. It bounds how much data is in memory at a time.
 pub(super) const CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
-/// Records that are written together.
+/// Records that are written in one batch.
 #[derive(Default)]
 struct RecordChunk {
     records: Vec<StateRecord>,
     bytes: usize,
 }
 
-/// Writes all records but the last part, which it gives back: the position belongs to that.
+/// Writes all records except the last chunk. Returns that chunk's batch, so that the caller can add the log position to it.
 pub(super) fn write_chunks(
     engine: &mut SledEngine,
     index: &mut RecordIndex,
@@ -23,8 +25,8 @@ pub(super) fn write_chunks(
 ) -> sled::Result<sled::Batch> {
     failpoint::reach("install-part");
     let mut chunk = RecordChunk::default();
-    // Those that are not packed go in the order of the tree. In any other the engine would read their neighbours again and
-    // again, and have all of them in memory.
+    // Standalone records are written in key order. In any other order, sled would read their neighbours repeatedly and end up
+    // with all of them in memory.
     let mut standalone_keys = Vec::new();
     for (key, value) in records {
         if value.len() > MAX_PACKED_VALUE_BYTES {

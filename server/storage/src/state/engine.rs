@@ -1,3 +1,5 @@
+//! Wraps sled, to bound its memory use and to keep its failures from hanging the process.
+
 use std::{
     fs::{self, File, TryLockError},
     io,
@@ -8,30 +10,32 @@ use std::{
 };
 
 const CACHE_BYTES: u64 = 32 * 1024 * 1024;
-/// So much may pass through the engine before it is opened anew. It keeps that in memory, whatever cache it is given: it
-/// looks for what it could give up at every 64th access to one of 256 groups of pages, and leaves each a page of any size.
+/// sled is reopened after this many bytes have been read or written, because it retains them in memory regardless of its cache
+/// size. It only considers eviction on every 64th access to one of its 256 cache shards, and leaves each shard one page of any
+/// size.
 pub(super) const REOPEN_AFTER_BYTES: usize = 32 * 1024 * 1024;
-/// Ordinary batches have it opened anew after so many times as long as that took: it reads what was written since, and
-/// its few fsyncs hold up those of the log.
+/// After a reopen, ordinary batches trigger no other for this multiple of the time that it took. Reopening reads everything
+/// written since the last time, and its few fsyncs delay those of the log.
 const REOPEN_COOLDOWN_FACTOR: u32 = 50;
-/// So much ends the rest: a day of statistics of many nodes, told at once, would fill the memory in it.
+/// This many bytes force a reopen even during the cooldown. Otherwise a burst, such as many nodes sending a day of statistics at
+/// once, would exhaust the memory.
 pub(super) const FORCE_REOPEN_AFTER_BYTES: usize = 4 * REOPEN_AFTER_BYTES;
-/// Longer than a flush takes, unless the disk stands still.
+/// A flush is retried after this time, which it exceeds only if the disk is stalled.
 const FLUSH_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Its threads end within milliseconds.
+/// How long to wait for sled's file lock to be released. Its threads normally end within milliseconds.
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The engine in its directory. Of what passes through it no more than a part stays in memory.
+/// A sled database that is reopened periodically, so that only a bounded part of the data read and written stays in memory.
 #[derive(Debug)]
 pub(super) struct SledEngine {
     dir: PathBuf,
-    /// Absent only where it could not be opened anew.
+    /// `None` only if reopening failed.
     db: Option<sled::Db>,
-    /// A write did not end well. Whoever writes, flushes or closes after that may wait without end, because the engine still
-    /// counts with what was given up, and all other engines of this process wait with it.
+    /// Whether a write has failed. Any later write, flush or close could block forever, because sled still waits for the
+    /// abandoned write, and all other sled instances in this process would block with it.
     failed: bool,
     pub(super) io_bytes: usize,
-    /// Until then no ordinary batch has it opened anew.
+    /// Until this time, ordinary batches do not trigger a reopen.
     pub(super) cooldown_until: Instant,
 }
 
@@ -53,7 +57,7 @@ impl SledEngine {
         db.ok_or_else(|| io::Error::other("it did not open again").into())
     }
 
-    /// The entry that follows `key`. For whoever reads all of them.
+    /// Returns the entry that follows `key`. Used for full scans.
     pub(super) fn next_after(
         &mut self,
         key: &[u8],
@@ -64,13 +68,13 @@ impl SledEngine {
         Ok(found)
     }
 
-    /// Writes all of the batch or nothing.
+    /// Writes the batch atomically.
     pub(super) fn write(&mut self, batch: sled::Batch) -> sled::Result<()> {
-        // Until it is over: the engine may panic.
+        // Assume failure until the write has completed, because sled may panic.
         self.failed = true;
         self.db()?.apply_batch(batch)?;
-        // Out of the engine's buffer, so that a killed process has little to replay. This waits for the disk, but
-        // commits nothing in the file system's journal.
+        // Flush sled's buffer, so that a killed process has little to replay. This waits for the disk, but does not commit the
+        // file system's journal.
         self.flush_with_retry()?;
         self.failed = false;
         Ok(())
@@ -83,8 +87,8 @@ impl SledEngine {
         }
     }
 
-    /// On a thread of its own: a write that fails at the wrong moment does not wake who waits for it, and whoever flushes
-    /// again then does.
+    /// Flushes on a separate thread, and flushes again after a timeout. A write that fails at the wrong time does not wake the
+    /// thread that waits for it, but a second flush does.
     fn flush_with_retry(&self) -> sled::Result<()> {
         let db = self.db()?;
         let (sender, receiver) = sync_channel(1);
@@ -97,7 +101,7 @@ impl SledEngine {
         }
     }
 
-    /// Notes what was read or written as a part of all.
+    /// Counts bytes that a full scan or rewrite has read or written, and reopens sled at the limit.
     pub(super) fn count_io(&mut self, bytes: usize) -> sled::Result<()> {
         self.io_bytes += bytes;
         if self.io_bytes < REOPEN_AFTER_BYTES {
@@ -107,7 +111,7 @@ impl SledEngine {
         self.reopen()
     }
 
-    /// Notes what an ordinary batch wrote and read.
+    /// Counts bytes that an ordinary batch has read and written. Unlike `count_io`, this respects the cooldown.
     pub(super) fn count_batch_io(&mut self, bytes: usize) -> sled::Result<()> {
         if Instant::now() < self.cooldown_until && self.io_bytes + bytes < FORCE_REOPEN_AFTER_BYTES
         {
@@ -117,8 +121,8 @@ impl SledEngine {
         self.count_io(bytes)
     }
 
-    /// Deletes everything. The entry `first` goes before all others; where the engine cannot write any more, the content of
-    /// its main file does, without which the others are nothing.
+    /// Deletes everything, starting with the entry `first_key`. If sled can no longer write, its main file is truncated first
+    /// instead, which invalidates the other files.
     pub(super) fn clear(&mut self, first_key: &[u8]) -> sled::Result<()> {
         if self.db.is_some() && !self.failed {
             let mut batch = sled::Batch::default();
@@ -128,14 +132,14 @@ impl SledEngine {
             }
         }
         self.abandon();
-        // Removed alone it would keep its room where an engine that failed has it open.
+        // Truncate the file before removing it. Otherwise its space is not freed while a failed sled instance still has it open.
         let main_file = File::options().write(true).open(self.dir.join("db"));
         ignore_not_found(main_file.and_then(|it| it.set_len(0)))?;
         ignore_not_found(fs::remove_dir_all(&self.dir))?;
         self.reopen()
     }
 
-    /// The engine's threads may use its files for a moment longer.
+    /// Closes sled and waits for its file lock, because its threads may use the files a little longer.
     pub(super) fn close(&mut self) -> sled::Result<()> {
         self.db = None;
         File::open(self.dir.join("db"))?.lock()?;
@@ -145,8 +149,9 @@ impl SledEngine {
     fn reopen(&mut self) -> sled::Result<()> {
         let started = Instant::now();
         self.wait_for_unlock();
-        // No timed flush: the engine would fsync its file each second, for which every fsync of the log waits in the file
-        // system's journal. What a power loss takes or mixes is noticed by checksums and tally, and rebuilt.
+        // Disable the periodic flush: sled would fsync its file each second, and every fsync of the log would wait for that in
+        // the file system's journal. Data that a power failure loses or mixes up is detected by the checksums and the index's
+        // fingerprint, and rebuilt.
         let config = sled::Config::new()
             .path(&self.dir)
             .cache_capacity(CACHE_BYTES)
@@ -167,26 +172,26 @@ fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
 }
 
 impl Drop for SledEngine {
-    /// Whoever opens the directory next finds it free.
+    /// Waits for the file lock to be released, so that the directory can be opened again right away.
     fn drop(&mut self) {
         self.abandon();
     }
 }
 
 impl SledEngine {
-    /// The engine's threads may hang where its files are damaged: they are not waited for without end.
+    /// Closes sled with a bounded wait, because its threads may hang if its files are damaged.
     fn abandon(&mut self) {
         let Some(db) = self.db.take() else { return };
         if self.failed {
-            // Its cache is the price of a failure.
+            // Leak the failed instance with its cache, because dropping it could block forever.
             return std::mem::forget(db);
         }
         drop(db);
         self.wait_for_unlock();
     }
 
-    /// Waits a moment for who still has the engine's file locked: its own threads, or a process that another thread is just
-    /// starting, which has open what this one has.
+    /// Waits briefly for sled's file lock to be released. It may still be held by sled's threads, or by a child process that
+    /// another thread is just spawning, which inherits our open files.
     fn wait_for_unlock(&self) {
         let Ok(file) = File::open(self.dir.join("db")) else {
             return;
@@ -196,7 +201,7 @@ impl SledEngine {
         {
             thread::sleep(Duration::from_millis(1));
         }
-        // Nobody is there to be told: whoever opens it next sees whether it is free.
+        // The error can be ignored, because the next open fails if the file is still locked.
         let _ = file.unlock();
     }
 }

@@ -1,5 +1,4 @@
-//! What opening a store takes of memory: the most that a process of its own ever occupied. That process is this test
-//! program, started again.
+//! Tests how much memory opening a store needs, by measuring the peak RSS of a child process that runs this test binary.
 
 use std::{env, process::Command};
 
@@ -8,7 +7,7 @@ use super::*;
 const DIR_ENV_VAR: &str = "STATE_FOOTPRINT_TEST_DIR";
 const RECORD_BYTES: usize = 1024;
 const STORE_BYTES: usize = 192 * 1024 * 1024;
-/// For what the engine keeps, the tally and the program. The records have no room in it.
+/// Enough memory for sled's cache, the record index and the binary, but not for all the records.
 const MAX_PEAK_RSS_BYTES: usize = 128 * 1024 * 1024;
 
 #[test]
@@ -30,7 +29,7 @@ fn opening_a_store_takes_less_memory_than_its_records() {
     assert!(output.status.success(), "{stderr}");
 }
 
-/// Not a test: what the one above starts.
+/// Not a test by itself: the test above runs this function in a child process.
 #[test]
 #[ignore = "started by the test in this file"]
 fn the_process_that_opens() {
@@ -45,7 +44,7 @@ fn the_process_that_opens() {
     assert!(peak < MAX_PEAK_RSS_BYTES, "{} MiB", peak >> 20);
 }
 
-/// Bytes of memory, file mappings included.
+/// Returns the peak resident set size in bytes, including file mappings.
 fn peak_rss_bytes() -> usize {
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

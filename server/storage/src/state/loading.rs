@@ -1,5 +1,5 @@
-//! A store is read twice: only after all of it is known which mention of a record is the newest, and keeping them until
-//! then would take more memory than the state that is made of them.
+//! Loads the store in two passes. The newest entry for a key is known only after a full scan, and buffering the entries until
+//! then would take more memory than the state that is built from them.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -9,15 +9,15 @@ use super::{
 };
 use crate::{StateStoreError, record};
 
-/// Everything that the engine holds, in the order in which it was written: packs come before records that stand alone,
-/// because their prefix is lower.
+/// Scans all sled entries in key order, which for packs is the write order. Packs come before standalone records, because their
+/// prefix is lower.
 struct SledCursor<'a> {
     engine: &'a mut SledEngine,
     dir: &'a Path,
     last_key: sled::IVec,
 }
 
-/// What the first reading found.
+/// The results that the first pass accumulates.
 #[derive(Default)]
 struct VerificationPass {
     meta: Option<Vec<u8>>,
@@ -25,17 +25,17 @@ struct VerificationPass {
     stored_fingerprint: Option<Vec<u8>>,
 }
 
-/// The second reading: each record once, in its newest shape.
+/// The second pass, which yields each record once, with its newest value.
 struct LiveRecordIterator<'a> {
     cursor: SledCursor<'a>,
     index: &'a RecordIndex,
-    /// Of the pack that was read last.
+    /// The remaining records of the pack that was read last.
     buffered: std::vec::IntoIter<StateRecord>,
     yielded: usize,
     failure: Option<StateStoreError>,
 }
 
-/// Reads everything, every checksum verified. Gives back what there should be, and the position.
+/// Runs the first pass, which verifies every checksum. Returns the index of the live records, and the log position.
 pub(super) fn verify(
     engine: &mut SledEngine,
     dir: &Path,
@@ -56,7 +56,7 @@ pub(super) fn verify(
     pass.finish().map_err(|reason| open_error(dir, reason))
 }
 
-/// Reads everything again, and has `restore` make something of the records. That counts only if they were all there.
+/// Runs the second pass, which feeds the records to `restore`. Fails unless all records in the index were read.
 pub(super) fn restore<T>(
     engine: &mut SledEngine,
     dir: &Path,
@@ -101,7 +101,7 @@ impl<'a> SledCursor<'a> {
         Ok(next)
     }
 
-    /// What was read last is wrong.
+    /// Builds the error that reports the last entry read as damaged.
     fn damage_error(&self, reason: String) -> StateStoreError {
         StateStoreError::DamagedRecord {
             dir: self.dir.into(),
@@ -146,7 +146,7 @@ impl VerificationPass {
     }
 
     fn finish(self) -> Result<(RecordIndex, Option<Vec<u8>>), String> {
-        // Written since the second version of this store; a store without it is of the first.
+        // A store in the first format version has no fingerprint, so there is nothing to compare.
         if let Some(expected) = self.stored_fingerprint
             && expected != self.index.fingerprint()
         {
@@ -160,7 +160,7 @@ impl VerificationPass {
 }
 
 impl LiveRecordIterator<'_> {
-    /// The records that count of what the engine holds next.
+    /// Returns the live records in the next sled entry.
     fn read_next(&mut self) -> Result<Option<Vec<StateRecord>>, StateStoreError> {
         let Some((key, sealed)) = self.cursor.read_next()? else {
             return Ok(None);
@@ -181,7 +181,7 @@ impl LiveRecordIterator<'_> {
     }
 
     fn live_records(&self, number: u64, content: &[u8]) -> Option<Vec<StateRecord>> {
-        // By key, because a pack may mention a record twice.
+        // Deduplicate by key, because a pack may have two entries for one record.
         let mut live_records = BTreeMap::new();
         for (key, value) in parse_entries(content)? {
             let location = self.index.location(key);

@@ -1,20 +1,20 @@
-//! Where each of a few million records is, in as little room as that takes: sorted lists that grow by an eighth. A hash
-//! table doubles, so on average a third of it is empty, and it is there twice while it grows.
+//! A compact map from key hash to location for a few million records, made of sorted lists that grow by an eighth. A hash table
+//! would double, so on average a third of it would be empty, and it would exist twice while growing.
 
-/// The first bits of a hash say in which list it is.
+/// This many high bits of a hash select its list.
 const LIST_BITS: u32 = 12;
-/// Of a place in a pack the last bits are the record's length.
+/// In the encoded location of a packed record, this many low bits hold the record's length.
 const LENGTH_BITS: u32 = 24;
 const STANDALONE_FLAG: u64 = 1 << 63;
 
-/// Entries by hash.
+/// Maps the hash of a record's key to the record's location and checksum.
 #[derive(Debug)]
 pub(super) struct RecordLocationTable {
     lists: Vec<Vec<RecordIndexEntry>>,
     len: usize,
 }
 
-/// What is known of a record. Packed, because of the room that eight-byte numbers would be rounded up to.
+/// A record's key hash, encoded location and checksum. `packed(4)` avoids the padding that 8-byte alignment would add.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(4))]
 pub(super) struct RecordIndexEntry {
@@ -23,12 +23,13 @@ pub(super) struct RecordIndexEntry {
     pub(super) checksum: u32,
 }
 
-/// Where a record is.
+/// Where in sled a record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordLocation {
-    /// Under its own key; so many bytes.
+    /// The record is stored under its own key. The field is its size in bytes.
     Standalone(u32),
-    /// In the pack with this number, where it takes so many bytes: less than 16 MiB, and mostly a few hundred.
+    /// The record is in a pack. The fields are the pack's number and the record's size, which is below 16 MiB and usually a few
+    /// hundred bytes.
     Packed(u64, u32),
 }
 
@@ -74,7 +75,7 @@ impl RecordLocationTable {
         Some(self.lists[list][found.ok()?])
     }
 
-    /// The entry that had the same hash.
+    /// Inserts an entry, and returns the previous entry with the same hash.
     pub(super) fn insert(&mut self, entry: RecordIndexEntry) -> Option<RecordIndexEntry> {
         let (list, found) = self.find(entry.hash);
         let list = &mut self.lists[list];
@@ -98,7 +99,7 @@ impl RecordLocationTable {
         Some(removed)
     }
 
-    /// The list, and where in it the hash is or belongs.
+    /// Returns the index of the hash's list, and the result of a binary search in that list.
     fn find(&self, hash: u64) -> (usize, Result<usize, usize>) {
         let list = (hash >> (u64::BITS - LIST_BITS)) as usize;
         let found = self.lists[list].binary_search_by_key(&hash, |entry| entry.hash);
@@ -116,7 +117,7 @@ mod tests {
     fn a_table_holds_what_a_map_would() {
         let (mut table, mut map) = (RecordLocationTable::default(), BTreeMap::new());
         for n in 0..20_000_u32 {
-            // A thousand hashes of two lists.
+            // About a thousand distinct hashes, which fall into two lists.
             let hash = u64::from(n * 7_919 % 1_009) << 43;
             let location = match n % 3 {
                 0 => RecordLocation::Standalone(u32::MAX - n),

@@ -1,4 +1,4 @@
-//! The applied records, in sled.
+//! Stores the applied records of the state machine in sled.
 
 mod batch_builder;
 mod bulk_write;
@@ -28,13 +28,13 @@ use bulk_write::write_chunks;
 use engine::SledEngine;
 use record_index::RecordIndex;
 
-/// One tree holds all, because only within a tree a batch is atomic.
+/// All kinds of entries share one sled tree and differ by key prefix, because a batch is atomic only within one tree.
 const RECORD_PREFIX: u8 = b'r';
 const PACK_PREFIX: u8 = b'p';
 const META_KEY: &[u8] = b"m";
 const FINGERPRINT_KEY: &[u8] = b"t";
 
-/// What a store that is written anew leaves to others.
+/// The disk space that must remain free for other writers after the store is rewritten.
 const REPLACE_HEADROOM_BYTES: u64 = 2 * 1024 * 1024;
 
 /// A record to be written (`Some`) or deleted (`None`).
@@ -43,9 +43,10 @@ pub type RecordChange = (Vec<u8>, Option<Vec<u8>>);
 /// A record's key and value.
 pub type StateRecord = (Vec<u8>, Vec<u8>);
 
-/// The applied records on disk, always together with the position they belong to.
+/// The applied records on disk, always stored together with the log position that they reflect.
 ///
-/// It may lag behind the state in memory and may lose its newest batches in a crash; it never mixes two positions.
+/// The store may lag behind the state in memory and may lose its newest batches in a crash, but it never mixes records of two
+/// positions.
 #[derive(Debug)]
 pub struct StateStore {
     dir: PathBuf,
@@ -60,11 +61,11 @@ struct EngineAndIndex {
 }
 
 impl StateStore {
-    /// Opens the store and reads all of it, every checksum verified. Only then `restore` gets what the last [`Self::write`]
-    /// was given (`None` in a new store, which has no records) and each record once, roughly in the order in which they were
-    /// written. It has to take all of them; they are read while it does, so none is in memory for longer than it wants.
+    /// Opens the store and verifies every checksum. Only then is `restore` called, with the `meta` of the last [`Self::write`]
+    /// (`None` in a new, empty store) and an iterator that yields each record once, roughly in write order. `restore` must
+    /// consume all records. They are read lazily, so only those that it retains stay in memory.
     ///
-    /// A store that was left in the middle of [`Self::replace`] is an error, and so is what `restore` refuses.
+    /// Fails if a [`Self::replace`] was interrupted, or if `restore` returns an error.
     pub fn open<T>(
         dir: &Path,
         restore: impl FnOnce(Option<&[u8]>, &mut dyn Iterator<Item = StateRecord>) -> Result<T, String>,
@@ -89,8 +90,8 @@ impl StateStore {
         Ok((store, restored))
     }
 
-    /// Writes changes and position as one batch. Not durable on return, and need not be. After an error only
-    /// [`Self::replace`] helps.
+    /// Writes the changes and the log position (`meta`) as one atomic batch. It is not durable on return, and need not be. After
+    /// an error, only [`Self::replace`] makes the store usable again.
     pub fn write(
         &self,
         meta: &[u8],
@@ -114,8 +115,9 @@ impl StateStore {
         })
     }
 
-    /// Replaces everything, as after the installation of a snapshot, part by part. A store that is left in between does
-    /// not open: the caller then begins anew with the snapshot's file. Large records are asked for `again`, by key.
+    /// Replaces the whole content in several batches, for example after a snapshot is installed. If this is interrupted, the
+    /// store fails to open and the caller rebuilds it from the snapshot file. Large records are fetched a second time by key,
+    /// through `fetch_value`.
     pub fn replace(
         &self,
         meta: &[u8],
@@ -124,15 +126,15 @@ impl StateStore {
     ) -> Result<(), StateStoreError> {
         let EngineAndIndex { engine, index } = &mut *self.lock();
         *index = RecordIndex::default();
-        // The position goes first: without one, nothing of the rest counts.
+        // Delete the log position first, because a store without one is treated as invalid.
         let cleared = engine.clear(META_KEY);
         let last_batch = cleared.and_then(|()| write_chunks(engine, index, records, fetch_value));
         let last_batch = last_batch.map_err(|error| self.write_error(&error))?;
         self.apply(engine, last_batch, meta, index)
     }
 
-    /// Why [`Self::replace`] had better wait, if so: whoever writes the log needs the room. What is replaced takes about as
-    /// much, and is deleted first.
+    /// Returns a message if [`Self::replace`] should wait because it would use disk space that the log needs. The old content is
+    /// about as large as the new, and is deleted first.
     pub fn replace_space_shortage(&self) -> Option<String> {
         let parent = self.dir.parent()?;
         let available = DiskSpace::of(parent).ok()?.available;
@@ -148,18 +150,18 @@ impl StateStore {
         })
     }
 
-    /// What the records take together, keys included and uncompressed, as of the newest batch. For whoever asks while one
-    /// is written.
+    /// Returns the total uncompressed size of all keys and values as of the latest batch. It is an atomic, so that it can be read
+    /// while a batch is being written.
     pub fn bytes(&self) -> Arc<AtomicU64> {
         self.bytes.clone()
     }
 
-    /// What the engine's main file takes, of which much may be outdated; 0 where there is none.
+    /// Returns the size of sled's main file, much of which may be obsolete data, or 0 if there is no such file.
     pub fn bytes_on_disk(dir: &Path) -> u64 {
         fs::metadata(dir.join("db")).map_or(0, |file| file.len())
     }
 
-    /// Hands everything to the operating system, for a clean stop.
+    /// Flushes all buffered writes to the operating system, for a clean shutdown.
     pub fn flush(&self) -> Result<(), StateStoreError> {
         let flushed = self.lock().engine.flush();
         flushed.map_err(|error| self.write_error(&error))
@@ -205,7 +207,7 @@ impl StateStore {
     }
 }
 
-/// The engine panics on some damage of its files, which must not take the manager down.
+/// Converts a panic into an error. sled panics on some kinds of file corruption, which must not take the manager down.
 fn catch_engine_panic<T>(
     dir: &Path,
     open: impl FnOnce() -> Result<T, StateStoreError>,

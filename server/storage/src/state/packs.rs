@@ -1,25 +1,26 @@
-//! Many small records as one value of the tree.
+//! Packs, which store many small records as one sled value.
 //!
-//! A tree's every insertion copies a leaf, which costs a processor ten times what a record of 200 bytes is worth. So
-//! records that are small are appended to packs, in the order in which they were written; the newest mention of a key
-//! counts, and a mention without a value says that it is gone. The oldest packs are emptied into the newest as soon as
-//! more is dead than alive, so all packs together stay below three times what lives in them.
+//! Every insertion into sled's tree copies a leaf, which costs ten times the CPU time that a record of 200 bytes warrants. So
+//! small records are appended to packs in write order. The newest entry for a key wins, and an entry without a value is a
+//! tombstone. Once dead bytes exceed live bytes, the oldest packs are compacted into the newest, so all packs together stay below
+//! three times their live data.
 
 use std::collections::BTreeMap;
 
-/// Seventeen of them, the most in one leaf, stay below the size from which the engine puts a leaf into a file of its own.
+/// The size limit of a pack. A sled leaf holds at most seventeen packs, which together stay below the size at which sled moves a
+/// leaf into a separate file.
 const MAX_PACK_BYTES: usize = 7 * 1024;
-/// A larger record stands alone.
+/// A larger value is stored under its own key instead of in a pack.
 pub(super) const MAX_PACKED_VALUE_BYTES: usize = 4 * 1024;
-/// So little is not worth the copying.
+/// Compaction is not worthwhile for fewer dead bytes than this.
 const MIN_DEAD_BYTES: u64 = 1024 * 1024;
 const ENTRY_HEADER_BYTES: usize = 8;
 const TOMBSTONE: u32 = u32::MAX;
 
-/// A mention of a key: its value, or that it is gone.
+/// One entry of a pack: a key with its value, or with `None` as a tombstone.
 pub(super) type RecordPackEntry<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// What the packs hold, in bytes, by number.
+/// The total and live bytes of each pack, by pack number.
 #[derive(Debug, Default)]
 pub(super) struct PackUsageTable {
     packs: BTreeMap<u64, PackUsage>,
@@ -33,7 +34,7 @@ struct PackUsage {
     live_bytes: u64,
 }
 
-/// Packs that are being filled. Numbers rise, so the order in which packs are read is that in which they were written.
+/// Builds new packs. Their numbers increase, so packs are read in the order in which they were written.
 #[derive(Debug)]
 pub(super) struct RecordPackBuilder {
     number: u64,
@@ -50,7 +51,7 @@ impl PackUsageTable {
         }
     }
 
-    /// Notes a mention in a pack.
+    /// Accounts for a new entry in a pack.
     pub(super) fn add(&mut self, number: u64, key: &[u8], value: Option<&[u8]>) {
         let size = entry_size(key, value);
         let pack = self.packs.entry(number).or_default();
@@ -62,7 +63,7 @@ impl PackUsageTable {
         }
     }
 
-    /// Notes that a value in a pack no longer counts.
+    /// Accounts for a value in a pack that was overwritten or deleted.
     pub(super) fn mark_dead(&mut self, number: u64, size: u64) {
         if let Some(pack) = self.packs.get_mut(&number) {
             pack.live_bytes = pack.live_bytes.saturating_sub(size);
@@ -70,7 +71,7 @@ impl PackUsageTable {
         }
     }
 
-    /// The pack to be emptied next, while more is dead than alive.
+    /// Returns the oldest pack if compaction is due, which is when dead bytes exceed live bytes.
     pub(super) fn next_to_compact(&self) -> Option<u64> {
         let dead = self.bytes.saturating_sub(self.live_bytes);
         if dead <= self.live_bytes.max(MIN_DEAD_BYTES) {
@@ -79,13 +80,13 @@ impl PackUsageTable {
         self.packs.first_key_value().map(|(first, _)| *first)
     }
 
-    /// Bytes that are dead, and that live.
+    /// Returns the dead and the live bytes of all packs.
     #[cfg(test)]
     pub(super) fn dead_and_live_bytes(&self) -> (u64, u64) {
         (self.bytes - self.live_bytes, self.live_bytes)
     }
 
-    /// Forgets a pack that was emptied.
+    /// Removes a pack that has been compacted.
     pub(super) fn remove(&mut self, number: u64) {
         if let Some(pack) = self.packs.remove(&number) {
             self.bytes -= pack.bytes;
@@ -95,12 +96,12 @@ impl PackUsageTable {
 }
 
 impl RecordPackBuilder {
-    /// The pack that is filled next.
+    /// Returns the number of the pack that is being filled.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Appends a mention, and says which pack it is in.
+    /// Appends an entry, and returns the number of the pack that contains it.
     pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> u64 {
         let needed = ENTRY_HEADER_BYTES + key.len() + value.map_or(0, <[u8]>::len);
         if !self.content.is_empty() && self.content.len() + needed > MAX_PACK_BYTES {
@@ -126,12 +127,12 @@ impl RecordPackBuilder {
     }
 }
 
-/// What a mention takes in a pack.
+/// Returns the encoded size of a pack entry, in bytes.
 pub(super) fn entry_size(key: &[u8], value: Option<&[u8]>) -> u64 {
     (ENTRY_HEADER_BYTES + key.len() + value.map_or(0, <[u8]>::len)) as u64
 }
 
-/// The mentions in a pack, oldest first; `None` where it does not end with one.
+/// Parses the entries of a pack, oldest first. Returns `None` if the last entry is incomplete.
 pub(super) fn parse_entries(content: &[u8]) -> Option<Vec<RecordPackEntry<'_>>> {
     let mut entries = Vec::new();
     let mut rest = content;

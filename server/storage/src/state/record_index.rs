@@ -1,3 +1,5 @@
+//! The in-memory index of the stored records, with a fingerprint that detects lost or stale ones.
+
 use std::hash::{BuildHasher, RandomState};
 
 use super::{
@@ -5,22 +7,23 @@ use super::{
     packs::{PackUsageTable, entry_size},
 };
 
-/// Which records a store should hold: their number and the sum of a mark for each. Every record has a checksum of its
-/// own, or its pack's; this notices one that is missing, or that came back in an older shape.
+/// Tracks which records the store should contain, and where. Its fingerprint is the record count and the sum of the records'
+/// mixed checksums. The checksum of a record or pack detects corruption; the fingerprint detects a record that is missing or has
+/// reverted to an older value.
 #[derive(Debug, Default)]
 pub(super) struct RecordIndex {
-    /// By a hash of the key: of a million records the keys would take more room than all the rest. Should two ever have the
-    /// same, the sum is wrong at the next start, and the store is rebuilt.
+    /// Keyed by a hash, because the keys of a million records would take more memory than everything else. If two hashes ever
+    /// collide, the sum is wrong at the next start and the store is rebuilt.
     entries: RecordLocationTable,
     hasher: RandomState,
     sum: u64,
-    /// What all records take.
+    /// The total size of all records.
     pub(super) bytes: u64,
     pub(super) packs: PackUsageTable,
 }
 
 impl RecordIndex {
-    /// Notes that the record is this now, and tells where it was.
+    /// Registers a record's new value, and returns its previous location.
     pub(super) fn put(
         &mut self,
         key: &[u8],
@@ -43,7 +46,7 @@ impl RecordIndex {
         self.subtract_entry(previous)
     }
 
-    /// Notes that the record is gone, and tells where it was.
+    /// Removes a record, and returns its previous location.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<RecordLocation> {
         let previous = self.entries.remove(self.hash(key));
         self.subtract_entry(previous)
@@ -67,7 +70,7 @@ impl RecordIndex {
             .map(RecordIndexEntry::location)
     }
 
-    /// How many there are.
+    /// Returns the number of live records.
     pub(super) fn record_count(&self) -> usize {
         self.entries.len()
     }

@@ -1,3 +1,5 @@
+//! Tests of the state store: round trips, detection of corruption, compaction and reopening.
+
 use std::{
     sync::atomic::AtomicBool,
     time::{Duration, Instant},
@@ -11,7 +13,7 @@ use super::{
     *,
 };
 
-/// What a store gave back, ordered by key.
+/// The metadata and records loaded from a store, with the records sorted by key.
 #[derive(Debug)]
 struct LoadedState {
     meta: Option<Vec<u8>>,
@@ -62,7 +64,7 @@ fn records_and_their_position_come_back() {
 fn an_interrupted_replacement_never_loads_as_a_partial_state() {
     use std::panic::resume_unwind;
     let old = (0..200_u8).map(|n| (vec![n], Some(vec![n; 1_000])));
-    // Nearly four parts.
+    // These records fill nearly four chunks.
     let new = || (0..30_u8).map(|n| (vec![n], vec![n; CHUNK_BYTES / 8]));
     for interrupted_at in [0, 9, 20, 29, 30] {
         let dir = tempfile::tempdir().unwrap();
@@ -149,7 +151,7 @@ fn whatever_was_written_last_comes_back_and_what_is_dead_is_bounded() {
             let key = random.random_range(0..3_000_u32).to_be_bytes().to_vec();
             let value = match random.random_range(0..10) {
                 0..3 => None,
-                // Some stand alone, some of them in a pack at another time.
+                // Sizes around the packing limit, so that a record is sometimes standalone and sometimes packed.
                 3 if random.random_range(0..20) == 0 => Some(vec![
                     round as u8;
                     MAX_PACKED_VALUE_BYTES
@@ -256,7 +258,7 @@ fn opening_fails_if_restore_does_not_consume_all_records() {
     assert!(error.to_string().contains("2 records 1"), "{error}");
 }
 
-/// Writes so many batches that the engine would be opened anew twice. How often it was.
+/// Writes enough batches to reach the reopen limit twice. Returns how often sled was actually reopened.
 fn count_reopens(store: &StateStore, cooldown_until: impl Fn() -> Instant) -> usize {
     let value = vec![1; REOPEN_AFTER_BYTES / 8];
     let batches = (0..17_u8).filter(|n| {
