@@ -1,13 +1,13 @@
-//! IPv4 or IPv6, where nothing is said about where to listen.
+//! Chooses between IPv4 and IPv6 when no listen address is configured.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-/// Takes IPv4, too.
+/// The IPv6 wildcard address, which accepts IPv4 as well.
 const DUAL_STACK: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
-/// Every address of this machine: as always where it has IPv4, and with IPv6 where it has that alone.
+/// Returns the wildcard address to listen on: `0.0.0.0`, or `::` if this machine has only IPv6.
 #[must_use]
 pub fn wildcard_address() -> IpAddr {
     let read = |path| std::fs::read_to_string(path).ok();
@@ -17,7 +17,7 @@ pub fn wildcard_address() -> IpAddr {
     )
 }
 
-/// This machine's address, where it has just one beside loopback: then no way to anybody is needed to choose it.
+/// Returns this machine's address if it has exactly one besides loopback. In that case no route to a peer is needed to choose it.
 #[must_use]
 pub fn sole_local_address() -> Option<IpAddr> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
@@ -32,7 +32,7 @@ fn sole_address_in(ipv4: &str, ipv6: &str) -> Option<IpAddr> {
     found.first().copied().filter(|_| found.len() == 1)
 }
 
-/// By the kernel's tables of own addresses; `None` where it has no such table.
+/// Chooses the wildcard address from the kernel's tables of local addresses. An argument is `None` if that table does not exist.
 fn choose_wildcard(ipv4: Option<&str>, ipv6: Option<&str>) -> IpAddr {
     let has_ipv4 = |table| parse_ipv4_table(table).next().is_some();
     let has_ipv6 = |table| parse_ipv6_table(table).next().is_some();
@@ -42,7 +42,8 @@ fn choose_wildcard(ipv4: Option<&str>, ipv6: Option<&str>) -> IpAddr {
     }
 }
 
-/// `|-- ADDRESS`, and below it what the address is; loopback does not count.
+/// Extracts the local addresses, except loopback, from `/proc/net/fib_trie`. There, each `|-- ADDRESS` line is followed by lines
+/// that give the address's type.
 fn parse_ipv4_table(table: &str) -> impl Iterator<Item = Ipv4Addr> {
     let mut address = None;
     table.lines().filter_map(move |line| {
@@ -54,7 +55,8 @@ fn parse_ipv4_table(table: &str) -> impl Iterator<Item = Ipv4Addr> {
     })
 }
 
-/// The address in 32 digits; the fourth word is the scope: 00 is valid beyond the link.
+/// Extracts the global addresses from `/proc/net/if_inet6`. A line starts with the address in 32 hex digits, and its fourth field
+/// is the scope, where 00 means global.
 fn parse_ipv6_table(table: &str) -> impl Iterator<Item = Ipv6Addr> {
     table.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -82,7 +84,7 @@ mod tests {
             (Some(""), Some(with_global.as_str()), DUAL_STACK),
             (Some(with_lan.as_str()), Some(with_global.as_str()), IPV4),
             (Some(with_lan.as_str()), None, IPV4),
-            // It may get an address of either kind yet.
+            // A machine without a routable address may still get one of either family.
             (Some(LOOPBACK), Some(LINK), IPV4),
             (None, Some(with_global.as_str()), IPV4),
         ] {

@@ -1,4 +1,4 @@
-//! Under which address others reach this member.
+//! Determines the address that this member advertises to its peers.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -6,10 +6,9 @@ use tokio::net::lookup_host;
 
 use crate::gossip::GossipHandle;
 
-/// Others that are looked at for a way to them.
+/// The maximum number of peers whose route is looked up to find the local address.
 const MAX_ROUTE_LOOKUPS: usize = 64;
-/// Addresses that are set aside for documentation: what leads to them is the
-/// default route.
+/// Addresses that are reserved for documentation, so a route lookup for them finds the default route.
 const DEFAULT_ROUTE_TARGETS: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(
@@ -18,18 +17,18 @@ const DEFAULT_ROUTE_TARGETS: [SocketAddr; 2] = [
     ),
 ];
 
-/// Why there is no address that others could reach.
+/// No address was found at which peers could reach this member.
 #[derive(Debug, thiserror::Error)]
 pub enum AdvertiseAddressError {
-    /// The resolver does not know the name, or does not answer.
+    /// The DNS resolver does not know the name, or does not respond.
     #[error("{name}, the name that gossip is to tell others, is not resolved: {error}")]
     Unresolved {
         /// `host:port` as the operator gave it.
         name: String,
-        /// What the resolver said.
+        /// The DNS resolver's error.
         error: std::io::Error,
     },
-    /// No interface fits the socket and leads to others.
+    /// No interface matches the socket's address family and has a route to the peers.
     #[error(
         "gossip listens on {0}/udp, and this machine has no {family} address that leads to others",
         family = family(.0)
@@ -44,8 +43,7 @@ fn family(listen: &SocketAddr) -> &'static str {
     }
 }
 
-/// Finds the address that a member tells others, at its start and again
-/// whenever addresses may have changed.
+/// Finds the address that a member advertises, at startup and whenever addresses may have changed.
 #[derive(Debug, Clone)]
 pub struct AdvertiseResolver {
     listen: SocketAddr,
@@ -53,23 +51,21 @@ pub struct AdvertiseResolver {
 }
 
 impl AdvertiseResolver {
-    /// `listen` is what the socket is bound to, `name` the `host:port` that the
-    /// operator wants to be told, if any.
+    /// `listen` is the socket's bound address, and `name` is the `host:port` that the operator wants advertised, if any.
     #[must_use]
     pub fn new(listen: SocketAddr, name: Option<String>) -> Self {
         Self { listen, name }
     }
 
-    /// The same for a time in which the name leads nowhere.
+    /// Returns a copy that ignores the configured name, for use while the name does not resolve.
     #[must_use]
     pub fn without_name(&self) -> Self {
         Self::new(self.listen, None)
     }
 
-    /// `current` is what others were told so far: it stays while it is as good
-    /// as any other. `others` (where other members may be) is awaited only when
-    /// neither the name nor the socket says enough. Sends nothing to anybody
-    /// but the resolver.
+    /// Finds the address to advertise. `current`, the address advertised so far, is preferred among equally good ones. `peers`
+    /// (possible addresses of other members) is awaited only if neither the name nor the socket determines the result. Sends no
+    /// packets except DNS queries.
     pub async fn find(
         &self,
         current: Option<SocketAddr>,
@@ -79,7 +75,7 @@ impl AdvertiseResolver {
             Some(name) => resolve_name(name).await?,
             None => Vec::new(),
         };
-        // Who writes an address instead of a name means it, loopback, too.
+        // A configured literal address is used as given, even if it is loopback.
         let literal = self.name.as_ref().and_then(|name| name.parse().ok());
         if let Some(literal) =
             literal.filter(|it: &SocketAddr| is_reachable_at(self.listen.ip(), it.ip()))
@@ -90,7 +86,8 @@ impl AdvertiseResolver {
         if let Some(found) = choose(&[]) {
             return Ok(found);
         }
-        // Of several interfaces each may lead to somebody: no moving to and fro.
+        // Keep the current address while it is still local. Several interfaces may each lead to some peer, and the address must
+        // not flap between them.
         let is_routable = |it: &SocketAddr| !it.ip().is_loopback();
         if let Some(current) = current.filter(is_routable)
             && source_address_for(current) == Some(current.ip())
@@ -106,8 +103,8 @@ impl AdvertiseResolver {
         choose(&local.collect::<Vec<_>>()).ok_or(AdvertiseAddressError::NoRoute(self.listen))
     }
 
-    /// Looks again, and tells the others if the address has changed. `seeds`:
-    /// where members may be whom gossip does not know.
+    /// Determines the address again, and announces it if it has changed. `seeds` gives possible addresses of members that gossip
+    /// does not know.
     pub async fn refresh(
         &self,
         gossip: &GossipHandle,
@@ -125,7 +122,7 @@ impl AdvertiseResolver {
                 gossip.set_address(found);
             }
             Ok(_) => {}
-            // The network may be gone for a while, or the resolver.
+            // The network or the DNS resolver may be temporarily unavailable.
             Err(error) => tracing::debug!("gossip still runs as {current}: {error}"),
         }
     }
@@ -140,8 +137,8 @@ async fn resolve_name(name: &str) -> Result<Vec<SocketAddr>, AdvertiseAddressErr
     Ok(found.collect())
 }
 
-/// This machine's address on the way to `other`, if there is a way. Nothing is
-/// sent. For an address of this machine it is that address.
+/// Returns the source address that the kernel would use to reach `peer`, if there is a route. Nothing is sent. If `peer` is a
+/// local address, the result is that address.
 fn source_address_for(peer: SocketAddr) -> Option<IpAddr> {
     let any = match peer {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -152,10 +149,9 @@ fn source_address_for(peer: SocketAddr) -> Option<IpAddr> {
     socket.local_addr().ok().map(|local| local.ip())
 }
 
-/// The address to tell: where the name leads, else where the socket listens,
-/// else this machine's own address towards others. Loopback is told only where
-/// the socket or all others are there: Debian's hosts file has it for the
-/// machine's own name, and on another machine it means somebody else.
+/// Chooses the address to advertise: the resolved name, else the socket's bound address, else the source address towards the
+/// peers. Loopback is chosen only if the socket or all peers are on loopback, because Debian's hosts file maps the machine's own
+/// name to loopback, which is useless to other machines.
 fn choose(
     listen: SocketAddr,
     resolved: &[SocketAddr],
@@ -180,14 +176,14 @@ fn choose(
         .or_else(|| first(&local, &|_| true))
 }
 
-/// Whether a socket that listens on `listen` is reached at `ip`.
+/// Whether a socket bound to `listen` can be reached at `ip`.
 fn is_reachable_at(listen: IpAddr, ip: IpAddr) -> bool {
     match (listen, ip) {
         _ if ip.is_unspecified() => false,
         (IpAddr::V4(_), IpAddr::V4(_)) => true,
-        // Beyond the link it means nothing.
+        // A link-local address is meaningless beyond its link.
         (IpAddr::V6(_), IpAddr::V6(ip)) => !ip.is_unicast_link_local(),
-        // A socket for all of IPv6 takes IPv4 as well.
+        // A socket bound to the IPv6 wildcard address accepts IPv4 as well.
         (IpAddr::V6(listen), IpAddr::V4(_)) => listen.is_unspecified(),
         (IpAddr::V4(_), IpAddr::V6(_)) => false,
     }
@@ -221,7 +217,7 @@ mod tests {
         let any_v4 = "0.0.0.0:7000";
         let dual_stack = "[::]:7000";
         let table = [
-            // listen, the name's addresses, own addresses towards others, current, told
+            // Columns: listen address, resolved addresses, source addresses towards peers, current address, expected result.
             (any_v4, "10.0.0.1", "10.0.0.9", "", "10.0.0.1"),
             (any_v4, "127.0.1.1", "10.0.0.9", "", "10.0.0.9"),
             (any_v4, "127.0.1.1 10.0.0.1", "", "", "10.0.0.1"),
@@ -239,7 +235,7 @@ mod tests {
             (dual_stack, "127.0.1.1", "fe80::1 fd00::9", "", "fd00::9"),
             (dual_stack, "10.0.0.1", "", "", "10.0.0.1"),
             ("[fd00::5]:7000", "10.0.0.1", "", "", "fd00::5"),
-            // What is as good as another stays, and only that.
+            // The current address is retained only if it is as good as the alternatives.
             (any_v4, "10.0.0.1 10.0.0.2", "", "10.0.0.2", "10.0.0.2"),
             (any_v4, "10.0.0.1 10.0.0.2", "", "10.0.0.3", "10.0.0.1"),
             (any_v4, "", "10.0.0.9 10.1.0.9", "10.1.0.9", "10.1.0.9"),

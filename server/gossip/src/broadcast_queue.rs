@@ -1,17 +1,19 @@
+//! The queue of membership updates that wait to be piggybacked on outgoing packets.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
 use crate::record::{MemberRecord, StateClaim};
 
-/// News that waits to be passed on; beyond, the most often sent goes.
+/// The maximum number of queued updates. When the queue is full, the most often transmitted one is dropped.
 const CAPACITY: usize = 8_192;
 
-/// A member has one piece of news, but for suspicions: one for each accuser,
-/// because confirmations shorten them.
+/// A member id and an accuser's tag. A member has one queued update, except that a suspicion has one for each accuser, because
+/// confirmations shorten its timeout.
 type BroadcastKey = (Uuid, u32);
 
-/// News to piggyback, the least often sent first.
+/// The updates to piggyback, the least often transmitted first.
 #[derive(Debug, Default)]
 pub(crate) struct BroadcastQueue {
     entries: BTreeMap<BroadcastKey, QueuedBroadcast>,
@@ -31,7 +33,7 @@ impl BroadcastQueue {
         self.entries.is_empty()
     }
 
-    /// Takes a record in place of all that it outdoes.
+    /// Queues a record, and removes the queued records that it supersedes.
     pub(crate) fn add(&mut self, record: MemberRecord) {
         let all = (record.id, 0)..=(record.id, u32::MAX);
         let superseded: Vec<BroadcastKey> = self
@@ -60,7 +62,7 @@ impl BroadcastQueue {
         self.entries.insert(key, entry);
     }
 
-    /// Nothing of this member is passed on any more.
+    /// Removes all queued updates about this member.
     pub(crate) fn forget(&mut self, id: Uuid) {
         let keys: Vec<BroadcastKey> = self
             .entries
@@ -72,7 +74,7 @@ impl BroadcastQueue {
         }
     }
 
-    /// Hands records out until `take` refuses one; each goes out `limit` times.
+    /// Passes records to `try_write` until it returns false. A record is dropped after `limit` transmissions.
     pub(crate) fn fill(&mut self, limit: u8, mut try_write: impl FnMut(&MemberRecord) -> bool) {
         let mut sent = Vec::new();
         for (_, _, key) in &self.order {

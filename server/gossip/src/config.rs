@@ -1,66 +1,57 @@
+//! The timing and fan-out parameters of the gossip protocol, with the reasons for their values.
+
 use crate::GossipError;
 
-/// Periods and fan-outs. [`Config::lan`] is the default, and what managers and
-/// nodes use: there is no setting, because members with different periods
-/// would judge each other by different measures.
+/// Gossip periods and fan-outs. Managers and nodes use the default, [`GossipConfig::lan`]. Operators cannot change it, because
+/// members with different periods would apply different failure criteria to each other.
 ///
 /// # Why these numbers
 ///
-/// A death is known to all after the wait for the *first probe*, that *probe*,
-/// *doubt*, *suspicion* and *dissemination*.
-/// - In each round a member is probed by exactly one other, and all begin a
-///   round together, so the first probe comes within one period (750 ms), after
-///   half of it on average. If each chose by chance, 1 in 100 deaths would wait
-///   longer than 4.6 periods, whatever the size of the pool. Out of step it would
-///   be up to two periods, and the same average would take a sixth more packets.
-/// - Packets are small: a ping is about 50 bytes and an ack 44. So a quiet pool
-///   sends a tenth less than memberlist's.
-/// - In a probe there are four direct pings (at 0, 190, 380 and 507 ms) and
-///   three indirect ones, so that with a fifth of the packets lost three probes
-///   in a thousand fail by chance, not one in thirteen.
-/// - A failed probe is a doubt of 0.6 s first, told to ten others only, who
-///   have tried five pings after 0.35 s. Where one gets an answer it is over, so
-///   hardly any loss by chance reaches the pool.
-/// - The suspicion lasts 0.5 s when three others had no answer either, and 5 s
-///   when nobody said so: a member with a sick line waits long and hears the
-///   refutation. It is long enough for the suspicion to go ahead of its end.
-/// - Nobody declares another member down without a failed probe of its own,
-///   and meanwhile it asks the suspect every 200 ms. The time of a suspicion
-///   therefore need not grow with the pool: it need not cover the spread of
-///   the refutation to all, only one answer to those who judge.
-/// - `cargo xtask bench gossip` measures all this; `server/bench/FIGURES.md` has the
-///   figures.
+/// The time until all members know of a failure is the sum of the wait for the *first probe*, that *probe*, the *pre-suspicion*
+/// check, the *suspicion* and the *dissemination*.
+/// - In each round a member is probed by exactly one other, and all members begin a round together, so the first probe comes
+///   within one period (750 ms), and after half a period on average. With random targets, 1 in 100 failures would wait longer
+///   than 4.6 periods, whatever the size of the pool. With unsynchronised rounds the wait would be up to two periods, and the
+///   same average would take a sixth more packets.
+/// - Packets are small: a ping is about 50 bytes and an ack 44. An idle pool therefore sends a tenth less than with memberlist.
+/// - A probe consists of four direct pings (at 0, 190, 380 and 507 ms) and three indirect ones, so that at 20 % packet loss three
+///   probes in a thousand fail by chance, instead of one in thirteen.
+/// - A failed probe first starts a pre-suspicion check of 0.6 s. It involves only ten other members, which each send five pings
+///   within 0.35 s. A single ack ends the check, so random loss hardly ever causes a pool-wide suspicion.
+/// - The suspicion lasts 0.5 s if three other members got no ack either, and 5 s without any confirmation, so that a member with
+///   a bad network link waits long enough to receive the refutation. The minimum lets the suspicion spread ahead of its outcome.
+/// - A member declares another one down only after its own probe has failed, and pings the suspect every 200 ms until then. The
+///   suspicion timeout therefore need not grow with the pool: it only has to cover one ack to the accusers, and not the spread of
+///   the refutation to all members.
+/// - `cargo xtask bench gossip` measures all this; the results are in `server/bench/FIGURES.md`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipConfig {
     /// One member is probed in each period.
     pub probe_period_ms: u64,
-    /// A direct probe without an answer for this long is repeated, and retried
-    /// through others.
+    /// A direct ping that gets no ack for this long is repeated, and later retried through other members.
     pub probe_timeout_ms: u64,
-    /// How long others are asked about a member that answers no probe before
-    /// it is suspected.
+    /// How long other members get to reach the target of a failed probe before it becomes a suspect.
     pub pre_suspicion_ms: u64,
-    /// A suspect that has not refuted for this long is down, when enough
-    /// others have confirmed.
+    /// The suspicion timeout with enough confirmations. A suspect that has not refuted by then is declared down.
     pub suspect_min_ms: u64,
-    /// The same when nobody has confirmed.
+    /// The suspicion timeout without any confirmation.
     pub suspect_max_ms: u64,
-    /// Confirmations that make a suspicion shortest.
+    /// The number of confirmations that reduces the suspicion timeout to its minimum.
     pub confirmations: usize,
-    /// A suspect is told and asked this often by who accuses it.
+    /// How often an accuser pings a suspect and notifies it of the suspicion.
     pub accuse_period_ms: u64,
-    /// Members asked for an indirect probe.
+    /// The number of members that are used for an indirect probe.
     pub indirect_probes: usize,
-    /// News is pushed this often while there is any.
+    /// How often pending membership updates are pushed to other members.
     pub gossip_period_ms: u64,
-    /// Members that news is pushed to, and down members contacted, at a time.
+    /// How many members receive each push of updates, and how many down members are contacted at a time.
     pub fan_out: usize,
     /// How often seeds and down members are contacted.
     pub contact_period_ms: u64,
-    /// How often what is known is compared with one random member.
+    /// How often the member list is compared with that of one random member.
     pub exchange_period_ms: u64,
-    /// How long a member that is down or has left is remembered. The last 64
-    /// that went down are remembered for good, and contacted ever more seldom.
+    /// How long a member that is down or has left is remembered. The last 64 that went down are remembered indefinitely, and
+    /// contacted less and less often.
     pub forget_after_s: u64,
 }
 
@@ -71,7 +62,7 @@ impl Default for GossipConfig {
 }
 
 impl GossipConfig {
-    /// A local network. The reasons are above.
+    /// The values for a local network. The documentation of [`GossipConfig`] explains them.
     pub const fn lan() -> Self {
         Self {
             probe_period_ms: 750,
@@ -90,8 +81,7 @@ impl GossipConfig {
         }
     }
 
-    /// How long a probe takes that has no answer: its four pings, and as long
-    /// again as between the last two for the answer.
+    /// The duration of a probe that gets no ack: its four pings, plus a final wait as long as the gap between the last two.
     pub(crate) fn probe_duration_ms(&self) -> u64 {
         (self.probe_timeout_ms * 10 / 3).min(self.probe_period_ms)
     }
@@ -132,13 +122,12 @@ impl GossipConfig {
     }
 }
 
-/// How often one member passes one piece of news on.
+/// Returns how many times a member transmits each update.
 ///
-/// A member is missed by `k` random transmissions of each of `n` members with
-/// probability `e^-kp`, when `p` of the packets arrive, so any of them by
-/// `n·e^-kp`. With `k = 1.5·ln n + 8` that is 1 in 30,000 at 100 members, and 1
-/// in 600 at 1,000 members and a loss of 30 %; who missed one finds out by itself
-/// seconds later, which is too late for those who wait for it.
+/// If each of `n` members makes `k` random transmissions and a fraction `p` of the packets arrives, a given member misses the
+/// update with probability `e^-kp`, and some member misses it with `n·e^-kp`. With `k = 1.5·ln n + 8` that is 1 in 30,000 at 100
+/// members, and 1 in 600 at 1,000 members and 30 % loss. A member that missed an update finds out by itself seconds later, which
+/// is too late for callers that wait for it.
 pub(crate) fn retransmit_limit(members: usize) -> u8 {
     let limit = (1.5 * ((members + 1) as f64).ln()).ceil() + 8.0;
     limit.clamp(9.0, 30.0) as u8

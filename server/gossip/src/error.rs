@@ -1,10 +1,11 @@
+//! The error type for starting and configuring gossip.
+
 use std::net::SocketAddr;
 
-/// Why gossip could not start or take a setting. Nothing has changed when one
-/// of these is returned.
+/// Gossip could not start or apply a setting. The failed call has changed nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
-    /// A period or count in [`crate::Config`] does not fit the others.
+    /// A period or count in [`crate::GossipConfig`] is zero or inconsistent with the others.
     #[error("gossip settings: {0}")]
     InvalidConfig(&'static str),
     /// A key ring has no key, or more than [`crate::KeyRing::MAX_KEYS`].

@@ -1,3 +1,5 @@
+//! Runs the gossip engine on a UDP socket in a background task.
+
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,19 +20,18 @@ use crate::keys::KeyRing;
 use crate::member::{DownMember, DuplicateMemberId, GossipMember, MemberDetails, MemberEvent};
 use crate::packet_codec::MAX_PACKET_BYTES;
 
-/// Events kept for a slow receiver; beyond, it sees a lag.
+/// How many events are buffered for a slow receiver before it gets a lag error.
 const EVENT_CAPACITY: usize = 4_096;
-/// Packets that are taken in a row before the timers have their turn: what lies
-/// unread in the socket must not count as missing.
+/// How many queued packets are handled before the timers fire. Packets go first, because an ack that is still unread in the
+/// socket must not count as missing.
 const MAX_PACKETS_PER_POLL: usize = 512;
-/// The engine's clock when it begins: a year, so that members which went down in
-/// an earlier run have their time on it.
+/// The engine's clock starts at one year, so that it can represent the times at which members went down in an earlier run.
 const CLOCK_OFFSET: Duration = Duration::from_secs(31_536_000);
-/// The task looks at the clock at least this often.
+/// The task reads the clock at least this often.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
-/// Handle to a running member. Cheap to clone; when the last clone is dropped
-/// the member falls silent, as in a crash. [`Gossip::leave`] says goodbye.
+/// Handle to a running gossip member. Cheap to clone. Dropping the last clone stops the member without notice, as in a crash;
+/// [`GossipHandle::leave`] leaves gracefully.
 #[derive(Debug, Clone)]
 pub struct GossipHandle {
     inner: Arc<GossipTask>,
@@ -61,9 +62,8 @@ struct GossipDriver {
 impl GossipHandle {
     /// Starts a member on a bound socket.
     ///
-    /// `advertise` is the address that others send to; the socket itself may be
-    /// bound to all addresses. Fails when settings do not fit, when nobody
-    /// could reach `advertise`, or when the socket fails.
+    /// `advertise` is the address that other members send to; the socket itself may be bound to the wildcard address. Fails if
+    /// the configuration is invalid, if `advertise` is unusable, or if the socket fails.
     pub async fn start(
         socket: UdpSocket,
         advertise: SocketAddr,
@@ -86,7 +86,7 @@ impl GossipHandle {
             instance: rand::random(),
             now_ms: to_millis(CLOCK_OFFSET),
         })?;
-        // Sending later never waits, so the socket must be known as ready.
+        // Packets are sent with `try_send_to`, which fails unless Tokio already knows that the socket is writable.
         socket.writable().await?;
         let driver = Arc::new(GossipDriver {
             socket,
@@ -100,73 +100,69 @@ impl GossipHandle {
         Ok(GossipHandle { inner })
     }
 
-    /// Contacts the seeds now, and again by itself as long as they are not
-    /// living members. At most 64 seeds are kept.
+    /// Contacts the seeds now, and keeps retrying those that are not active members. At most 64 seeds are retained.
     pub fn join(&self, seeds: &[SocketAddr]) {
         self.driver().step(|engine, now| engine.join(now, seeds));
     }
 
-    /// Offers a hint: each newer part (leader and managers by term, generation)
-    /// is kept and spread. Leader and managers are for the leader to set; a
-    /// change within its term counts as newer. Managers that do not fit into
-    /// 512 bytes are cut off.
+    /// Offers a hint. Each newer part is stored and spread: leader and managers are ordered by term, and the generation
+    /// separately. Only the leader may set leader and managers; a change within its term counts as newer. Managers that do not
+    /// fit into 512 bytes are dropped.
     pub fn set_hint(&self, hint: ClusterHint) {
         self.driver().step(|engine, now| engine.set_hint(now, hint));
     }
 
-    /// Members that went down, the newest first, at most 64: for
-    /// [`Gossip::recall`] after a restart.
+    /// Returns up to 64 members that went down, newest first, to be passed to [`GossipHandle::restore_down_members`] after a
+    /// restart.
     pub fn down_members(&self) -> Vec<DownMember> {
         self.driver().lock().down_members()
     }
 
-    /// Remembers members that went down in an earlier run, and greets them as if
-    /// it had gone on: after a partition they are the way to its other side.
+    /// Restores the members that went down in an earlier run, and resumes contacting them. After a partition they are the way to
+    /// reach the other side.
     pub fn restore_down_members(&self, members: &[DownMember]) {
         self.driver()
             .step(|engine, now| engine.restore_down_members(now, members));
     }
 
-    /// The newest hint, now and as it changes.
+    /// Subscribes to the current hint and its changes.
     pub fn hint(&self) -> watch::Receiver<ClusterHint> {
         self.driver().hint.subscribe()
     }
 
-    /// Everybody ever seen (at most 20,000) but ourselves, in no order.
+    /// Returns all known members (at most 20,000) except the local one, in no particular order.
     pub fn members(&self) -> Vec<GossipMember> {
         self.driver().lock().members()
     }
 
-    /// Changes from now on. A receiver that lags calls [`Gossip::members`].
+    /// Subscribes to membership changes. A receiver that lags should resynchronise with [`GossipHandle::members`].
     pub fn events(&self) -> broadcast::Receiver<MemberEvent> {
         self.driver().events.subscribe()
     }
 
-    /// Spreads that this member ended on purpose, for one who knows it from
-    /// elsewhere. Does nothing for an id never seen. If it lives after all, it
-    /// is alive again within a second or two.
+    /// Broadcasts that a member stopped on purpose, for a caller that knows this from another source. Does nothing for an unknown
+    /// id. If the member is still running, it refutes the claim within a second or two.
     pub fn announce_left(&self, id: Uuid) {
         self.driver()
             .step(|engine, now| engine.announce_left(now, id));
     }
 
-    /// Says goodbye and stops, also for clones of this handle. Repeats itself
-    /// until three members (or all, when fewer) have confirmed or `timeout` is
-    /// over; true when somebody has confirmed or nobody was ever there.
+    /// Leaves the pool and stops the member, also for clones of this handle. Repeats the announcement until three members (or
+    /// all, if there are fewer) have acked it or `timeout` expires. Returns true if any member acked, or if there was none to
+    /// notify.
     pub async fn leave(self, timeout: Duration) -> bool {
         self.leave_and_stop(timeout, GossipEngine::begin_leave)
             .await
     }
 
-    /// The same for a member that is not to be expected back.
+    /// Like [`Self::leave`], for a member that will not return.
     pub async fn leave_permanently(self, timeout: Duration) -> bool {
         self.leave_and_stop(timeout, GossipEngine::begin_permanent_leave)
             .await
     }
 
-    /// The same for a member that runs on outside of the pool and will come
-    /// back: others see it as withdrawn. Members of earlier versions see one
-    /// that left, or one that is down.
+    /// Like [`Self::leave`], for a member that keeps running outside the pool and will rejoin. Other members see it as withdrawn;
+    /// those of earlier releases see it as left or down.
     pub async fn withdraw(self, timeout: Duration) -> bool {
         self.leave_and_stop(timeout, GossipEngine::begin_withdrawal)
             .await
@@ -184,40 +180,37 @@ impl GossipHandle {
         engine.has_left() || engine.leave_acks().is_some_and(|acks| acks > 0)
     }
 
-    /// Asks a member now, through others where it does not answer itself. For
-    /// one who must know, and not only believe, that it lives. Of one that is
-    /// down or unknown, others are asked what they have heard: it may have said
-    /// goodbye while we were away.
+    /// Probes a member now, indirectly if necessary, for a caller that needs fresh proof that it is alive. If the member is down
+    /// or unknown, its record is requested from other members, because it may have left while we were away.
     pub fn check_liveness(&self, id: Uuid) {
         self.driver()
             .step(|engine, now| engine.check_liveness(now, id));
     }
 
-    /// When the newest question was asked that the member has answered. Only of
-    /// members that were asked within the last minute.
+    /// Returns the start time of the latest probe that the member acked. Available only for members that were passed to
+    /// `check_liveness` within the last minute.
     pub fn confirmed_alive_at(&self, id: Uuid) -> Option<std::time::Instant> {
         let driver = self.driver();
         let confirmed_ms = driver.lock().confirmed_alive_ms(id)?;
         Some(driver.instant(confirmed_ms).into_std())
     }
 
-    /// Whether this member has left, and said that it is not to be expected back.
+    /// Whether this member has left and announced that it will not return.
     pub fn has_left_permanently(&self, id: Uuid) -> bool {
         self.driver().lock().has_left_permanently(id)
     }
 
-    /// Ids that two living processes use, seen in the last half minute.
+    /// Returns the ids that two running processes were seen to share in the last 30 seconds.
     pub fn duplicates(&self) -> Vec<DuplicateMemberId> {
         self.driver().lock().duplicates()
     }
 
-    /// How gossip stands with one member, if it has ever heard of it.
+    /// Returns a member's state, incarnation and latest round-trip time, if the member is known.
     pub fn member_details(&self, id: Uuid) -> Option<MemberDetails> {
         self.driver().lock().member_details(id)
     }
 
-    /// From our newest pings that were answered at once to their answers: at
-    /// most 1,024, oldest first.
+    /// Returns the round-trip times of the latest probes whose first ping was acked: at most 1,024, oldest first.
     pub fn round_trips(&self) -> Vec<Duration> {
         let round_trips_us = self.driver().lock().round_trips_us();
         round_trips_us
@@ -231,18 +224,18 @@ impl GossipHandle {
         self.driver().lock().set_keys(keys);
     }
 
-    /// Tells all that this member is reached at another address from now on.
+    /// Changes the advertised address and announces it to the pool.
     pub fn set_address(&self, addr: SocketAddr) {
         self.driver()
             .step(|engine, now| engine.set_address(now, addr));
     }
 
-    /// What was sent, received and refused since the start.
+    /// Returns the counts of packets sent, received and rejected since startup.
     pub fn counters(&self) -> GossipCounters {
         self.driver().lock().counters()
     }
 
-    /// Our own identity in its present life.
+    /// Returns the local member's identity with its current incarnation.
     pub fn identity(&self) -> MemberIdentity {
         self.driver().lock().identity()
     }
@@ -257,18 +250,17 @@ impl GossipDriver {
         self.engine.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The engine's clock.
+    /// Returns the current time on the engine's clock.
     fn now(&self) -> Duration {
         CLOCK_OFFSET + self.origin.elapsed()
     }
 
-    /// When the engine's clock shows this.
+    /// Converts a time on the engine's clock to an `Instant`.
     fn instant(&self, engine_ms: u64) -> Instant {
         self.origin + Duration::from_millis(engine_ms).saturating_sub(CLOCK_OFFSET)
     }
 
-    /// One step of the engine and what follows from it. Events are sent under
-    /// the lock so that they come in order.
+    /// Runs `action` on the engine and delivers the output. Events are sent under the lock so that they arrive in order.
     fn step(&self, action: impl FnOnce(&mut GossipEngine, u64)) {
         let mut engine = self.lock();
         let now = self.now();
@@ -282,7 +274,7 @@ impl GossipDriver {
             }
         }
         for event in output.events {
-            // No receiver is fine: members() tells the same.
+            // It is fine if there is no receiver, because `members()` gives the same information.
             let _ = self.events.send(event);
         }
         drop(engine);
@@ -291,8 +283,8 @@ impl GossipDriver {
         }
     }
 
-    /// Without the engine's lock: this waits for whoever looks at the hint, and who does may ask the engine
-    /// something. Hints come in order, because the newest is looked up when it is its turn.
+    /// Publishes the current hint. Must be called without the engine's lock: this waits for readers that borrow the hint, and
+    /// they may call into the engine. Hints stay in order, because the newest one is read under the channel's write lock.
     fn publish_hint(&self) {
         self.hint.send_modify(|hint| *hint = self.lock().hint());
     }
@@ -310,7 +302,7 @@ impl GossipDriver {
 }
 
 async fn run(driver: Arc<GossipDriver>) {
-    // One byte more than allowed shows that a datagram was too long.
+    // The extra byte makes an oversized datagram detectable.
     let mut buffer = vec![0; MAX_PACKET_BYTES + 1];
     loop {
         let deadline = driver.next_deadline();

@@ -1,13 +1,14 @@
-/// Lifeguard's local health multiplier (arXiv:1707.00788, section III-A): who
-/// hears no answers, not even that others had none, doubts itself first and
-/// takes more time before it accuses.
+//! Lifeguard's local health score, which lengthens the timeouts of a member that may itself be slow.
+
+/// Lifeguard's local health multiplier (arXiv:1707.00788, section III-A). A member that receives neither acks nor nacks assumes
+/// that the fault may be its own, and waits longer before it accuses others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct LocalHealth(u8);
 
-/// As in the paper.
+/// The worst health score, as in the Lifeguard paper.
 const MAX_SCORE: u8 = 8;
-/// Suspicions are stretched less than probes: they end by confirmations of
-/// others, who are healthy.
+/// Suspicion timeouts are scaled less than probe timeouts, because suspicions are settled by confirmations from other, healthy
+/// members.
 const MAX_SUSPICION_SCORE: u8 = 2;
 
 impl LocalHealth {
@@ -19,7 +20,7 @@ impl LocalHealth {
         self.0 = (self.0 + 1).min(MAX_SCORE);
     }
 
-    /// A probe's period or time-out.
+    /// Scales a probe period or timeout by the health multiplier.
     pub(crate) fn scale(self, ms: u64) -> u64 {
         ms.saturating_mul(u64::from(self.0) + 1)
     }

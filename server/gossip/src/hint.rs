@@ -1,35 +1,36 @@
+//! The hint about leader, managers and generation that gossip spreads, and the rules for merging two hints.
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// At most this many manager addresses travel in a hint.
+/// The maximum number of manager addresses in a hint.
 pub const MAX_MANAGERS: usize = 9;
 /// A hint is at most this long on the wire.
 pub const MAX_HINT_BYTES: usize = 512;
 
-/// What members tell each other about the managers. A hint, never a proof.
+/// The information about the managers that members gossip to each other. It is advisory and never authoritative.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterHint {
-    /// The leader of the highest term heard of.
+    /// The leader of the highest known term.
     pub leader: Option<LeaderHint>,
-    /// `host:port` of the managers' node service (7000/tcp), at most
-    /// [`MAX_MANAGERS`], as told with that leader.
+    /// `host:port` of the managers' node service (7000/tcp), at most [`MAX_MANAGERS`], as published by that leader.
     pub managers: Vec<String>,
-    /// `(epoch, generation)`, the highest heard of.
+    /// The highest known `(epoch, generation)`.
     pub generation: (u64, u64),
 }
 
-/// Who leads.
+/// Identifies the Raft leader and its address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
     /// The leader's id.
     pub id: Uuid,
-    /// Its Raft term.
+    /// The leader's Raft term.
     pub term: u64,
-    /// `host:port` of its node service (7000/tcp).
+    /// `host:port` of the leader's node service (7000/tcp).
     pub node_addr: String,
 }
 
-/// A hint with what orders two of the same term.
+/// A hint with a revision number, which orders hints of the same term.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VersionedHint {
     pub(crate) hint: ClusterHint,
@@ -42,7 +43,7 @@ impl VersionedHint {
         (self.hint.leader.as_ref().map(|l| l.term), self.revision)
     }
 
-    /// Keeps the newer of each part; true when something was newer.
+    /// Adopts each part of `other` that is newer. Returns true if anything changed.
     pub(crate) fn merge(&mut self, other: &VersionedHint) -> bool {
         let mut changed = false;
         if other.precedence() > self.precedence() {
@@ -59,8 +60,8 @@ impl VersionedHint {
         changed
     }
 
-    /// What a local `set` makes of this: a lower term changes nothing, the same
-    /// term counts as the leader's next change.
+    /// Merges a locally supplied hint. A leader of a lower term is ignored, and a change within the same term gets the next
+    /// revision.
     pub(crate) fn set(&mut self, mut hint: ClusterHint) -> bool {
         hint.managers.truncate(MAX_MANAGERS);
         let term = |h: &ClusterHint| h.leader.as_ref().map(|l| l.term);

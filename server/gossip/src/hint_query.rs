@@ -1,3 +1,5 @@
+//! Lets a node that is outside the pool fetch the hint from members without joining.
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,10 +15,9 @@ use crate::message::{GossipMessage, PacketBody, PacketBodyWriter};
 use crate::packet_codec::{MAX_BODY_BYTES, MAX_PACKET_BYTES, PacketCodec};
 use crate::record::MemberRecord;
 
-/// Asks members for the hint, for the node `id` that runs outside of the pool:
-/// the newest of what they say within that time. It greets as one that has
-/// withdrawn, so nobody takes it for a member that lives. Others reach the
-/// socket at `addr`.
+/// Requests the hint from `members` for the node `id`, which runs outside the pool, and returns the newest hint received within
+/// `timeout`. The node introduces itself as withdrawn, so that no peer counts it as active. `addr` is the address at which
+/// members can reach `socket`.
 pub async fn query_hint(
     socket: &UdpSocket,
     addr: SocketAddr,
@@ -28,7 +29,7 @@ pub async fn query_hint(
     let mut query = HintQuery::new(addr, id, PacketCodec::new(keys, rand::random()));
     for member in members {
         if let Some(hello_packet) = query.hello_packet() {
-            // What is not sent is as good as lost on the way.
+            // A failed send is treated like a lost packet.
             let _ = socket.send_to(&hello_packet, *member).await;
         }
     }
@@ -57,7 +58,7 @@ impl HintQuery {
             id,
             role: MemberRole::Node,
             addr,
-            // Whoever knows more of this node keeps that.
+            // The lowest incarnation, so that this record never replaces one that a peer already has.
             incarnation: 0,
         };
         Self {
@@ -74,7 +75,7 @@ impl HintQuery {
             .seal(&PacketBodyWriter::new(&hello, None, MAX_BODY_BYTES).finish())
     }
 
-    /// Others may still send here what is meant for a member.
+    /// Handles a received packet of any kind, because peers may still send ordinary gossip to this address.
     fn handle_packet(&mut self, packet: &[u8]) {
         let body = self.codec.open(packet).ok();
         let Some(body) = body.and_then(|body| PacketBody::parse(&body)) else {

@@ -1,9 +1,11 @@
+//! The identity of a gossip member: id, role, address and incarnation.
+
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// What a member is.
+/// Whether a member is a manager or a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberRole {
     /// A member of the Raft group.
@@ -12,23 +14,22 @@ pub enum MemberRole {
     Node,
 }
 
-/// One member as it speaks for itself. The id stays over restarts; the bump
-/// does not.
+/// The identity that a member announces. The id is stable across restarts; the incarnation is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberIdentity {
     /// The member's stable id.
     pub id: Uuid,
-    /// Manager or node.
+    /// Whether the member is a manager or a node.
     pub role: MemberRole,
-    /// Where its gossip packets go.
+    /// The address at which the member receives gossip packets.
     pub addr: SocketAddr,
-    /// SWIM's incarnation: Unix milliseconds at start, raised by each
-    /// refutation. Higher wins, so a restart outdoes what was said before it.
+    /// SWIM's incarnation: Unix milliseconds at startup, raised by each refutation. The higher one wins, so a restart supersedes
+    /// all earlier records.
     pub incarnation: u64,
 }
 
 impl MemberIdentity {
-    /// Short name of a member in accusations and pings.
+    /// Returns the 32-bit hash of an id, which identifies the member in accusations and pings.
     pub(crate) fn tag(id: Uuid) -> u32 {
         let (high, _) = id.as_u64_pair();
         let (_, low) = id.as_u64_pair();

@@ -1,3 +1,5 @@
+//! The keys that authenticate and optionally encrypt gossip packets.
+
 use std::fmt;
 
 use chacha20poly1305::aead::{Aead, Payload};
@@ -8,8 +10,8 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 
 use crate::GossipError;
 
-/// One gossip key: 32 secret bytes, and whether packets under it are encrypted
-/// beside being authenticated. Never printed, wiped when dropped.
+/// A gossip key: 32 secret bytes, and whether it encrypts packets in addition to authenticating them. Never printed, and wiped
+/// when dropped.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct PacketKey {
     bytes: [u8; 32],
@@ -17,7 +19,7 @@ pub struct PacketKey {
 }
 
 impl PacketKey {
-    /// A key that authenticates.
+    /// Creates a key that authenticates packets without encrypting them.
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self {
             bytes,
@@ -25,7 +27,7 @@ impl PacketKey {
         }
     }
 
-    /// A key that encrypts, too. No packet in the clear is taken under it.
+    /// Creates a key that also encrypts packets. Plaintext packets under this key are rejected.
     pub const fn encrypting(bytes: [u8; 32]) -> Self {
         Self {
             bytes,
@@ -38,7 +40,7 @@ impl PacketKey {
         self.encrypts
     }
 
-    /// Public name of the key on the wire: says which key, not what key.
+    /// Returns the public id that identifies the key in packet headers without revealing it.
     pub fn wire_id(&self) -> [u8; 4] {
         let digest = Sha256::new()
             .chain_update(b"krakend gossip key id")
@@ -53,8 +55,7 @@ impl PacketKey {
         Some(mac)
     }
 
-    /// The key of the cipher derives from the key of the MAC, so that neither
-    /// serves two algorithms.
+    /// The cipher's key is derived from the MAC key, so that no key is used for two algorithms.
     fn cipher(&self) -> Option<XChaCha20Poly1305> {
         let derived = self.mac(b"krakend gossip encryption")?.finalize();
         XChaCha20Poly1305::new_from_slice(derived.as_bytes()).ok()
@@ -83,10 +84,10 @@ impl fmt::Debug for PacketKey {
     }
 }
 
-/// The keys of the pool: the first signs, all verify.
+/// The keys of the pool. The first one signs, and all of them verify.
 ///
-/// Rotation without a gap: add the new key at the end everywhere, then move it
-/// to the front everywhere, then drop the old one.
+/// To rotate without interruption, append the new key on all members, then move it to the front on all members, then drop the old
+/// one.
 #[derive(Clone)]
 pub struct KeyRing {
     keys: Vec<([u8; 4], PacketKey)>,
@@ -96,7 +97,7 @@ impl KeyRing {
     /// A ring holds at most this many keys.
     pub const MAX_KEYS: usize = 8;
 
-    /// Builds a ring; refuses an empty one and one with more than eight keys.
+    /// Builds a key ring. Fails if there are no keys or more than eight.
     pub fn new(keys: Vec<PacketKey>) -> Result<Self, GossipError> {
         if keys.is_empty() || keys.len() > Self::MAX_KEYS {
             return Err(GossipError::KeyCount(keys.len()));

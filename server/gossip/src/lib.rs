@@ -1,27 +1,20 @@
-//! SWIM membership over UDP for managers and nodes: who is alive, who is
-//! suspected, who is down and who has left, plus one small *hint* (leader,
-//! managers, newest generation) that rides along.
+//! SWIM membership over UDP for managers and nodes. Tracks which members are alive, suspected, down or have left, and piggybacks
+//! one small *hint* (leader, managers, newest generation).
 //!
-//! The protocol is SWIM (Das, Gupta, Motivala 2002) with Lifeguard
-//! (arXiv:1707.00788): local health, suspicions that confirmations shorten, and
-//! suspects that hear of it first. It is written here and not taken from a
-//! crate: foca, the one for Rust, has none of Lifeguard and no hook for
-//! confirmations, sends both identities in every packet (125 bytes a ping
-//! against 90) and looks members up by a linear search, which does not
-//! simulate 5,000 of them.
+//! The protocol is SWIM (Das, Gupta, Motivala 2002) with Lifeguard (arXiv:1707.00788): local health, suspicion timeouts that
+//! confirmations shorten, and suspects that are notified first. It is implemented here because foca, the SWIM crate for Rust, has
+//! none of Lifeguard and no hook for confirmations, sends both identities in every packet (125 bytes per ping against 90) and
+//! looks members up by linear search, which is too slow to simulate 5,000 of them.
 //!
-//! Beside it: authentication and encryption, replay windows, joining by
-//! address, clean leaving, a full state exchange by digests, partitions of any
-//! length that heal, and protection against pauses of the own process.
+//! The crate adds authentication and encryption, replay windows, joining by address, graceful leaving, a full state exchange
+//! based on digests, recovery from partitions of any length, and protection against pauses of the local process.
 //!
-//! Two layers:
-//! - [`Engine`] is pure: packets, time and commands in; packets and events
-//!   out. It reads no clock, opens no socket, draws from a seeded generator.
-//! - [`Gossip`] drives one engine on a UDP socket; [`Locator`] finds the address
-//!   that it tells others.
+//! There are two layers:
+//! - [`GossipEngine`] is pure: packets, time and commands go in, packets and events come out. It reads no clock, opens no socket,
+//!   and uses a seeded random generator.
+//! - [`GossipHandle`] drives one engine on a UDP socket. [`AdvertiseResolver`] finds the address to advertise.
 //!
-//! Everything learnt here is a hint. Nothing in this crate knows what a
-//! leader or a generation is for.
+//! All information from gossip is advisory. This crate does not know what a leader or a generation is used for.
 #![forbid(unsafe_code)]
 
 mod address_family;
@@ -65,8 +58,8 @@ pub use packet_codec::MAX_PACKET_BYTES;
 pub use peer_cache::peers_to_cache;
 pub use peers::MAX_MEMBERS;
 
-/// Whether these bytes are the body of a packet: for the fuzzer, which cannot
-/// make authentic ones. Panics when what was read is not written as it was read.
+/// Whether these bytes parse as a packet body. Exposed for the fuzzer, which cannot produce authenticated packets. Panics if the
+/// parsed body does not survive an encoding round trip.
 #[doc(hidden)]
 #[must_use]
 pub fn decodes(body: &[u8]) -> bool {

@@ -1,82 +1,84 @@
+//! The public types that describe the members of the gossip pool.
+
 use std::net::SocketAddr;
 
 use uuid::Uuid;
 
 use crate::identity::MemberRole;
 
-/// What gossip knows of a member.
+/// A member's state according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MemberState {
-    /// It answers.
+    /// The member responds to probes.
     Alive,
-    /// Somebody had no answer; it may still refute.
+    /// The member failed a probe, but may still refute the suspicion.
     Suspect,
-    /// It did not refute in time.
+    /// The member did not refute a suspicion in time.
     Down,
-    /// It said that it leaves, or somebody who must know said so.
+    /// The member announced its leave, or another member announced it on its behalf.
     Left,
-    /// It said that it runs on outside of the pool, and comes back by itself.
+    /// The member announced that it keeps running outside the pool and will rejoin by itself.
     Withdrawn,
 }
 
 impl MemberState {
-    /// Alive or suspect: still counted as a living member.
+    /// Whether the member is alive or suspected, and so still counts as part of the pool.
     pub fn is_active(self) -> bool {
         matches!(self, Self::Alive | Self::Suspect)
     }
 }
 
-/// One member of the pool, other than ourselves.
+/// A member of the pool other than the local one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GossipMember {
-    /// Its id.
+    /// The member's stable id.
     pub id: Uuid,
-    /// Manager or node.
+    /// Whether the member is a manager or a node.
     pub role: MemberRole,
-    /// Its gossip address.
+    /// The member's gossip address.
     pub addr: SocketAddr,
-    /// What is known of it.
+    /// The member's state as seen by the local member.
     pub state: MemberState,
 }
 
-/// A member that went down, for those who remember it over a restart.
+/// A member that went down, in a form that callers can store across a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DownMember {
-    /// Its id.
+    /// The member's stable id.
     pub id: Uuid,
-    /// Manager or node.
+    /// Whether the member is a manager or a node.
     pub role: MemberRole,
-    /// Its gossip address.
+    /// The member's last known gossip address.
     pub addr: SocketAddr,
-    /// Milliseconds since it went down.
+    /// Milliseconds since the member went down.
     pub down_ms: u64,
 }
 
-/// What one member knows of another beyond its state, for people who ask how gossip stands with it.
+/// Diagnostic details about another member, for display to operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberDetails {
-    /// See [`Member`].
+    /// The member's state, as in [`GossipMember`].
     pub state: MemberState,
-    /// SWIM's incarnation: Unix milliseconds at its start, raised by each refutation.
+    /// SWIM's incarnation: Unix milliseconds at the member's startup, raised by each refutation.
     pub incarnation: u64,
-    /// Milliseconds between our newest ping that it answered at once and its answer. None before the first.
+    /// The round-trip time of the latest probe whose first ping the member acked, in milliseconds. `None` until there is one.
     pub round_trip_ms: Option<u64>,
 }
 
 /// A member is new, or its state, role or address has changed.
 pub type MemberEvent = GossipMember;
 
-/// Two living processes that use one id, seen by their taking turns.
+/// An id that two running processes share, detected because they keep superseding each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DuplicateMemberId {
-    /// The id that both use.
+    /// The id that both processes use.
     pub id: Uuid,
-    /// Manager or node.
+    /// Whether the id belongs to a manager or a node.
     pub role: MemberRole,
-    /// Where both were heard. Equal when both advertise one address.
+    /// The advertised addresses of the two processes, which may be equal.
     pub addrs: [SocketAddr; 2],
-    /// Milliseconds since this was last seen.
+    /// Milliseconds since the conflict was last seen.
     pub since_last_seen_ms: u64,
-    /// Milliseconds since this was first seen.
+    /// Milliseconds since the conflict was first seen.
     pub since_first_seen_ms: u64,
 }

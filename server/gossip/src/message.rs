@@ -1,3 +1,5 @@
+//! The gossip messages, and the encoding of a packet's body.
+
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -6,69 +8,68 @@ use uuid::Uuid;
 use crate::hint::{MAX_HINT_BYTES, MAX_MANAGERS, VersionedHint};
 use crate::record::MemberRecord;
 
-/// Parts into which the digest of a pool is split.
+/// The number of buckets into which the digest of the member list is split.
 pub(crate) const BUCKETS: usize = 64;
 
-/// What one packet is for. Answers go to the address in the asker's record, so
-/// that a replayed question cannot be aimed at a third party.
+/// The main message of a packet. Responses go to the address in the requester's record, so that a replayed request cannot direct
+/// them at a third party.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum GossipMessage {
-    /// Nothing but news.
+    /// Carries only piggybacked updates.
     Updates,
-    /// "Are you `to`, and alive?" `to` is the tag of an id. The first ping of a
-    /// probe does not say who asks: the packet's instance does, to whoever
-    /// knows us. That is a third of all traffic.
+    /// Checks that the receiver is alive and that its id has the tag `to`. The first ping of a probe omits `from`, because a peer
+    /// that knows us can identify us by the packet's instance number. That saves a third of all traffic.
     Ping {
         seq: u32,
         to: u32,
         from: Option<MemberRecord>,
     },
-    /// "I am."
+    /// The response to a `Ping`.
     Ack { seq: u32 },
-    /// "Ask `to` at `addr` for me."
+    /// Requests an indirect probe of the member `to` at `addr`.
     PingReq {
         seq: u32,
         to: u32,
         addr: SocketAddr,
         from: MemberRecord,
     },
-    /// "I have asked, and had no answer": the asker's own way is sound.
+    /// Reports that an indirect probe got no ack. It shows the requester that its own network works.
     Nack { seq: u32 },
-    /// "Who are you? I am `from`."
+    /// Introduces the sender, and requests the receiver's record.
     Hello { from: MemberRecord },
-    /// "I am `from`."
+    /// The response to a `Hello`, with the responder's record.
     HelloAck { from: MemberRecord },
-    /// "This is my digest of all who live": answered when the own one differs.
+    /// Starts a state exchange with the digest of all active members. The receiver responds only if its own digest differs.
     Compare { from: MemberRecord, digest: u64 },
-    /// "These are the parts of mine."
+    /// The response to a `Compare`, with the sender's digest of each bucket.
     Buckets {
         from: MemberRecord,
         digests: Vec<u32>,
     },
-    /// "Tell me whom you know in these parts."
+    /// Requests the records of the buckets in `mask`.
     SyncRequest { from: MemberRecord, mask: u64 },
-    /// News that answers a comparison: what one member knew, not what happened.
+    /// Carries the records of a state exchange. They come from the sender's member list and need not be recent.
     SyncRecords,
-    /// "I leave."
+    /// Announces that the sender leaves the pool.
     Leave { from: MemberRecord },
-    /// "I, `from`, have heard that you leave at `bump`, and pass it on."
+    /// Confirms that `from` received the leave of this incarnation and will spread it.
     LeaveAck {
         #[serde(with = "uuid::serde::compact")]
         from: Uuid,
         incarnation: u64,
     },
-    /// "I have no answer from `to` at `addr`, whatever I tried: have you?"
+    /// Requests that the receiver try to reach the member `to` at `addr`, after the sender's own probe of it failed.
     Confirm {
         seq: u32,
         to: u32,
         addr: SocketAddr,
         from: MemberRecord,
     },
-    /// "I have tried as hard, and have none either."
+    /// Reports that none of the pings for a `Confirm` request got an ack.
     ConfirmNack { seq: u32 },
 }
 
-/// The body of a sealed packet: message | hint, if any | records to the end.
+/// The body of a sealed packet: the message, an optional hint, then member records up to the end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PacketBody {
     pub(crate) message: GossipMessage,
@@ -77,7 +78,7 @@ pub(crate) struct PacketBody {
 }
 
 impl PacketBody {
-    /// None for anything that is not wholly well formed and within bounds.
+    /// Parses a body. Returns `None` if any part is malformed or exceeds its limits.
     pub(crate) fn parse(body: &[u8]) -> Option<Self> {
         let (message, rest) = postcard::take_from_bytes::<GossipMessage>(body).ok()?;
         if let GossipMessage::Buckets { digests, .. } = &message
@@ -105,7 +106,7 @@ impl PacketBody {
     }
 }
 
-/// Puts a body together within a number of bytes.
+/// Builds a packet body within a size limit.
 #[derive(Debug)]
 pub(crate) struct PacketBodyWriter {
     bytes: Vec<u8>,
@@ -113,7 +114,7 @@ pub(crate) struct PacketBodyWriter {
 }
 
 impl PacketBodyWriter {
-    /// A hint that does not fit is left out.
+    /// Starts a body with the message and the hint. A hint that does not fit is left out.
     pub(crate) fn new(message: &GossipMessage, hint: Option<&VersionedHint>, limit: usize) -> Self {
         let bytes = postcard::to_stdvec(message).unwrap_or_default();
         let mut writer = Self { bytes, limit };
@@ -124,7 +125,7 @@ impl PacketBodyWriter {
         writer
     }
 
-    /// False when it does not fit any more.
+    /// Appends a record. Returns false if it does not fit.
     pub(crate) fn record(&mut self, record: &MemberRecord) -> bool {
         let bytes = postcard::to_stdvec(record).unwrap_or_default();
         self.push(&bytes)

@@ -1,3 +1,5 @@
+//! The envelope of gossip packets: authentication, optional encryption and replay protection.
+
 use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -6,26 +8,24 @@ use hmac::Mac;
 use crate::keys::{KeyRing, PacketKey};
 use crate::replay::ReplayGuard;
 
-/// No datagram is longer, sent or accepted: fits every common path unbroken.
+/// The maximum size of a sent or accepted datagram. It fits all common network paths without fragmentation.
 pub const MAX_PACKET_BYTES: usize = 1_400;
 
 const MAGIC: [u8; 3] = [b'K', b'G', 2];
 const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 8 + 8;
-/// HMAC-SHA-256-128, cut as in RFC 4868: a probe is small and frequent.
+/// HMAC-SHA-256-128, truncated as in RFC 4868, because probes are small and frequent.
 const TAG_BYTES: usize = 16;
 const CIPHER_BYTES: usize = 16;
-/// What a sealed packet may carry.
+/// The largest body that fits into a sealed packet.
 pub(crate) const MAX_BODY_BYTES: usize = MAX_PACKET_BYTES - HEADER_BYTES - CIPHER_BYTES - TAG_BYTES;
 
-/// Wraps and unwraps datagrams:
-/// magic and version (3) | plain or encrypted (1) | key id (4) |
-/// sender instance (8) | counter (8) | body | tag (16). Numbers are big-endian.
+/// Seals and opens datagrams. Layout: magic and version (3) | plain or encrypted (1) | key id (4) | sender instance (8) | counter
+/// (8) | body | tag (16). Numbers are big-endian.
 ///
-/// The tag is HMAC-SHA256 over all before it. An encrypted body is that of
-/// XChaCha20-Poly1305 with the header as associated data; its nonce is
-/// instance and counter, which never come twice under one key.
+/// The tag is an HMAC-SHA256 over all preceding bytes. Encryption uses XChaCha20-Poly1305 with the header as associated data. The
+/// nonce is the instance and the counter, a pair that never repeats under one key.
 #[derive(Debug)]
 pub(crate) struct PacketCodec {
     keys: KeyRing,
@@ -34,7 +34,7 @@ pub(crate) struct PacketCodec {
     replay_guard: ReplayGuard,
 }
 
-/// Why a datagram was not let in.
+/// Why a datagram was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PacketError {
     Oversized,
@@ -46,7 +46,7 @@ pub(crate) enum PacketError {
 }
 
 impl PacketCodec {
-    /// `instance` must be random, drawn anew at each start.
+    /// `instance` must be a new random number at each start.
     pub(crate) fn new(keys: KeyRing, instance: u64) -> Self {
         Self {
             keys,
@@ -60,7 +60,7 @@ impl PacketCodec {
         self.keys = keys;
     }
 
-    /// None when the body does not fit a packet.
+    /// Wraps a body in an authenticated packet. Returns `None` if the body is too large.
     pub(crate) fn seal(&mut self, body: &[u8]) -> Option<Bytes> {
         if body.len() > MAX_BODY_BYTES {
             return None;
@@ -84,8 +84,8 @@ impl PacketCodec {
         Some(packet.freeze())
     }
 
-    /// The body of an authentic, new packet. Nothing but the fixed header is
-    /// looked at before the tag has been verified.
+    /// Returns the body of a packet that is authentic and not a replay. Only the fixed header is parsed before the tag has been
+    /// verified.
     pub(crate) fn open<'a>(&mut self, packet: &'a [u8]) -> Result<Cow<'a, [u8]>, PacketError> {
         if packet.len() > MAX_PACKET_BYTES {
             return Err(PacketError::Oversized);
@@ -121,19 +121,19 @@ impl PacketCodec {
     }
 }
 
-/// The sender's instance of a packet that was opened.
+/// Returns the sender's instance number from a packet that has been opened successfully.
 pub(crate) fn instance_of(packet: &[u8]) -> u64 {
     packet.get(8..16).map_or(0, be_u64)
 }
 
-/// Instance and counter of the header, then zeros.
+/// Builds the nonce from the header's instance and counter, padded with zeros.
 fn nonce(header: &[u8]) -> [u8; 24] {
     let mut nonce = [0; 24];
     nonce[..16].copy_from_slice(&header[8..24]);
     nonce
 }
 
-/// In constant time (`verify_truncated_left` compares so).
+/// Verifies the tag. `verify_truncated_left` compares in constant time.
 fn is_mac_valid(key: &PacketKey, signed: &[u8], tag: &[u8]) -> bool {
     key.mac(signed)
         .is_some_and(|mac| mac.verify_truncated_left(tag).is_ok())

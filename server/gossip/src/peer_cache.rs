@@ -1,3 +1,5 @@
+//! Selects the peer addresses that a member caches in order to rejoin the pool after a restart.
+
 use std::net::SocketAddr;
 
 use uuid::Uuid;
@@ -5,9 +7,8 @@ use uuid::Uuid;
 use crate::identity::mix;
 use crate::member::GossipMember;
 
-/// Where up to `count` of the living members are, for the next start of the
-/// member `own`, in order. Each member remembers others, from everywhere in the
-/// pool, and one that comes or goes changes one of them at most.
+/// Returns the sorted addresses of up to `count` active members, for the member `own_id` to contact at its next start. Each
+/// member gets a different selection from across the pool, and a join or leave changes at most one address.
 #[must_use]
 pub fn peers_to_cache(own_id: Uuid, members: &[GossipMember], count: usize) -> Vec<SocketAddr> {
     let active = members.iter().filter(|it| it.state.is_active());

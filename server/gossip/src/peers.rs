@@ -1,3 +1,5 @@
+//! The table of known members, with its digests and the probe order.
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
@@ -10,17 +12,17 @@ use crate::member::{GossipMember, MemberState};
 use crate::message::BUCKETS;
 use crate::record::MemberRecord;
 
-/// At most this many members are remembered; the ones that left, then the ones
-/// that are down longest, make room.
+/// The maximum number of members in the table. When it is full, members that left are evicted first, then those that have been
+/// down longest.
 pub const MAX_MEMBERS: usize = 20_000;
 
-/// What is known of one member.
+/// One member's entry in the peer table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PeerEntry {
     pub(crate) record: MemberRecord,
     /// Protocol time of the last change of state.
     pub(crate) since: u64,
-    /// The process that spoke for this id before the present one; 0 when none.
+    /// The instance number of the process that used this id before the current one, or 0 if there was none.
     pub(crate) previous_instance: u32,
 }
 
@@ -35,18 +37,18 @@ impl PeerEntry {
     }
 }
 
-/// All members ever seen but ourselves, living or not, with a digest of those
-/// who live and the ring in which they are probed.
+/// All known members except the local one, whether active or not. Also maintains the digests of the active members and the ring
+/// that determines probe targets.
 #[derive(Debug)]
 pub(crate) struct PeerTable {
     slots: Vec<PeerEntry>,
     index: HashMap<Uuid, u32>,
-    /// Whose process an instance is.
+    /// Maps a process's instance number to its member id.
     instances: HashMap<u32, Uuid>,
     active_count: usize,
     bucket_digests: [u32; BUCKETS],
     digest: u64,
-    /// Ids of those who live, in order: the same ring for all members.
+    /// The sorted ids of the active members. All members derive the same ring.
     ring: Vec<Uuid>,
     capacity: usize,
 }
@@ -72,7 +74,7 @@ impl PeerTable {
         self.ring.reserve_exact(members);
     }
 
-    /// Members that are alive or suspected.
+    /// Returns the number of members that are alive or suspected.
     pub(crate) fn active_count(&self) -> usize {
         self.active_count
     }
@@ -82,7 +84,7 @@ impl PeerTable {
         self.slots.get(slot)
     }
 
-    /// The member whose process sends under this instance.
+    /// Returns the member whose process has this instance number.
     pub(crate) fn by_instance(&self, instance: u32) -> Option<&PeerEntry> {
         self.get(*self.instances.get(&instance)?)
     }
@@ -91,14 +93,14 @@ impl PeerTable {
         self.slots.iter()
     }
 
-    /// Digest of all who live, ourselves included, if `me` does.
+    /// Returns the digest of all active members, including `local` if it is given.
     pub(crate) fn digest(&self, local: Option<&MemberRecord>) -> u64 {
         local.map_or(self.digest, |local| {
             self.digest.wrapping_add(local.digest())
         })
     }
 
-    /// The same in parts.
+    /// Like [`Self::digest`], but returns one digest for each bucket.
     pub(crate) fn bucket_digests(&self, local: Option<&MemberRecord>) -> Vec<u32> {
         let mut bucket_digests = self.bucket_digests;
         if let Some(local) = local {
@@ -108,7 +110,7 @@ impl PeerTable {
         bucket_digests.to_vec()
     }
 
-    /// Notes what is known now. False when there is no room for a new member.
+    /// Inserts or replaces a member's entry. Returns false if there is no room for a new member.
     pub(crate) fn put(&mut self, peer: PeerEntry) -> bool {
         if let Some(slot) = self.index.get(&peer.record.id) {
             let slot = *slot as usize;
@@ -142,9 +144,8 @@ impl PeerTable {
         }
     }
 
-    /// Whom `me` probes in a round: the one so many places on in the ring, as
-    /// many for all members. So each is probed by exactly one other in a round,
-    /// where all know the same members and the round.
+    /// Returns the member that `local` probes in this round. All members use the same offset along the ring, so each is probed by
+    /// exactly one other, provided that they agree on the member list and the round.
     pub(crate) fn probe_target(&self, local: Uuid, round: u32) -> Option<MemberRecord> {
         let others = self.ring.len();
         if others == 0 {
@@ -161,7 +162,7 @@ impl PeerTable {
         self.get(*self.ring.get(index)?).map(|peer| peer.record)
     }
 
-    /// Up to `wanted` different members that fit, by chance.
+    /// Returns up to `count` distinct random members that satisfy `predicate`.
     pub(crate) fn sample(
         &self,
         rng: &mut StdRng,
@@ -174,7 +175,7 @@ impl PeerTable {
                 chosen.push(*record);
             }
         };
-        // Blind tries find most at no cost; what is rare needs a look at all.
+        // Random picks are cheap and usually suffice. Rare matches need the full scan below.
         for _ in 0..count * 4 {
             if self.slots.is_empty() || chosen.len() >= count {
                 return chosen;
@@ -239,7 +240,7 @@ impl PeerTable {
     }
 }
 
-/// Which part of the digest an id belongs to.
+/// Returns the digest bucket that an id belongs to.
 pub(crate) fn bucket(id: Uuid) -> usize {
     crate::identity::MemberIdentity::tag(id) as usize % BUCKETS
 }
@@ -308,7 +309,7 @@ mod tests {
             .filter(|local| *local != 5)
             .map(|local| {
                 let mut peers = PeerTable::new(100);
-                // Each has heard of the others in another order.
+                // Each member learns of the others in a different order.
                 for id in (0..20)
                     .map(|id| (id * 7 + local) % 20)
                     .filter(|id| *id != local)

@@ -1,3 +1,5 @@
+//! The membership record that gossip spreads, and the precedence between conflicting records.
+
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -6,7 +8,7 @@ use uuid::Uuid;
 use crate::identity::{MemberIdentity, MemberRole, mix};
 use crate::member::MemberState;
 
-/// What is said about one member, as it travels.
+/// A claim about one member's state, as it is sent on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberRecord {
     #[serde(with = "uuid::serde::compact")]
@@ -14,15 +16,15 @@ pub(crate) struct MemberRecord {
     pub(crate) role: MemberRole,
     pub(crate) addr: SocketAddr,
     pub(crate) incarnation: u64,
-    /// Which process says so: random, drawn at each start. Tells a restart
-    /// from a second process with the same id.
+    /// Identifies the member's process by a random number drawn at each start. Distinguishes a restart from a second process with
+    /// the same id.
     pub(crate) instance: u32,
     pub(crate) claim: StateClaim,
 }
 
-/// `by` is the tag of the member that had no answer, or the member's own: then it
-/// has withdrawn. That is no claim of its own, because members of earlier
-/// versions would not read packets with a new one; to them it is down.
+/// The state that a record claims. `by` is the tag of the member whose probe failed. `Down` with the member's own tag means that
+/// it has withdrawn. That has no variant of its own, because earlier releases could not parse packets with a new variant; they
+/// see the member as down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StateClaim {
     Alive,
@@ -67,8 +69,8 @@ impl MemberRecord {
         self.with_claim(StateClaim::Down { by })
     }
 
-    /// The mark of a leave for good is the instance, which means nothing any more once
-    /// its process has ended: members of earlier versions pass it on unread.
+    /// Marks a leave as permanent by setting `instance` to the member's tag. The field has no other use once the process has
+    /// ended, and members of earlier releases forward it unchanged.
     pub(crate) fn leaving_permanently(self) -> Self {
         let instance = MemberIdentity::tag(self.id);
         Self { instance, ..self }
@@ -82,7 +84,7 @@ impl MemberRecord {
         Self { claim, ..self }
     }
 
-    /// What wins: the higher incarnation, then the worse claim.
+    /// Orders conflicting records: the higher incarnation wins, then the more severe claim.
     pub(crate) fn precedence(&self) -> (u64, u8) {
         let rank = match self.state() {
             MemberState::Alive => 0,
@@ -94,8 +96,8 @@ impl MemberRecord {
         (self.incarnation, rank)
     }
 
-    /// Contribution of an active member to the digest of the pool. Suspicions
-    /// do not count: they pass by themselves.
+    /// Returns an active member's contribution to the digest of the pool. Suspicions do not affect it, because they resolve by
+    /// themselves.
     pub(crate) fn digest(&self) -> u64 {
         let (high, low) = self.id.as_u64_pair();
         mix(mix(high ^ low.rotate_left(17)).wrapping_add(self.incarnation))

@@ -1,10 +1,11 @@
+//! Detects replayed packets with a sliding window for each sender.
+
 use std::collections::HashMap;
 
-/// Remembers which counters of which senders were seen.
+/// Tracks which packet counters have been seen from each sender.
 ///
-/// One window of 64 counters for each sender instance, as in RFC 4303 section
-/// 3.4.3. Call only for packets whose tag has been verified, or a stranger
-/// could fill the table.
+/// There is one window of 64 counters for each sender instance, as in RFC 4303 section 3.4.3. Call it only for packets whose MAC
+/// has been verified, or an attacker could fill the table.
 #[derive(Debug)]
 pub(crate) struct ReplayGuard {
     windows: HashMap<u64, ReplayWindow>,
@@ -15,7 +16,7 @@ pub(crate) struct ReplayGuard {
 #[derive(Debug)]
 struct ReplayWindow {
     highest: u64,
-    /// Bit n: `highest - n` was seen.
+    /// Bit n is set if the counter `highest - n` has been seen.
     seen: u64,
     last_used: u64,
 }
@@ -31,7 +32,7 @@ impl ReplayGuard {
         }
     }
 
-    /// Takes the counter down; false when it was seen or is too old to tell.
+    /// Records the counter. Returns false if it was seen before or is older than the window.
     pub(crate) fn accept(&mut self, instance: u64, counter: u64) -> bool {
         self.clock += 1;
         let clock = self.clock;
@@ -51,7 +52,7 @@ impl ReplayGuard {
         true
     }
 
-    /// Linear, but only met when yet another member restarts with a full table.
+    /// Evicts the least recently used window. The linear scan runs only when a member restarts while the table is full.
     fn drop_oldest(&mut self) {
         let oldest = self.windows.iter().min_by_key(|(_, w)| w.last_used);
         if let Some(instance) = oldest.map(|(instance, _)| *instance) {

@@ -1,18 +1,20 @@
+//! Tracks the accusers of a suspect, and computes Lifeguard's suspicion timeout.
+
 use crate::config::GossipConfig;
 
-/// Accusers that are told apart; further ones change nothing.
+/// The maximum number of distinct accusers that are tracked. Further ones are ignored.
 const MAX_ACCUSERS: usize = 8;
 
-/// A suspicion of one life of a member, as Lifeguard times it.
+/// A suspicion of one incarnation of a member, with Lifeguard's dynamic timeout.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberSuspicion {
     pub(crate) incarnation: u64,
-    /// Tags of the members that had no answer.
+    /// The tags of the members whose probes of the suspect failed.
     accusers: Vec<u32>,
-    /// When we ourselves had no answer (protocol time). Only then may we
-    /// declare: what others say is enough to ask, not to judge.
+    /// When our own probe failed, in protocol time. Only then may we declare the member down; accusations by others merely make
+    /// us probe it.
     pub(crate) own_since: Option<u64>,
-    /// Somebody says that it is down: our own failed probe settles it.
+    /// Another member reports the suspect as down, so one failed probe of our own is enough to declare it down.
     pub(crate) reported_down: bool,
 }
 
@@ -26,7 +28,7 @@ impl MemberSuspicion {
         }
     }
 
-    /// True when this accuser is new.
+    /// Adds an accuser. Returns true if it is new.
     pub(crate) fn add_accuser(&mut self, tag: u32) -> bool {
         let is_new = !self.accusers.contains(&tag) && self.accusers.len() < MAX_ACCUSERS;
         if is_new {
@@ -39,7 +41,7 @@ impl MemberSuspicion {
         self.accusers.len()
     }
 
-    /// How long we wait for a refutation; `others` could confirm beside us.
+    /// Returns how long to wait for a refutation. `others` is the number of other members that could confirm the suspicion.
     pub(crate) fn timeout_ms(&self, config: &GossipConfig, others: usize) -> u64 {
         let required = config.confirmations.min(others);
         let confirmed = self.accusers.len().saturating_sub(1);
@@ -52,8 +54,8 @@ impl MemberSuspicion {
     }
 }
 
-/// `max - (max - min)·log(c + 1)/log(k + 1)`, section III-B of the paper. With
-/// nobody who could confirm it is the maximum.
+/// Computes `max - (max - min)·log(c + 1)/log(k + 1)` from section III-B of the Lifeguard paper. Returns the maximum if no member
+/// could confirm.
 fn timeout_ms(min: u64, max: u64, confirmed: usize, required: usize) -> u64 {
     if required == 0 {
         return max;

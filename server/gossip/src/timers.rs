@@ -1,48 +1,49 @@
+//! The engine's timers. They run on *protocol time*, which is monotonic time minus the pauses of this process.
+
 use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-/// What the engine is to do at a time.
+/// An action that the engine has scheduled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GossipTimer {
-    /// The next member is probed.
+    /// Begin the next probe round.
     Probe,
-    /// A probe has no answer yet: ask again, and through others.
+    /// Retry a probe that has no ack yet, directly and through other members.
     ProbeRetry(u32),
-    /// A probe's time is over.
+    /// A probe has timed out.
     ProbeTimeout(u32),
-    /// What others say of a member that does not answer has come, or not.
+    /// The time for helpers to confirm a failed probe is over.
     PreSuspicionTimeout(u32),
-    /// A probe for somebody else is repeated.
+    /// Repeat a ping on behalf of another member.
     RelayRetry(u32),
-    /// A probe for somebody else has no answer.
+    /// A probe on behalf of another member has timed out.
     RelayTimeout(u32),
-    /// A suspicion of the life `bump` may be due.
+    /// The suspicion of this incarnation may have timed out.
     Suspicion { id: Uuid, incarnation: u64 },
-    /// Tell a suspect again.
+    /// Ping a suspect again with the accusation.
     Accuse { id: Uuid, incarnation: u64 },
-    /// Find out by ourselves whether a member is down, as somebody says.
+    /// Probe a member that others report as suspect or down.
     Verify { id: Uuid, incarnation: u64 },
-    /// Push news.
+    /// Push pending updates to random members.
     Gossip,
     /// Contact seeds and members that are down.
     Contact,
-    /// Compare what is known with somebody.
+    /// Compare the member list with that of a random peer.
     Exchange,
-    /// The next round of leaving.
+    /// Send the next round of `Leave` messages.
     Leave,
-    /// Raise our incarnation above another process of our id.
+    /// Raise our incarnation above that of another process with our id.
     SupersedeDuplicate,
-    /// Forget members that are down for long.
+    /// Forget members that have been gone for a long time.
     Sweep,
 }
 
-/// Timers on a clock that stands still while this process does.
+/// Timers on a clock that stops while this process is paused.
 ///
-/// A process that was stopped or starved wakes up with every deadline passed.
-/// Acting on them would accuse members whose answers lie unread in the socket.
-/// So a gap longer than `pause_ms` between two looks at the clock does not
-/// count: all deadlines move behind it.
+/// A process that was stopped or starved wakes up with every deadline passed. Acting on them would accuse members whose acks are
+/// still unread in the socket. So a gap longer than `pause_threshold_ms` between two clock readings is skipped, which postpones
+/// all deadlines by that gap.
 #[derive(Debug)]
 pub(crate) struct TimerQueue {
     queue: BTreeMap<(u64, u64), GossipTimer>,
@@ -63,7 +64,7 @@ impl TimerQueue {
         }
     }
 
-    /// Looks at the monotonic time; true when this process had stood still.
+    /// Advances the clock to this monotonic time. Returns true if the process was paused since the last call.
     pub(crate) fn advance(&mut self, now_ms: u64) -> bool {
         let gap = now_ms.saturating_sub(self.last_seen_ms);
         let was_paused = gap > self.pause_threshold_ms;
@@ -75,12 +76,12 @@ impl TimerQueue {
         was_paused
     }
 
-    /// Protocol time at the last look.
+    /// Returns the protocol time as of the last call to `advance`.
     pub(crate) fn now(&self) -> u64 {
         self.last_seen_ms - self.skipped_ms
     }
 
-    /// Monotonic time of a protocol time.
+    /// Converts a protocol time to monotonic time.
     pub(crate) fn monotonic(&self, protocol_ms: u64) -> u64 {
         protocol_ms.saturating_add(self.skipped_ms)
     }

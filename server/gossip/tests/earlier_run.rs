@@ -1,4 +1,4 @@
-//! Packets of a member's earlier run, sent again to the member itself.
+//! Tests that replayed packets from a member's earlier run are distinguished from a duplicate process.
 
 mod common;
 
@@ -7,7 +7,8 @@ use krakend_gossip::{GossipConfig, GossipEngine, GossipEngineOptions, MemberIden
 
 const SUBJECT: usize = 3;
 
-/// What a run of member [`ME`] that is none of the simulation's says to member 0, and to itself should it be asked to.
+/// Returns the `Hello` packet that a run of member [`SUBJECT`] outside the simulation sends to member 0. The tests replay it to
+/// the member itself.
 fn hello_from_earlier_run(incarnation: u64, instance: u64) -> Vec<u8> {
     let mut run = GossipEngine::new(GossipEngineOptions {
         identity: MemberIdentity {
@@ -81,7 +82,8 @@ fn an_earlier_run_whose_clock_was_ahead_is_superseded_once_and_is_no_duplicate()
     assert_eq!(subject(&sim).duplicates(), []);
 }
 
-/// The clock was ahead once: since then each run begins one incarnation above what it hears of the run before, which may have come further.
+/// After a member's clock was ahead once, each new run starts one incarnation above the highest that it learns of. The previous
+/// run may have reached an even higher one.
 #[test]
 fn late_packets_of_an_earlier_run_are_not_reported_as_a_duplicate() {
     let mut sim = GossipSimulation::joined(5, 54);
@@ -114,7 +116,7 @@ fn a_duplicate_with_a_lower_incarnation_is_detected_by_all_members() {
     let clone = 5;
     sim.engines.push(None);
     sim.events.push(Vec::new());
-    // A clone whose clock is behind; it knows our address among others.
+    // Start a clone whose clock is behind, and whose seeds include the original member.
     sim.start_as(clone, id_of(SUBJECT), 500_000);
     sim.join(clone, SUBJECT);
     sim.join(clone, 0);

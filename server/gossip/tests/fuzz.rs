@@ -1,14 +1,14 @@
-//! The fuzz target without libFuzzer: built with every test run, and fed its corpus with changes that follow from a seed.
+//! Runs the fuzz target without libFuzzer in every test run, on seeded mutations of its corpus.
 
 use std::path::Path;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-// What the target's source calls by this name is the macro below.
+// Makes `libfuzzer_sys::fuzz_target!` in the target's source resolve to the macro below.
 extern crate self as libfuzzer_sys;
 
-/// Makes a function of the target.
+/// Turns the fuzz target into an ordinary function.
 #[macro_export]
 macro_rules! fuzz_target {
     (|$body:ident: &[u8]| $run:block) => {
@@ -23,13 +23,14 @@ macro_rules! fuzz_target {
 #[path = "../fuzz/fuzz_targets/decode.rs"]
 mod decode;
 
-/// Longer than any packet.
+/// The maximum input size, which is larger than any packet.
 const MAX_BYTES: usize = 1_500;
-/// Those that are read after a change are changed further, as libFuzzer would.
+/// The size limit of the input pool. Mutated inputs that still decode are added to it and mutated further, as libFuzzer would do.
 const MAX_INPUTS: usize = 4_096;
 const HASH_CHARACTERS: usize = 40;
 
-/// Ours, by their names. libFuzzer puts what it finds there, too, under its hash: that may be anything.
+/// Returns the hand-written corpus files, sorted by name. Skips the files that libFuzzer adds under their hash, because they may
+/// contain anything.
 fn corpus() -> Vec<(String, Vec<u8>)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/decode");
     let entries = std::fs::read_dir(dir).expect("the corpus");
@@ -45,7 +46,7 @@ fn corpus() -> Vec<(String, Vec<u8>)> {
     inputs
 }
 
-/// One change. `other` is another input, of which a part may be taken over.
+/// Applies one random mutation, which may splice in a part of the input `other`.
 fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut StdRng) {
     let index = rng.random_range(0..=bytes.len());
     let end = rng.random_range(index..=bytes.len());
@@ -58,7 +59,7 @@ fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut StdRng) {
             bytes.truncate(index);
             bytes.extend_from_slice(&other[from..]);
         }
-        // Ends of numbers, and the largest and smallest.
+        // Insert a varint boundary byte, or the smallest or largest byte.
         4 => bytes.insert(index, [0, 1, 0x7f, 0x80, 0xff][rng.random_range(0..5)]),
         _ if index < bytes.len() => bytes[index] ^= 1 << rng.random_range(0..8),
         _ => bytes.push(rng.random()),
@@ -82,7 +83,7 @@ fn the_fuzz_target_withstands_its_corpus_with_changes() {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut inputs: Vec<Vec<u8>> = corpus().into_iter().map(|(_, body)| body).collect();
     let corpus_len = inputs.len();
-    // For a night.
+    // The variable allows more rounds, for example for an overnight run.
     let rounds = std::env::var("KRAKEND_GOSSIP_FUZZ_ROUNDS");
     let rounds = rounds.ok().and_then(|it| it.parse().ok());
     let mut decoded = 0;

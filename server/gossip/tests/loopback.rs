@@ -1,4 +1,4 @@
-//! Real UDP on loopback.
+//! Tests gossip over real UDP sockets on loopback.
 
 mod common;
 
@@ -160,7 +160,7 @@ async fn a_restarted_member_is_alive_again_under_its_id_and_address() {
     let (killed, addr) = pool.pop().expect("five members");
     drop(killed);
     wait_until("down everywhere", || all_see(&pool, 4, MemberState::Down)).await;
-    // The aborted task lets go of its socket a moment later.
+    // The aborted task releases its socket slightly later, so retry the bind.
     let rebound = async {
         loop {
             match UdpSocket::bind(addr).await {
@@ -203,7 +203,7 @@ async fn forged_truncated_oversized_and_replayed_packets_change_nothing() {
     .await;
     assert_eq!(target.counters().packets_out, 0);
     socket.send_to(genuine, target_addr).await.expect("sent");
-    // The answer lets the sender announce itself: the genuine packet counts.
+    // The genuine packet is still accepted, and the response to it lets the sender join.
     wait_until("joined", || view(&target, 1) == Some(MemberState::Alive)).await;
     for _ in 0..3 {
         socket.send_to(genuine, target_addr).await.expect("sent");
@@ -298,7 +298,7 @@ async fn borrowing_the_hint_blocks_neither_gossip_nor_listing_members() {
     let borrowed = receiver.borrow();
     let (gossip, published) = (pool[0].0.clone(), hint.clone());
     let setter = std::thread::spawn(move || gossip.set_hint(published));
-    // Tokio's timers may stand still when this fails.
+    // Use the thread's clock and sleep, because a deadlock here could stop Tokio's timers.
     let started = std::time::Instant::now();
     while *pool[1].0.hint().borrow() != hint {
         assert!(
@@ -333,7 +333,7 @@ async fn a_node_outside_the_pool_can_query_the_leader_without_becoming_a_member(
     let socket = bind(([127, 0, 0, 1], 0).into()).await;
     let addr = socket.local_addr().expect("bound");
     let members = [([127, 0, 0, 1], 9).into(), pool[3].1];
-    // Under the id of one that lives, and of one that nobody knows.
+    // Query once with the id of an active member, and once with an unknown id.
     for (outsider, expected_state) in [(2, MemberState::Alive), (9, MemberState::Withdrawn)] {
         let query_timeout = Duration::from_millis(500);
         let id = id_of(outsider);

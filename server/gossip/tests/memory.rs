@@ -1,4 +1,4 @@
-//! What a member learns of that happened while it did not run.
+//! Tests how a member catches up on changes that happened while it was stopped or partitioned.
 
 mod common;
 
@@ -60,7 +60,7 @@ fn an_isolated_member_announces_its_leave_to_down_members() {
     (0..3).for_each(|manager| sim.kill(manager));
     sim.run(30_000);
     assert_eq!(sim.view(3, 0), Some(MemberState::Down));
-    // They are back, and the last node that runs has not met them yet.
+    // The managers restart, and the only running node has had no contact with them yet.
     (0..3).for_each(|manager| sim.start(manager, 5_000_000));
     (1..3).for_each(|manager| sim.join(manager, 0));
     sim.act(3, |engine, now| engine.begin_leave(now));
@@ -72,7 +72,7 @@ fn an_isolated_member_announces_its_leave_to_down_members() {
     assert!(propagated.is_some(), "{}", sim.describe());
 }
 
-/// Halves of ten whose only seed is dead, half an hour after they were cut apart, when all were started again.
+/// Partitions ten members, whose only seed is dead, into two halves for half an hour, and then restarts each of them.
 fn restarted_partition(seed: u64, restore_down_members: bool) -> GossipSimulation {
     let config = GossipConfig {
         forget_after_s: 60,
@@ -95,7 +95,7 @@ fn restarted_partition(seed: u64, restore_down_members: bool) -> GossipSimulatio
         sim.act(index, |engine, now| {
             engine.restore_down_members(now, &down_members)
         });
-        // Who starts again knows its half.
+        // A restarted member rejoins through a member of its own half.
         sim.join(index, if index > 2 { index - 2 } else { index + 2 });
         sim.run(10_000);
     }
@@ -131,7 +131,7 @@ fn all_members_distinguish_a_permanent_leave_from_a_stop() {
     };
     let elapsed = sim.run_until(5_000, propagated);
     assert!(elapsed.is_some(), "{}", sim.describe());
-    // One that did not run then hears it, too.
+    // A member that starts after the leave learns of it too.
     sim.kill(0);
     sim.start(0, 2_000_000);
     sim.join(0, 1);

@@ -1,4 +1,4 @@
-//! Members whose address changes while they run.
+//! Tests members whose address changes while they run.
 
 mod common;
 
@@ -8,7 +8,7 @@ use krakend_gossip::MemberState;
 const MEMBERS: usize = 12;
 const MOVED: usize = 7;
 
-/// A pool in which one member has got another address, and did not notice yet.
+/// Creates a pool in which one member's address has changed without the member having noticed yet.
 fn after_a_move(seed: u64) -> GossipSimulation {
     let mut sim = GossipSimulation::joined(MEMBERS, seed);
     let engine = sim.engines[MOVED].take();

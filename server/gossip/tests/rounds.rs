@@ -1,4 +1,4 @@
-//! Rounds of probes: what they cost while nothing happens, and how soon they find a death.
+//! Tests the probe rounds: their traffic in an idle pool, and how quickly they detect a failure.
 
 mod common;
 
@@ -22,7 +22,7 @@ fn hint() -> ClusterHint {
 
 #[test]
 fn a_quiet_pool_sends_a_tenth_less_than_one_of_memberlist() {
-    // Payload of a member of memberlist 0.7 with its defaults, by `cargo xtask bench gossip`.
+    // Payload bytes per second and member of memberlist 0.7 with its defaults, measured by `cargo xtask bench gossip`.
     const MEMBERLIST_BYTES_PER_S: f64 = 153.0;
     let mut sim = GossipSimulation::joined(MEMBERS, 61);
     sim.act(0, |engine, now| engine.set_hint(now, hint()));
@@ -47,13 +47,13 @@ fn all_probe_at_the_same_moments_whenever_they_began() {
     let mut sent: Vec<u64> = (0..1_200).map(|_| slice(&mut sim)).collect();
     let total: u64 = sent.iter().sum();
     sent.sort_unstable_by(|a, b| b.cmp(a));
-    // A period has thirty slices.
+    // A probe period has thirty slices, so the busiest tenth is three slices per period.
     let busiest: u64 = sent.iter().take(1_200 / 10).sum();
     println!("{busiest} of {total} packets in a tenth of the time");
     assert!(busiest * 10 >= total * 8);
 }
 
-/// How long it takes until all know.
+/// Kills a member, and returns how long it takes until all others see it as down.
 fn kill_and_time_detection(sim: &mut GossipSimulation, victim: usize) -> u64 {
     sim.kill(victim);
     let elapsed = sim.run_until(30_000, |sim| sim.all_see(victim, MemberState::Down));
@@ -73,7 +73,7 @@ fn a_death_is_known_to_all_of_a_hundred_within_five_seconds() {
 
 #[test]
 fn members_whose_periods_differ_find_deaths_together_and_make_nobody_down() {
-    // As long as some are of a version with a shorter one.
+    // This happens during an upgrade, while some members run a release with a shorter probe period.
     let mut sim = GossipSimulation::new(0, 67);
     for index in 0..MEMBERS {
         let probe_period_ms = if index % 2 == 0 { 640 } else { 750 };

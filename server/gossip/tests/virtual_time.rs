@@ -1,4 +1,4 @@
-//! The engine in virtual time. Seeds are fixed and printed.
+//! Tests the gossip engine in virtual time. The random seeds are fixed and printed.
 
 mod common;
 
@@ -60,7 +60,7 @@ fn two_halves_that_held_each_other_for_dead_merge_again() {
         let elapsed = sim.run_until(60_000, GossipSimulation::all_see_all);
         println!("merged after {elapsed:?} ms");
         assert!(elapsed.is_some_and(|ms| ms <= 20_000), "{}", sim.describe());
-        // The other half holds us for down: nobody of our half believes it.
+        // Each half reports the other as down, but no member may accept that about its own half.
         let flaps = sim.events.iter().flatten();
         let flaps = flaps.filter(|(at, e)| *at > healed && e.state == MemberState::Down);
         assert_eq!(flaps.count(), 0);
@@ -77,7 +77,7 @@ fn short_retention_config() -> GossipConfig {
 #[test]
 fn halves_that_were_apart_for_longer_than_the_dead_are_remembered_merge_again() {
     for seed in 1..=3 {
-        // Their only seed is dead, as when all managers are.
+        // The members' only seed is dead, as when all managers are down.
         let mut sim = GossipSimulation::joined_with(11, seed, short_retention_config());
         sim.kill(0);
         let (left, right): (Vec<usize>, Vec<usize>) = (1..11).partition(|index| index % 2 == 0);
@@ -122,7 +122,7 @@ fn round_trips_are_those_of_the_network_and_incarnations_those_of_the_members() 
             let details = engine.member_details(id_of(other)).expect("a member");
             assert_eq!(details.incarnation, other_engine.identity().incarnation);
             let elapsed = details.round_trip_ms.expect("it was probed");
-            // One way takes up to 5 ms.
+            // The simulated one-way delay is up to 5 ms.
             assert!((2..=10).contains(&elapsed), "{elapsed} ms");
         }
         let round_trips = engine.round_trips_us();
@@ -329,7 +329,7 @@ fn twenty_percent_loss_for_ten_minutes_makes_nobody_down() {
             down.len()
         );
         assert!(down.is_empty(), "{down:?}");
-        // What chance loses is settled among few.
+        // Probes that fail by random loss are settled among a few helpers, so the traffic stays low.
         assert!(bytes < 500.0, "{bytes:.0} bytes per member-second");
     }
 }
@@ -415,7 +415,7 @@ fn two_processes_with_one_id_are_told_apart_from_one_that_moved() {
             .map(|it| (it.id, it.addrs))
             .collect::<Vec<_>>()
     };
-    // It starts again, at another address: its old process never speaks again.
+    // The member restarts at another address, and its old process never sends again.
     let mut sim = GossipSimulation::joined(6, 22);
     sim.kill(5);
     sim.engines.push(None);
@@ -433,7 +433,7 @@ fn two_processes_with_one_id_are_told_apart_from_one_that_moved() {
     for index in 0..5 {
         assert_eq!(duplicates(&sim, index), []);
     }
-    // Both live.
+    // Now two processes run with the same id.
     sim.start_as(5, id_of(5), 2_500_000);
     sim.join(5, 1);
     let duplicate_reported =
@@ -461,7 +461,7 @@ fn a_withdrawn_member_is_distinguished_from_one_that_left() {
     assert!(elapsed.is_some(), "{}", sim.describe());
     sim.run(60_000);
     assert!(propagated(&sim), "{}", sim.describe());
-    // It comes back by itself.
+    // The withdrawn member rejoins by itself.
     sim.start(7, 2_000_000);
     sim.join(7, 2);
     let rejoined = sim.run_until(20_000, |sim| sim.all_see(7, MemberState::Alive));
@@ -484,7 +484,7 @@ fn a_liveness_check_proves_that_the_member_was_alive_after_it_began() {
     assert!(confirmed_at(&sim, 4).is_some_and(|began| began + 1_000 >= checked_at));
     assert_eq!(confirmed_at(&sim, 5), None, "it was dead");
     assert_eq!(confirmed_at(&sim, 3), None, "it was not asked");
-    // The direct way is cut: others ask for us.
+    // With the direct path blocked, the check succeeds through indirect probes.
     sim.partition(&[0], &[4]);
     let partitioned_at = sim.now;
     let is_confirmed =

@@ -1,4 +1,5 @@
-//! The decoder of packets behind the MAC: it must refuse or read, never panic, and what it read must be written as it was.
+//! Fuzzes the packet decoder that runs after the MAC check. The decoder must never panic, and every body that it accepts must
+//! survive an encoding round trip.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|body: &[u8]| {

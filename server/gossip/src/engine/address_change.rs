@@ -1,16 +1,17 @@
+//! Announces a change of the local member's address.
+
 use std::net::SocketAddr;
 
 use super::GossipEngine;
 use crate::message::GossipMessage;
 use crate::record::MemberRecord;
 
-/// Members that hear of a new address from us; the others from them.
+/// How many members are sent the new address directly. The others learn it by gossip.
 const ANNOUNCE_FAN_OUT: usize = 8;
 
 impl GossipEngine {
-    /// Others reach us at another address from now on: says so under a higher
-    /// incarnation. Does nothing for the present address and for one that
-    /// nobody could reach.
+    /// Changes the advertised address, and announces it with a higher incarnation. Does nothing if the address is unchanged or
+    /// unusable.
     pub fn set_address(&mut self, now_ms: u64, addr: SocketAddr) {
         self.advance_clock(now_ms);
         let usable = !addr.ip().is_unspecified() && addr.port() != 0;

@@ -1,3 +1,5 @@
+//! Joins the pool and heals partitions by periodically sending `Hello` to seeds and down members.
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -10,20 +12,20 @@ use crate::peers::PeerEntry;
 use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
-/// Seeds that are kept; further ones are ignored.
+/// The maximum number of seed addresses. Further ones are ignored.
 const MAX_SEEDS: usize = 64;
 
-/// Who is alone asks this often in a row sooner: one of two greetings gets no
-/// answer where a fifth of the packets is lost.
+/// A member without peers uses a shorter contact period this many times in a row, because at 20 % packet loss one of two hellos
+/// gets no response.
 const MAX_FAST_CONTACTS: u8 = 20;
-/// The first comparisons come sooner for the same reason.
+/// The first few state exchanges also use a shorter period, to make up for packet loss.
 const MAX_FAST_EXCHANGES: u8 = 3;
 const FAST_PERIOD_DIVISOR: u64 = 4;
 
-/// Who is down for longest is greeted one time in `2^RAREST`.
+/// The members that have been down longest are contacted once in `2^MAX_BACKOFF_EXPONENT` rounds.
 const MAX_BACKOFF_EXPONENT: u32 = 6;
 
-/// Addresses we were told to try.
+/// The seed addresses, and the counters that pace contact attempts and state exchanges.
 #[derive(Debug, Default)]
 pub(super) struct ContactSchedule {
     seeds: BTreeSet<SocketAddr>,
@@ -47,7 +49,7 @@ impl ContactSchedule {
         }
     }
 
-    /// When what is known is compared again.
+    /// Returns the delay until the next state exchange.
     pub(super) fn next_exchange_period(&mut self, period_ms: u64, alone: bool) -> u64 {
         self.exchanges = self.exchanges.saturating_add(u8::from(!alone));
         let is_fast = self.exchanges <= MAX_FAST_EXCHANGES;
@@ -58,9 +60,8 @@ impl ContactSchedule {
         }
     }
 
-    /// For how many spans of `forget_after_s` the members that are greeted now
-    /// may be down: each further one halves how often that is, down to every
-    /// 64th time, when all are.
+    /// Returns how long a member may have been down to be contacted in this round, in spans of `forget_after_s`. Each further
+    /// span halves how often a member is contacted. Every 64th round has no limit.
     fn next_max_down_spans(&mut self) -> u64 {
         self.rounds = self.rounds.wrapping_add(1);
         match self.rounds.trailing_zeros() {
@@ -71,8 +72,7 @@ impl ContactSchedule {
 }
 
 impl GossipEngine {
-    /// Contacts the seeds that are not living members now, and again as long
-    /// as they are not.
+    /// Contacts the seeds that are not active members, and keeps retrying until they are.
     pub fn join(&mut self, now_ms: u64, seeds: &[SocketAddr]) {
         self.advance_clock(now_ms);
         for seed in seeds {
@@ -102,8 +102,8 @@ impl GossipEngine {
         );
     }
 
-    /// Seeds that are no living members, and members that are down: that is how
-    /// a lonely member finds company and how partitions of any length heal.
+    /// Contacts seeds that are not active members, and members that are down. This is how an isolated member finds the pool, and
+    /// how partitions of any length heal.
     pub(super) fn contact_absent(&mut self) {
         let alone = self.peers.active_count() == 0;
         let period = self
@@ -130,7 +130,7 @@ impl GossipEngine {
         self.request_missing_bucket();
     }
 
-    /// Where somebody might be who is no living member as far as we know.
+    /// Returns up to `count` random addresses of seeds and down members, which may be running without our knowledge.
     pub(super) fn sample_absent_addresses(&mut self, count: usize) -> Vec<SocketAddr> {
         let down = |peer: &&PeerEntry| peer.record.state() == MemberState::Down;
         let down = self.peers.iter().filter(down).map(|peer| peer.record.addr);
@@ -138,7 +138,7 @@ impl GossipEngine {
         seeds.chain(down).sample(&mut self.rng, count)
     }
 
-    /// Up to `wanted` members that are down, and for how long matters.
+    /// Sends `Hello` to up to `count` down members. The longer a member has been down, the less often it is eligible.
     fn contact_down_members(&mut self, count: usize) {
         let max_down_spans = self.contacts.next_max_down_spans();
         let (now, span_ms, peers) = (self.timers.now(), self.config.forget_ms(), &self.peers);
@@ -147,9 +147,9 @@ impl GossipEngine {
             record.state() == MemberState::Down && peers.get(record.id).is_some_and(due)
         };
         for member in peers.sample(&mut self.rng, count, down) {
-            // Somebody else may live at its address now.
+            // Another member may have taken over the address.
             if !self.peers.has_active_at(member.addr) {
-                // It hears at once what it has to refute.
+                // Include the member's `Down` record, so that it can refute immediately.
                 self.send_hello(member.addr, Some(member));
             }
         }

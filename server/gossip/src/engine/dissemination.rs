@@ -1,3 +1,5 @@
+//! Sends messages with piggybacked membership updates, and periodically pushes pending updates.
+
 use std::net::SocketAddr;
 
 use super::GossipEngine;
@@ -8,8 +10,8 @@ use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
 impl GossipEngine {
-    /// Sends a message with as much news as fits. `first` goes before all news
-    /// (Lifeguard's buddy system: a suspect hears of it first).
+    /// Sends a message with as many pending updates as fit. `priority` goes before them (Lifeguard's buddy system: a suspect
+    /// learns of the suspicion first).
     pub(super) fn send(
         &mut self,
         to: SocketAddr,
@@ -40,8 +42,8 @@ impl GossipEngine {
         self.output.packets.push((to, packet));
     }
 
-    /// What a member must hear before anything else from us: that it is not
-    /// held for alive, or that a later incarnation of it is known.
+    /// Returns our record of `member` if the member should receive it before any other update: when we do not consider it alive,
+    /// or know a later incarnation of it.
     pub(super) fn buddy_record(&self, member: &MemberRecord) -> Option<MemberRecord> {
         let record = self.peers.get(member.id)?.record;
         let is_superseded = record.precedence() > member.precedence();
@@ -49,7 +51,7 @@ impl GossipEngine {
         should_send.then_some(record)
     }
 
-    /// Pushes news to a few members.
+    /// Pushes pending updates to a few random members.
     pub(super) fn gossip(&mut self) {
         self.timers
             .schedule(GossipTimer::Gossip, self.config.gossip_period_ms);

@@ -1,3 +1,5 @@
+//! Exports and restores the list of down members, so that it survives a restart.
+
 use std::cmp::Reverse;
 
 use super::{GossipEngine, MAX_RETAINED_DOWN};
@@ -6,11 +8,9 @@ use crate::member::{DownMember, MemberState};
 use crate::peers::PeerEntry;
 use crate::record::{MemberRecord, StateClaim};
 
-/// Members that are down, over a restart of our own: after a partition they are
-/// the way to its other side.
+/// Down members are preserved across a local restart, because after a partition they are the way to reach the other side.
 impl GossipEngine {
-    /// Those that went down last, the newest first, as many as are remembered
-    /// for good.
+    /// Returns the members that went down most recently, newest first and at most `MAX_RETAINED_DOWN`.
     pub fn down_members(&self) -> Vec<DownMember> {
         let now = self.timers.now();
         let down = |peer: &&PeerEntry| peer.record.state() == MemberState::Down;
@@ -26,8 +26,8 @@ impl GossipEngine {
         down_members.collect()
     }
 
-    /// Remembers what [`Engine::lost`] said in an earlier run. They are greeted
-    /// like all that are down; whatever else is heard of them counts for more.
+    /// Restores the members that [`GossipEngine::down_members`] returned in an earlier run. They are contacted like any down
+    /// member, and any record received about them takes precedence.
     pub fn restore_down_members(&mut self, now_ms: u64, members: &[DownMember]) {
         self.advance_clock(now_ms);
         let now = self.timers.now();

@@ -1,3 +1,5 @@
+//! Detects two running processes that use the same member id.
+
 use std::collections::BTreeMap;
 
 use uuid::Uuid;
@@ -7,38 +9,38 @@ use crate::member::DuplicateMemberId;
 use crate::peers::PeerEntry;
 use crate::record::{MemberRecord, StateClaim};
 
-/// Ids that are remembered as used twice.
+/// The maximum number of duplicate ids that are tracked.
 const MAX_DUPLICATES: usize = 256;
-/// A pair that was not seen for so long is over.
+/// A conflict that has not been seen for this long counts as resolved.
 const CONFLICT_TTL_MS: u64 = 30_000;
-/// Two processes take each other's place for good. One that has ended does it for as long as its last records surface: few do.
+/// How often two processes must supersede each other to count as duplicates. Running duplicates do so indefinitely, whereas a
+/// stopped process appears to do so only while its last few records still circulate.
 const MIN_TAKEOVERS: u32 = 4;
 
-/// Ids that two living processes use.
+/// Tracks the ids that two running processes share.
 ///
-/// A process draws an instance number at its start. After a restart the old
-/// number never speaks again, whatever address it had; where two processes
-/// share an id, each outbids the other, so that one that was outdone returns.
+/// A process draws a random instance number at startup. After a restart the old number never appears again, whatever address it
+/// had. Two processes that share an id keep raising their incarnations above each other, so a superseded instance reappears.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateIdDetector {
     conflicts: BTreeMap<Uuid, IdConflict>,
     own_duplicate: Option<DuplicateProcess>,
 }
 
-/// Another process of our own id.
+/// Another process that uses the local member's id.
 #[derive(Debug, Clone, Copy)]
 struct DuplicateProcess {
     instance: u32,
-    /// The highest incarnation that it was heard of under.
+    /// The highest incarnation that was seen from that process.
     incarnation: u64,
-    /// How often it came back.
+    /// How often that process has appeared with a higher incarnation.
     sightings: u32,
 }
 
 #[derive(Debug)]
 struct IdConflict {
     pair: [MemberRecord; 2],
-    /// How often one of them took the place of the other.
+    /// How often one of the two processes has superseded the other.
     takeovers: u32,
     first_ms: u64,
     last_ms: u64,
@@ -61,7 +63,7 @@ impl DuplicateIdDetector {
         .collect()
     }
 
-    /// True when that proves, for the first time, that both live.
+    /// Records takeovers between two processes. Returns true when they first prove that both are running.
     fn record_conflict(&mut self, pair: [MemberRecord; 2], takeovers: u32, now: u64) -> bool {
         self.conflicts
             .retain(|_, conflict| now.saturating_sub(conflict.last_ms) <= CONFLICT_TTL_MS);
@@ -93,7 +95,7 @@ fn is_same_pair(one: &[MemberRecord; 2], other: &[MemberRecord; 2]) -> bool {
 }
 
 impl GossipEngine {
-    /// The instance before the one that is known after this record.
+    /// Returns the value that the peer's `previous_instance` has once `record` is applied.
     pub(super) fn previous_instance(&self, existing: &PeerEntry, record: &MemberRecord) -> u32 {
         match existing.record.instance == record.instance {
             true => existing.previous_instance,
@@ -101,7 +103,7 @@ impl GossipEngine {
         }
     }
 
-    /// A process that another one had taken the place of speaks again.
+    /// Counts a takeover if the record comes from a process that another process with the same id had superseded.
     pub(super) fn detect_duplicate(&mut self, existing: &PeerEntry, record: &MemberRecord) {
         let returned = record.instance == existing.previous_instance
             && record.instance != existing.record.instance
@@ -112,10 +114,9 @@ impl GossipEngine {
         }
     }
 
-    /// A packet from a process that speaks as ourselves. Below our incarnation
-    /// it is of an earlier run of ours and was sent again, or of a living twin
-    /// that will have heard of us, and outbid us, before it speaks the next
-    /// times: only that proves that it lives.
+    /// Handles a packet whose sender uses our id. With a lower incarnation than ours it counts as a replay from an earlier run.
+    /// It could also come from a running duplicate, but that will soon learn of us and exceed our incarnation, which is the only
+    /// proof that it is running.
     pub(super) fn handle_packet_with_own_id(&mut self, from: &MemberRecord) {
         if from.incarnation < self.local.incarnation {
             self.counters.replayed += 1;
@@ -125,12 +126,12 @@ impl GossipEngine {
         self.refute_if_needed(from);
     }
 
-    /// We or others know another process of our id. The one that ended before
-    /// we began cannot outbid us again and again.
+    /// Tracks another process with our id, seen directly or through gossip. It is reported only after superseding us repeatedly,
+    /// which an earlier run that has stopped cannot do.
     pub(super) fn track_own_duplicate(&mut self, record: &MemberRecord) {
         let existing = self.duplicates.own_duplicate;
         let sightings = match existing.filter(|other| other.instance == record.instance) {
-            // Many say the same of it.
+            // Many members relay the same record, so count each incarnation only once.
             Some(other) if record.incarnation <= other.incarnation => return,
             Some(other) => other.sightings + 1,
             None => 1,

@@ -1,3 +1,5 @@
+//! Anti-entropy: repairs missed updates by comparing digests of the member list with a random peer.
+
 use rand::RngExt;
 
 use super::GossipEngine;
@@ -7,12 +9,11 @@ use crate::peers::bucket;
 use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
-/// Packets that one comparison sends at most in each direction.
+/// The maximum number of record packets that one exchange sends in each direction.
 const MAX_PACKETS: usize = 8;
 
-/// The full state exchange: two members compare digests of all who live, then
-/// send each other what they know in the parts that differ. While nothing
-/// differs it costs one packet.
+/// The full state exchange: two members compare digests of their active members, then send each other the records in the buckets
+/// that differ. If nothing differs, it costs one packet.
 impl GossipEngine {
     pub(super) fn exchange(&mut self) {
         let alone = self.peers.active_count() == 0;
@@ -70,15 +71,14 @@ impl GossipEngine {
         self.send(from.addr, &request, None);
     }
 
-    /// Tells what is known in some parts: from a random one on, so that large
-    /// differences are told in several comparisons.
+    /// Sends the records of the buckets in `mask`. Starts at a random bucket, so that a difference too large for one exchange is
+    /// covered by several.
     pub(super) fn send_bucket_records(&mut self, to: &MemberRecord, mask: u64) {
         let start = self.rng.random_range(0..BUCKETS);
         let rotated_bucket = |id| (bucket(id) + BUCKETS - start) % BUCKETS;
         let is_requested =
             |record: &&MemberRecord| mask & 1 << bucket(record.id) != 0 && record.id != to.id;
-        // Who is told of somebody takes it for new: long gone members would be
-        // passed round for ever.
+        // Skip members that are long gone. The receiver would treat them as new, so they would circulate forever.
         let recent = self.peers.iter().filter(|peer| !self.is_long_gone(peer));
         let all = recent.map(|peer| &peer.record);
         let mut records: Vec<MemberRecord> = all.filter(is_requested).copied().collect();

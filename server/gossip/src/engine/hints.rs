@@ -1,11 +1,13 @@
+//! Spreads the hint about leader, managers and generation by piggybacking it on gossip packets.
+
 use super::GossipEngine;
 use crate::hint::{ClusterHint, VersionedHint};
 use crate::message::GossipMessage;
 
-/// One comparison in so many carries the hint: it is longer than all the rest.
+/// Only one in this many `Compare` messages carries the hint, because the hint is longer than the rest of the packet.
 const COMPARES_PER_HINT: u8 = 4;
 
-/// The hint, and how often it is still to be passed on.
+/// The current hint, and how many more times it is to be transmitted.
 #[derive(Debug, Default)]
 pub(super) struct HintBroadcast {
     hint: VersionedHint,
@@ -23,8 +25,8 @@ impl HintBroadcast {
         std::mem::take(&mut self.changed).then(|| self.hint.hint.clone())
     }
 
-    /// Any packet may carry it. While it is new every one does; meetings always
-    /// do, and some comparisons, so that nobody stays behind.
+    /// Returns the hint to piggyback on `message`, if any. Every packet carries a new hint. After that, `Hello`, `HelloAck`,
+    /// `Buckets` and some `Compare` messages still do, so that no member keeps a stale one.
     pub(super) fn hint_for(
         &mut self,
         message: &GossipMessage,
@@ -51,9 +53,8 @@ impl HintBroadcast {
 }
 
 impl GossipEngine {
-    /// Offers a hint. Each part that is newer than what is known is kept and
-    /// spread; the rest is ignored. The parts of a leader are for the leader
-    /// alone to set.
+    /// Offers a hint. Each part that is newer than the current one is stored and spread; the rest is ignored. Only the leader may
+    /// set `leader` and `managers`.
     pub fn set_hint(&mut self, now_ms: u64, hint: ClusterHint) {
         self.advance_clock(now_ms);
         if self.hints.hint.set(hint) {
@@ -61,7 +62,7 @@ impl GossipEngine {
         }
     }
 
-    /// What is known of leader, managers and generation.
+    /// Returns the current hint about leader, managers and generation.
     pub fn hint(&self) -> ClusterHint {
         self.hints.hint.hint.clone()
     }

@@ -1,3 +1,5 @@
+//! Graceful leaving: announces the local member's leave until enough peers ack it, and handles the leaves of others.
+
 use std::collections::BTreeSet;
 
 use uuid::Uuid;
@@ -8,23 +10,23 @@ use crate::message::GossipMessage;
 use crate::record::{MemberRecord, StateClaim};
 use crate::timers::GossipTimer;
 
-/// A leave is told to this many members, each time to others.
+/// Each round sends the leave to this many newly sampled members.
 const LEAVE_FAN_OUT: usize = 4;
-/// Confirmations that are enough.
+/// The number of acks that completes a leave.
 const REQUIRED_ACKS: usize = 3;
-/// Pause between two rounds.
+/// The interval between two rounds of `Leave` messages.
 const RESEND_INTERVAL_MS: u64 = 60;
 
-/// What a member that falls silent says of itself.
+/// The kind of leave that a member announces.
 #[derive(Debug, Clone, Copy)]
 enum LeaveKind {
     Stop,
     Permanent,
-    /// It runs on outside of the pool and will come back.
+    /// The member keeps running outside the pool and will rejoin.
     Withdrawal,
 }
 
-/// Our own leave, under way.
+/// The state of the local member's leave while it is in progress.
 #[derive(Debug)]
 pub(super) struct LeaveProgress {
     kind: LeaveKind,
@@ -33,17 +35,17 @@ pub(super) struct LeaveProgress {
 }
 
 impl GossipEngine {
-    /// Begins to leave: from now on we answer nobody. Idempotent.
+    /// Begins to leave the pool. From now on the engine responds to no requests. Idempotent.
     pub fn begin_leave(&mut self, now_ms: u64) {
         self.begin_leave_as(now_ms, LeaveKind::Stop);
     }
 
-    /// The same for one that is not to be expected back.
+    /// Like [`Self::begin_leave`], for a member that will not return.
     pub fn begin_permanent_leave(&mut self, now_ms: u64) {
         self.begin_leave_as(now_ms, LeaveKind::Permanent);
     }
 
-    /// The same for one that runs on outside of the pool and will come back.
+    /// Like [`Self::begin_leave`], for a member that keeps running outside the pool and will rejoin.
     pub fn begin_withdrawal(&mut self, now_ms: u64) {
         self.begin_leave_as(now_ms, LeaveKind::Withdrawal);
     }
@@ -65,26 +67,26 @@ impl GossipEngine {
         self.continue_leave();
     }
 
-    /// Members that have confirmed to have heard; None while not leaving.
+    /// Returns how many members have acked our leave, or `None` if we are not leaving.
     pub fn leave_acks(&self) -> Option<usize> {
         self.leaving.as_ref().map(|leaving| leaving.acks.len())
     }
 
-    /// Enough members (three, or all when there are fewer) have confirmed. One
-    /// is enough where none lives as far as we know.
+    /// Whether enough members have acked our leave: three, or all if there are fewer. One ack is enough if no member is known to
+    /// be active.
     pub fn has_left(&self) -> bool {
         let enough = |leaving: &LeaveProgress| leaving.acks.len() >= leaving.required_acks;
         self.leaving.as_ref().is_some_and(enough)
     }
 
-    /// Whether a member has left, and said that it is not to be expected back.
+    /// Whether a member has left and announced that it will not return.
     pub fn has_left_permanently(&self, id: Uuid) -> bool {
         let peer = self.peers.get(id);
         peer.is_some_and(|peer| peer.record.has_left_permanently())
     }
 
-    /// Spreads that a member ended on purpose, as somebody who must know. A
-    /// member that still lives refutes it.
+    /// Broadcasts that another member stopped on purpose, for a caller that knows this from another source. If the member is
+    /// still alive, it refutes the claim.
     pub fn announce_left(&mut self, now_ms: u64, id: Uuid) {
         self.advance_clock(now_ms);
         if let Some(peer) = self.peers.get(id).copied() {
@@ -99,7 +101,7 @@ impl GossipEngine {
         let Some(leaving) = self.leaving.as_ref().filter(|_| !self.has_left()) else {
             return;
         };
-        // Members of earlier versions look at nothing but who leaves.
+        // The kind of leave is encoded in the record. Members of earlier releases ignore it and read only which member leaves.
         let from = match leaving.kind {
             LeaveKind::Stop => self.local,
             LeaveKind::Permanent => self.local.leaving_permanently(),
@@ -109,7 +111,7 @@ impl GossipEngine {
         let active = |record: &MemberRecord| record.state().is_active();
         let active_peers = self.peers.sample(&mut self.rng, LEAVE_FAN_OUT, active);
         let recipients = match active_peers.is_empty() {
-            // Some may be back, and nobody else will tell them.
+            // Some seeds or down members may be running again, and no other member would notify them.
             true => self.sample_absent_addresses(LEAVE_FAN_OUT),
             false => active_peers.iter().map(|member| member.addr).collect(),
         };

@@ -1,3 +1,5 @@
+//! On-demand liveness checks, for callers that need fresh proof that a member is alive.
+
 use std::collections::BTreeMap;
 
 use uuid::Uuid;
@@ -8,29 +10,28 @@ use crate::message::{BUCKETS, GossipMessage};
 use crate::peers::bucket;
 use crate::record::MemberRecord;
 
-/// Members whose answers are remembered.
+/// The maximum number of members whose check results are stored.
 const MAX_LIVENESS_CHECKS: usize = 1_024;
-/// Who was not asked again for so long is forgotten.
+/// A check result may be dropped if the member has not been checked again for this long.
 const CHECK_TTL_MS: u64 = 60_000;
 
-/// Members that the caller wants to be certain of.
+/// The members whose liveness the caller wants confirmed.
 ///
-/// What is believed of a member may be old: whoever was cut off or stood still
-/// holds somebody for alive who died meanwhile. An answer to a question that
-/// was asked after some moment proves a life after that moment.
+/// The member list can be stale: after a partition or a pause, it may show a member as alive that has died meanwhile. An ack
+/// proves that the member was alive after the probe began.
 #[derive(Debug, Default)]
 pub(super) struct LivenessChecks(BTreeMap<Uuid, LivenessCheck>);
 
-/// Monotonic milliseconds.
+/// The state of the checks of one member. Times are monotonic milliseconds.
 #[derive(Debug)]
 struct LivenessCheck {
     last_requested: u64,
-    /// When the newest probe began that had an answer.
+    /// The start time of the latest probe that was acked.
     confirmed_at: Option<u64>,
 }
 
 impl LivenessChecks {
-    /// False when there are too many.
+    /// Records that a check of this member was requested. Returns false if the table is full.
     fn register(&mut self, id: Uuid, now: u64) -> bool {
         let fresh = |it: &LivenessCheck| now.saturating_sub(it.last_requested) <= CHECK_TTL_MS;
         if self.0.len() >= MAX_LIVENESS_CHECKS {
@@ -55,8 +56,8 @@ impl LivenessChecks {
     }
 }
 
-/// Parts of the pool in which somebody is missed. Digests count those who live:
-/// who was away while a member said goodbye would never hear of it otherwise.
+/// The digest buckets that contain a checked member which is down or unknown. They are requested explicitly, because digests
+/// cover only active members: a leave that happened while we were away would otherwise never reach us.
 #[derive(Debug, Default)]
 pub(super) struct MissingMemberBuckets {
     mask: u64,
@@ -68,7 +69,7 @@ impl MissingMemberBuckets {
         self.mask |= 1 << bucket(id);
     }
 
-    /// Each in turn.
+    /// Removes the next bucket in round-robin order, and returns it as a bit mask.
     fn next(&mut self) -> Option<u64> {
         let rotation = (1..=BUCKETS).map(|step| (self.last_bucket + step) % BUCKETS);
         let mut missing = rotation.filter(|index| self.mask & 1 << index != 0);
@@ -80,8 +81,8 @@ impl MissingMemberBuckets {
 }
 
 impl GossipEngine {
-    /// Probes a member that is held for alive, unless it is being probed. Of one
-    /// that is down or unknown, others are asked what they have heard.
+    /// Probes an active member, unless a probe of it is in flight. If the member is down or unknown, its record is requested from
+    /// other members instead.
     pub fn check_liveness(&mut self, now_ms: u64, id: Uuid) {
         self.advance_clock(now_ms);
         if self.leaving.is_some() {
@@ -99,8 +100,8 @@ impl GossipEngine {
         }
     }
 
-    /// One member about one part at a time, so that a pool in which many are
-    /// down costs no more.
+    /// Requests the records of one bucket from one member per call, so that traffic does not grow with the number of down
+    /// members.
     pub(super) fn request_missing_bucket(&mut self) {
         let Some(mask) = self.missing_buckets.next() else {
             return;
@@ -112,9 +113,8 @@ impl GossipEngine {
         }
     }
 
-    /// Monotonic time at which the newest probe began that this member has
-    /// answered, by itself or through others. Only of members that were asked
-    /// for lately.
+    /// Returns the monotonic start time of the latest probe that this member acked, directly or indirectly. Available only for
+    /// members that were recently passed to `check_liveness`.
     pub fn confirmed_alive_ms(&self, id: Uuid) -> Option<u64> {
         self.liveness_checks.0.get(&id)?.confirmed_at
     }
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(missing.next(), None);
         missing.mask = 1 << 63 | 1 << 5 | 1;
         assert_eq!(missing.next(), Some(1 << 5));
-        // Somebody asks again and again for the same one.
+        // Repeated requests for the same bucket must not starve the other buckets.
         missing.mask |= 1 << 5;
         assert_eq!(missing.next(), Some(1 << 63));
         assert_eq!(missing.next(), Some(1));

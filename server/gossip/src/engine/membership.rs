@@ -1,3 +1,6 @@
+//! The SWIM state transitions: merges received records into the member list, and runs suspicions until they are refuted or time
+//! out.
+
 use rand::RngExt;
 use uuid::Uuid;
 
@@ -9,29 +12,29 @@ use crate::record::{MemberRecord, StateClaim};
 use crate::suspicion::MemberSuspicion;
 use crate::timers::GossipTimer;
 
-/// How we came to hear something.
+/// How a member record reached us.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordSource {
-    /// It has just happened, or somebody speaks for itself.
+    /// The record is a recent update, or the sender's own record.
     Broadcast,
-    /// It is what somebody holds for true, perhaps for long.
+    /// The record comes from a peer's member list, and may be old.
     Exchange,
 }
 
 impl GossipEngine {
-    /// Whether this is an accusation of ours that we have answered already.
+    /// Whether the record is an accusation against the local member that it has already refuted.
     pub(super) fn is_stale_accusation(&self, record: &MemberRecord) -> bool {
         record.id == self.local.id
             && record.incarnation < self.local.incarnation
             && record.state() != MemberState::Alive
     }
 
-    /// Takes in what is said about a member.
+    /// Merges a received record into the member list.
     pub(super) fn merge_record(&mut self, record: &MemberRecord, source: RecordSource) {
         if record.id == self.local.id {
             return self.refute_if_needed(record);
         }
-        // Who lives after all need not refute what was long ago.
+        // Treat a long-gone member that turns out to be alive as new, so that it need not refute its old record.
         let outdated =
             |existing: &PeerEntry| record.state().is_active() && self.is_long_gone(existing);
         let existing = self.peers.get(record.id).copied();
@@ -60,7 +63,8 @@ impl GossipEngine {
             }
             _ => self.update_peer(*record, 0),
         }
-        // A member that nobody misses is no news.
+        // Do not broadcast an unknown member that a state exchange reports as not alive, because no peer is waiting for that
+        // update.
         if source == RecordSource::Broadcast || record.claim == StateClaim::Alive {
             self.broadcasts.add(*record);
         }
@@ -112,8 +116,8 @@ impl GossipEngine {
         }
     }
 
-    /// A suspicion is over by then, one way or the other. Who has missed how it
-    /// ended finds out by itself, not all at once.
+    /// Schedules a probe of the suspect for when the suspicion should be over, in case we miss its outcome. The jitter keeps the
+    /// members from all probing at once.
     fn verify_later(&mut self, suspect: &MemberRecord) {
         let (id, incarnation) = (suspect.id, suspect.incarnation);
         let jitter = 5 * self.peers.active_count() as u64;
@@ -125,9 +129,8 @@ impl GossipEngine {
             .schedule(GossipTimer::Verify { id, incarnation }, delay);
     }
 
-    /// "Down" is believed where the suspicion was heard before, as it is after
-    /// a death. Somebody held for alive is asked first: after a partition both
-    /// halves say that the other one is down, and nobody is to flap for it.
+    /// Accepts a `Down` record only if the suspicion arrived first, as it does after a real failure. A member that we consider
+    /// alive is probed instead: after a partition each half reports the other as down, which must not make members flap.
     fn merge_down(
         &mut self,
         existing: &PeerEntry,
@@ -156,7 +159,7 @@ impl GossipEngine {
         let (id, incarnation) = (record.id, record.incarnation);
         let delay = match source {
             RecordSource::Broadcast => 0,
-            // Many at once, when a partition heals.
+            // Spread the probes over time, because many such records arrive at once when a partition heals.
             RecordSource::Exchange => self.rng.random_range(0..self.config.suspect_max_ms),
         };
         self.timers
@@ -169,22 +172,21 @@ impl GossipEngine {
         }
     }
 
-    /// Its own word, so it needs no verification.
+    /// Merges a leave or withdrawal. The member announced it itself, so no probe is needed to verify it.
     fn merge_left(&mut self, existing: &PeerEntry, record: &MemberRecord) {
         if record.precedence() > existing.record.precedence() {
             self.mark_inactive(existing, record);
         }
     }
 
-    /// It has ended.
+    /// Stores and broadcasts that a member is down, has left or has withdrawn, and ends any suspicion of it.
     pub(super) fn mark_inactive(&mut self, existing: &PeerEntry, record: &MemberRecord) {
         self.suspicions.remove(&record.id);
         self.update_peer(*record, self.previous_instance(existing, record));
         self.broadcasts.add(*record);
     }
 
-    /// A probe of ours had no answer, and those whom we asked had none either:
-    /// from now on we accuse.
+    /// Starts our own suspicion of a member, after neither our probe nor the helpers received an ack.
     pub(super) fn accuse(&mut self, suspect: &MemberRecord, confirmed_by: &[u32]) {
         let by = MemberIdentity::tag(self.local.id);
         let accusation = suspect.with_claim(StateClaim::Suspect { by });
@@ -214,7 +216,7 @@ impl GossipEngine {
         if suspicion.add_accuser(by) {
             self.broadcasts.add(accusation);
         }
-        // They shorten our suspicion; others need not hear of each.
+        // The helpers' confirmations shorten our suspicion timeout, but need not be broadcast.
         for tag in confirmed_by {
             suspicion.add_accuser(*tag);
         }
@@ -226,7 +228,7 @@ impl GossipEngine {
         self.ping_suspect(id, incarnation);
     }
 
-    /// The suspect is told and asked until it is over.
+    /// Pings the suspect with the accusation, and repeats this until the suspicion ends.
     pub(super) fn ping_suspect(&mut self, id: Uuid, incarnation: u64) {
         let is_own_suspicion =
             |it: &MemberSuspicion| it.incarnation == incarnation && it.own_since.is_some();
@@ -248,7 +250,7 @@ impl GossipEngine {
         }
     }
 
-    /// When a suspicion of our own ends, as it stands now.
+    /// Returns when our own suspicion times out, given the current confirmations and local health.
     fn suspicion_deadline(&self, id: Uuid, incarnation: u64) -> Option<u64> {
         let suspicion = self
             .suspicions
@@ -266,7 +268,7 @@ impl GossipEngine {
         if due <= self.timers.now() {
             self.declare_down(id, incarnation);
         } else if self.suspected(id, incarnation).is_some() {
-            // Our health has grown worse meanwhile.
+            // The deadline has moved, because the local health score has worsened meanwhile.
             self.schedule_suspicion(id, incarnation);
         }
     }
@@ -280,7 +282,7 @@ impl GossipEngine {
         }
     }
 
-    /// A member's record while this incarnation of it is suspected.
+    /// Returns a member's record if this incarnation of it is currently suspected.
     fn suspected(&self, id: Uuid, incarnation: u64) -> Option<MemberRecord> {
         let record = self.peers.get(id)?.record;
         let is_suspected =
@@ -288,7 +290,7 @@ impl GossipEngine {
         is_suspected.then_some(record)
     }
 
-    /// Table and event.
+    /// Stores the record in the peer table, and emits an event if the member is new or has changed.
     pub(super) fn update_peer(&mut self, record: MemberRecord, previous_instance: u32) {
         let existing = self.peers.get(record.id).map(|peer| (peer.member(), *peer));
         let state = record.state();

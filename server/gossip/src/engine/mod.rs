@@ -1,5 +1,5 @@
-//! The pure core: what arrives, what the clock says and what the caller wants
-//! go in; packets, events and changed hints come out.
+//! The pure core of the protocol. Its inputs are packets, the time and the caller's commands; its outputs are packets, events and
+//! hint changes.
 
 mod address_change;
 mod contact;
@@ -51,30 +51,30 @@ use probe::ProbeTracker;
 use refute::RefutationState;
 use rounds::ProbeRounds;
 
-/// Members that are down for longer than `forget_after_s` and still remembered.
+/// How many members are retained although they have been down for longer than `forget_after_s`.
 const MAX_RETAINED_DOWN: usize = 64;
 
-/// What an engine needs to begin.
+/// The parameters for creating a [`GossipEngine`].
 #[derive(Debug, Clone)]
 pub struct GossipEngineOptions {
-    /// Who we are; `bump` should be higher than in any life before.
+    /// The local member. Its `incarnation` should be higher than in any earlier run.
     pub identity: MemberIdentity,
-    /// Keys of the pool.
+    /// The keys that authenticate the pool's packets.
     pub keys: KeyRing,
-    /// Periods and fan-outs.
+    /// The protocol's periods and fan-outs.
     pub config: GossipConfig,
-    /// Seed of all choices. Not secret.
+    /// The seed for all random choices. It need not be secret.
     pub seed: u64,
-    /// Random, drawn anew at each start: names this sender to replay windows.
+    /// Identifies this process in the replay windows of other members. Must be a new random number at each start.
     pub instance: u64,
-    /// Monotonic milliseconds, any origin.
+    /// The current monotonic time in milliseconds, from any origin.
     pub now_ms: u64,
 }
 
-/// What the caller must do after any call.
+/// The packets and notifications that the caller must deliver after each call to the engine.
 #[derive(Debug, Default)]
 pub struct GossipOutput {
-    /// Datagrams to send. One that cannot be sent may be dropped.
+    /// Datagrams to send. The caller may drop a datagram that cannot be sent.
     pub packets: Vec<(SocketAddr, Bytes)>,
     /// Members that are new or have changed, in order.
     pub events: Vec<MemberEvent>,
@@ -82,11 +82,11 @@ pub struct GossipOutput {
     pub hint: Option<ClusterHint>,
 }
 
-/// One member's protocol state. See [`Start`] and [`Output`].
+/// One member's protocol state. See [`GossipEngineOptions`] and [`GossipOutput`].
 #[derive(Debug)]
 pub struct GossipEngine {
     config: GossipConfig,
-    /// Ourselves, always alive here: who leaves says so in `leaving`.
+    /// The local member's record. It always claims to be alive; a leave is tracked in `leaving`.
     local: MemberRecord,
     peers: PeerTable,
     suspicions: BTreeMap<Uuid, MemberSuspicion>,
@@ -102,7 +102,7 @@ pub struct GossipEngine {
     refutation: RefutationState,
     duplicates: DuplicateIdDetector,
     timers: TimerQueue,
-    /// Zero where the caller tells milliseconds alone.
+    /// The monotonic time in microseconds. Zero if the caller supplies only milliseconds.
     clock_us: u64,
     rng: StdRng,
     codec: PacketCodec,
@@ -111,7 +111,7 @@ pub struct GossipEngine {
 }
 
 impl GossipEngine {
-    /// Refuses settings that do not fit and an address nobody could reach.
+    /// Creates an engine. Fails if the configuration is invalid or the advertised address is unusable.
     pub fn new(start: GossipEngineOptions) -> Result<Self, GossipError> {
         start.config.validate()?;
         let local = start.identity;
@@ -147,7 +147,7 @@ impl GossipEngine {
         Ok(engine)
     }
 
-    /// Members begin at different moments of their periods.
+    /// Starts each periodic timer at a random offset, so that members do not all act at the same time.
     fn schedule_periodic_timers(&mut self) {
         let config = &self.config;
         let periodic = [
@@ -163,8 +163,8 @@ impl GossipEngine {
         }
     }
 
-    /// Takes members for alive that were never heard: for simulations of pools
-    /// so large that joining would take longer than what is simulated.
+    /// Adds members as alive without any contact. For simulations of pools so large that joining would take longer than the
+    /// simulated scenario.
     pub fn assume_alive(&mut self, members: &[(MemberIdentity, u64)]) {
         let now = self.timers.now();
         self.peers.reserve(members.len());
@@ -180,22 +180,22 @@ impl GossipEngine {
         }
     }
 
-    /// Ourselves, in our present incarnation.
+    /// Returns the local member's identity with its current incarnation.
     pub fn identity(&self) -> MemberIdentity {
         self.local.identity()
     }
 
-    /// Everybody ever seen but ourselves, in no order.
+    /// Returns all known members except the local one, in no particular order.
     pub fn members(&self) -> Vec<GossipMember> {
         self.peers.iter().map(PeerEntry::member).collect()
     }
 
-    /// What is known of one member.
+    /// Returns the member with this id, if it is known.
     pub fn member(&self, id: Uuid) -> Option<GossipMember> {
         self.peers.get(id).map(PeerEntry::member)
     }
 
-    /// How gossip stands with one member.
+    /// Returns a member's state, incarnation and latest round-trip time.
     pub fn member_details(&self, id: Uuid) -> Option<MemberDetails> {
         let record = self.peers.get(id)?.record;
         Some(MemberDetails {
@@ -205,24 +205,24 @@ impl GossipEngine {
         })
     }
 
-    /// Microseconds from our newest pings that were answered at once to their
-    /// answers: at most 1,024, oldest first.
+    /// Returns the round-trip times of the latest probes whose first ping was acked, in microseconds: at most 1,024, oldest
+    /// first.
     pub fn round_trips_us(&self) -> Vec<u64> {
         self.probes.recent_round_trips_us.iter().copied().collect()
     }
 
-    /// The monotonic time that the next call tells in milliseconds, for round
-    /// trips that are shorter. A simulation need not tell it.
+    /// Sets the monotonic time for the next call in microseconds, so that round trips below a millisecond can be measured.
+    /// Simulations need not call this.
     pub fn set_clock_us(&mut self, now_us: u64) {
         self.clock_us = now_us;
     }
 
-    /// Ids under which two processes were seen lately, at most 256.
+    /// Returns the ids that two processes were recently seen to share, at most 256.
     pub fn duplicates(&self) -> Vec<DuplicateMemberId> {
         self.duplicates.list(self.timers.now())
     }
 
-    /// What was sent, received and refused so far.
+    /// Returns the counts of packets sent, received and rejected so far.
     pub fn counters(&self) -> GossipCounters {
         GossipCounters {
             health: u64::from(self.health.score()),
@@ -230,30 +230,30 @@ impl GossipEngine {
         }
     }
 
-    /// Counts a datagram that the socket did not take.
+    /// Counts a datagram that the socket failed to send.
     pub fn count_send_failure(&mut self) {
         self.counters.send_failed += 1;
     }
 
-    /// From the next packet on.
+    /// Replaces the key ring, effective from the next packet.
     pub fn set_keys(&mut self, keys: KeyRing) {
         self.codec.set_keys(keys);
     }
 
-    /// Takes what is to be done since the last call.
+    /// Takes the output that has accumulated since the last call.
     pub fn take_output(&mut self) -> GossipOutput {
         self.output.hint = self.hints.take_changed();
         std::mem::take(&mut self.output)
     }
 
-    /// Monotonic time at which [`Engine::poll`] has something to do.
+    /// Returns the monotonic time at which [`GossipEngine::poll`] should be called next.
     pub fn next_deadline_ms(&self) -> u64 {
         self.timers
             .next_deadline()
             .map_or(u64::MAX, |at| self.timers.monotonic(at))
     }
 
-    /// Does what is due. Call at [`Engine::next_deadline_ms`], later is fine.
+    /// Fires the timers that are due. Call this at [`GossipEngine::next_deadline_ms`] or later.
     pub fn poll(&mut self, now_ms: u64) {
         self.advance_clock(now_ms);
         while let Some(timer) = self.timers.pop_due() {
@@ -263,7 +263,7 @@ impl GossipEngine {
 
     fn advance_clock(&mut self, now_ms: u64) {
         if self.timers.advance(now_ms) {
-            // Who was starved once is likely to be so again.
+            // A process that was starved of CPU once is likely to be starved again.
             self.health.degrade();
         }
     }
@@ -288,8 +288,7 @@ impl GossipEngine {
         }
     }
 
-    /// Takes a datagram in. Anything that is not authentic, new and well formed
-    /// is counted and changes nothing else.
+    /// Handles a received datagram. One that is forged, replayed or malformed is only counted.
     pub fn handle_packet(&mut self, now_ms: u64, packet: &[u8]) {
         self.advance_clock(now_ms);
         self.counters.packets_in += 1;
@@ -316,7 +315,7 @@ impl GossipEngine {
 
     fn handle_body(&mut self, instance: u32, body: PacketBody) {
         if self.leaving.is_some() {
-            // Who leaves answers nobody, so that nobody brings it back.
+            // A leaving member does not respond, so that no peer marks it as alive again.
             if let GossipMessage::LeaveAck { from, incarnation } = body.message {
                 self.handle_leave_ack(from, incarnation);
             }
@@ -350,7 +349,7 @@ impl GossipEngine {
         match message {
             GossipMessage::Updates | GossipMessage::SyncRecords => {}
             GossipMessage::Ping { seq, to, from } => {
-                // Nobody we know: the next ping of the probe says who it is.
+                // Ignore a ping from an unknown instance. The probe's next ping will include the sender's record.
                 let known_sender = || self.peers.by_instance(instance).map(|peer| peer.record);
                 if let Some(from) = from.or_else(known_sender) {
                     self.handle_ping(seq, to, &from, sender_is_stale);
@@ -381,7 +380,7 @@ impl GossipEngine {
         }
     }
 
-    /// Members that live, ourselves included.
+    /// The number of active members, including the local one.
     fn pool_size(&self) -> usize {
         self.peers.active_count() + 1
     }
@@ -390,19 +389,19 @@ impl GossipEngine {
         retransmit_limit(self.pool_size())
     }
 
-    /// Ourselves, for digests: who leaves does not count any more.
+    /// The local record to include in digests. `None` while leaving, because digests cover only active members.
     fn local_if_active(&self) -> Option<&MemberRecord> {
         self.leaving.is_none().then_some(&self.local)
     }
 
-    /// Within a fifth, so that members do not fall into step.
+    /// Varies a period by up to 20 %, so that the timers of different members do not synchronise.
     fn jittered(&mut self, period_ms: u64) -> u64 {
         let fifth = period_ms / 5;
         self.rng.random_range(period_ms - fifth..=period_ms + fifth)
     }
 
-    /// Forgets who is gone for long, except the last that went down: after a
-    /// partition that took longer, one of them is the way to its other side.
+    /// Forgets members that have been gone for longer than `forget_after_s`. The last ones that went down are retained, because
+    /// after an even longer partition they are the way to reach the other side.
     fn sweep(&mut self) {
         self.timers.schedule(GossipTimer::Sweep, 60_000);
         let gone = self.peers.iter().filter(|peer| self.is_long_gone(peer));
@@ -424,7 +423,7 @@ impl GossipEngine {
     }
 }
 
-/// The instance of a packet's sender, as records have it.
+/// Returns the instance number of a packet's sender, in the 32-bit form that records use.
 fn instance_of(packet: &[u8]) -> u32 {
     short_instance(crate::packet_codec::instance_of(packet))
 }
@@ -433,7 +432,7 @@ fn short_instance(instance: u64) -> u32 {
     (crate::identity::mix(instance) >> 32) as u32
 }
 
-/// Who a message is from, where it says so.
+/// Returns the sender's record, if the message includes it.
 fn sender(message: &GossipMessage) -> Option<&MemberRecord> {
     match message {
         GossipMessage::Ping { from, .. } => from.as_ref(),
@@ -444,7 +443,7 @@ fn sender(message: &GossipMessage) -> Option<&MemberRecord> {
         | GossipMessage::Compare { from, .. }
         | GossipMessage::Buckets { from, .. }
         | GossipMessage::SyncRequest { from, .. } => Some(from),
-        // A leave is judged by its own rule.
+        // The record in a `Leave` is merged separately, by `handle_leave`.
         GossipMessage::Leave { .. }
         | GossipMessage::Updates
         | GossipMessage::SyncRecords

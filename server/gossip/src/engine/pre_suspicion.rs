@@ -1,3 +1,5 @@
+//! The pre-suspicion check: after a failed probe, a few other members try to reach the target before a suspicion is broadcast.
+
 use std::net::SocketAddr;
 
 use super::GossipEngine;
@@ -7,27 +9,24 @@ use crate::message::GossipMessage;
 use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
-/// Pings of a member that is asked for its opinion, and the time between two.
+/// How many pings a helper sends for a `Confirm` request, and the interval between them.
 const CONFIRM_PINGS: u8 = 5;
 const CONFIRM_PING_INTERVAL_MS: u64 = 70;
 
-/// What was asked about a member that answers no probe, before anything is said
-/// about it in public.
+/// A check by a few helpers of a member that failed a probe, before any suspicion is broadcast.
 ///
-/// Every suspicion travels to the whole pool, and so does its refutation. Where
-/// packets are lost by chance each member would begin one now and then, so what
-/// each has to carry would grow with the pool. Ten questions do not, and one
-/// answer of the member to anybody ends the doubt.
+/// Every suspicion spreads to the whole pool, and so does its refutation. With random packet loss each member would raise one now
+/// and then, so the traffic per member would grow with the pool. The cost of ten `Confirm` requests does not, and a single ack to
+/// any helper ends the check.
 #[derive(Debug)]
 pub(super) struct PreSuspicionCheck {
     helpers: usize,
-    /// Tags of those who had no answer either.
+    /// The tags of the helpers that received no ack either.
     confirmed_by: Vec<u32>,
 }
 
 impl GossipEngine {
-    /// A probe has failed. Where the pool knows a suspicion already, ours is
-    /// one more.
+    /// Starts the check after a failed probe. If the member is already a suspect, skips the check and adds our accusation.
     pub(super) fn begin_pre_suspicion(&mut self, seq: u32) {
         let Some(target) = self.probes.own.get(&seq).map(|probe| probe.target) else {
             return;
@@ -67,7 +66,8 @@ impl GossipEngine {
         self.retry_probe(seq);
     }
 
-    /// Somebody asks for our opinion: pings as close as a doubt has time for.
+    /// Handles a request to confirm a failed probe. Pings the target in quick succession, to finish within the requester's
+    /// pre-suspicion check.
     pub(super) fn handle_confirm(
         &mut self,
         seq: u32,
@@ -123,7 +123,7 @@ impl GossipEngine {
         }
     }
 
-    /// Enough have no answer either, or there is no time to hear more.
+    /// Accuses the target, because enough helpers received no ack either or the check has timed out.
     pub(super) fn end_pre_suspicion(&mut self, seq: u32) {
         let Some(probe) = self.probes.own.remove(&seq) else {
             return;

@@ -1,3 +1,5 @@
+//! SWIM's failure detection: direct pings, indirect pings through other members, and their acks.
+
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 
@@ -10,46 +12,47 @@ use crate::message::GossipMessage;
 use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
-/// Probes under way at most: our own, and for others.
+/// The maximum number of probes in flight. It applies separately to our own probes and to relayed ones.
 pub(super) const MAX_PROBES: usize = 1_024;
-/// Pings of our own in one probe, the first one included.
+/// The number of direct pings in one probe, including the first.
 const MAX_DIRECT_PINGS: u8 = 4;
-/// With this one others are asked, too. Not earlier: of what is lost by chance most is found by asking again, which costs a
-/// fifth of three questions to others.
+/// The attempt at which indirect pings are sent as well. They do not start earlier, because a direct retry recovers from most
+/// random loss at a fifth of the cost of three indirect pings.
 const INDIRECT_PROBE_ATTEMPT: u8 = 3;
 
-/// Answers whose time is remembered.
+/// How many recent round-trip times are retained.
 const MAX_ROUND_TRIP_SAMPLES: usize = 1_024;
 
-/// Probes that have no answer yet.
+/// The probes that wait for an ack, and the round-trip times of completed ones.
 #[derive(Debug, Default)]
 pub(super) struct ProbeTracker {
     pub(super) own: HashMap<u32, PendingProbe>,
     pub(super) relays: HashMap<u32, RelayedProbe>,
-    /// Milliseconds of each member's newest answer to a first ping. After a second one nobody knows which was answered.
+    /// Each member's latest round-trip time in milliseconds. Only first pings count, because after a retry it is unknown which
+    /// ping an ack belongs to.
     pub(super) round_trips: HashMap<Uuid, u64>,
-    /// Microseconds of the newest of these answers, whoever gave them, oldest first.
+    /// The latest round-trip times across all members, in microseconds, oldest first.
     pub(super) recent_round_trips_us: VecDeque<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct PendingProbe {
     pub(super) target: MemberRecord,
-    /// Monotonic.
+    /// The monotonic time at which the probe began.
     started_ms: u64,
     started_us: u64,
     attempts: u8,
     nacks: usize,
-    /// Others are asked whether they have an answer.
+    /// Set after the probe has failed, while helpers try to reach the target.
     pub(super) pre_suspicion: Option<PreSuspicionCheck>,
 }
 
-/// Somebody's probe that we pass on.
+/// A probe that we perform on behalf of another member.
 #[derive(Debug)]
 pub(super) struct RelayedProbe {
     pub(super) seq: u32,
     pub(super) requester: SocketAddr,
-    /// What is asked again: tag, address and how often still. None for one ping.
+    /// The target's tag and address, and the number of pings left to send. `None` if only one ping is sent.
     pub(super) retry: Option<(u32, SocketAddr, u8)>,
 }
 
@@ -66,7 +69,7 @@ impl ProbeTracker {
 }
 
 impl GossipEngine {
-    /// Begins a probe, unless one of this member is under way.
+    /// Starts a probe, unless this member is already being probed.
     pub(super) fn probe(&mut self, target: &MemberRecord) {
         if self.probes.own.len() >= MAX_PROBES || self.probes.is_probed(target) {
             return;
@@ -99,14 +102,14 @@ impl GossipEngine {
         self.send(target.addr, &message, priority);
     }
 
-    /// A ping whose answer matters by the news that it brings.
+    /// Sends a ping without tracking it as a probe. Its ack matters only for the updates that are piggybacked on it.
     pub(super) fn ping_untracked(&mut self, target: &MemberRecord) {
         let seq = self.rounds.next_seq();
         self.ping(target, seq, Some(self.local));
     }
 
-    /// No answer yet: the ping or the ack may have been lost, or our own way to
-    /// the target is broken.
+    /// Retries a probe that has no ack yet. The ping or the ack may have been lost, or our direct path to the target may be
+    /// broken.
     pub(super) fn retry_probe(&mut self, seq: u32) {
         let Some(probe) = self.probes.own.get_mut(&seq) else {
             return;
@@ -126,7 +129,7 @@ impl GossipEngine {
         let timeout = self.health.scale(self.config.probe_timeout_ms);
         if attempts == INDIRECT_PROBE_ATTEMPT {
             self.probe_indirectly(&target, seq);
-            // What is left of the probe's time is for both.
+            // Split the probe's remaining time between this attempt and the last one.
             self.timers
                 .schedule(GossipTimer::ProbeRetry(seq), timeout * 2 / 3);
         } else if attempts < MAX_DIRECT_PINGS {
@@ -156,7 +159,7 @@ impl GossipEngine {
             return;
         };
         self.counters.probes_failed += 1;
-        // Helpers that answer "neither had I" show that the fault is not here.
+        // A nack from a helper shows that our own network works, so local health degrades only if there is none.
         if probe.nacks == 0 {
             self.health.degrade();
         }
@@ -173,7 +176,7 @@ impl GossipEngine {
         self.rounds.observe_seq(seq);
         self.synchronize_round();
         if to != MemberIdentity::tag(self.local.id) {
-            // Somebody else lived at our address: say who does now.
+            // The ping is for a member that had our address before. Introduce ourselves instead of acking.
             return self.send(from.addr, &GossipMessage::Hello { from: self.local }, None);
         }
         let priority = match sender_is_stale {
@@ -205,7 +208,7 @@ impl GossipEngine {
     fn record_round_trip(&mut self, started_us: u64) {
         let elapsed_us = self.monotonic_us().saturating_sub(started_us);
         let timeout_ms = self.health.scale(self.config.probe_timeout_ms);
-        // Later than a second ping would have gone out: it lay in the socket while this process stood still.
+        // Discard the sample if a retry was long overdue: the ack waited in the socket while this process was paused.
         if elapsed_us > 2_000 * timeout_ms {
             return;
         }
@@ -215,7 +218,7 @@ impl GossipEngine {
         self.probes.recent_round_trips_us.push_back(elapsed_us);
     }
 
-    /// As exact as the caller tells the time.
+    /// Returns the monotonic time in microseconds, at the precision that the caller supplies.
     fn monotonic_us(&self) -> u64 {
         self.clock_us.max(self.monotonic_now() * 1_000)
     }
@@ -248,7 +251,7 @@ impl GossipEngine {
             .schedule(GossipTimer::RelayTimeout(own_seq), timeout);
     }
 
-    /// The asker hears that we live, though the target does not answer.
+    /// Sends a nack, which shows the requester that we are reachable although the target did not respond.
     pub(super) fn handle_relay_timeout(&mut self, seq: u32) {
         if let Some(relay) = self.probes.relays.remove(&seq) {
             let seq = relay.seq;

@@ -1,15 +1,17 @@
+//! Refutes false claims about the local member by raising its incarnation.
+
 use super::GossipEngine;
 use crate::member::MemberState;
 use crate::record::MemberRecord;
 use crate::timers::GossipTimer;
 
-/// Another process of our id is outbid at most this often.
+/// We raise our incarnation above that of another process with our id at most this often.
 const SUPERSEDE_INTERVAL_MS: u64 = 1_000;
 
-/// Our incarnation against what others say of us.
+/// Tracks the incarnation that a refutation must exceed, and rate-limits refutations against another process with our id.
 #[derive(Debug)]
 pub(super) struct RefutationState {
-    /// The highest incarnation of our id that anybody has spoken of.
+    /// The highest incarnation of our id that we have seen in any record.
     highest_incarnation: u64,
     last_ms: Option<u64>,
     is_scheduled: bool,
@@ -26,7 +28,7 @@ impl RefutationState {
 }
 
 impl GossipEngine {
-    /// Somebody speaks of our id: refute what is not true.
+    /// Handles a record about our own id, and refutes it if it is wrong.
     pub(super) fn refute_if_needed(&mut self, record: &MemberRecord) {
         if self.leaving.is_some() || record.incarnation < self.local.incarnation {
             return;
@@ -41,13 +43,13 @@ impl GossipEngine {
         if is_own_instance {
             self.counters.refuted += 1;
             if record.state() == MemberState::Suspect {
-                // Lifeguard: who is suspected may well be slow.
+                // Lifeguard: being suspected is a sign that the local member may be slow.
                 self.health.degrade();
             }
             return self.raise_incarnation();
         }
-        // A former process of ours with a clock ahead, or a second one now. The
-        // second would outbid us in turn, at the speed of the network.
+        // The record comes from an earlier run whose clock was ahead, or from a duplicate process. Rate-limit the refutation,
+        // because a duplicate would refute us in turn, as fast as the network allows.
         if alive {
             self.track_own_duplicate(record);
         }

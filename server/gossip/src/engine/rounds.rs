@@ -1,27 +1,28 @@
+//! Synchronises the probe rounds of all members, so that each member is probed exactly once per period.
+
 use super::GossipEngine;
 use crate::timers::GossipTimer;
 
-/// So many bits of a probe's number count the probes of a round; the others are
-/// the round. What is more counts as the next round.
+/// This many low bits of a sequence number count the probes within a round, and the high bits are the round number. An overflow
+/// carries into the next round.
 const SEQ_BITS: u32 = 4;
 const MAX_ROUND: u32 = u32::MAX >> SEQ_BITS;
 
-/// Rounds in which each member probes one other. All members count them
-/// together and need no clock in common: a ping tells the round of who sent it.
+/// Counts the rounds in which each member probes one other. Members agree on the round without a shared clock, because a ping's
+/// sequence number contains its sender's round.
 #[derive(Debug, Default)]
 pub(super) struct ProbeRounds {
-    /// The number of our newest probe, with the round in the upper bits.
+    /// The sequence number of our latest probe, with the round in the high bits.
     last_seq: u32,
-    /// The newest round that anybody has probed in.
+    /// The latest round in which any member is known to have probed.
     latest_round: u32,
-    /// Protocol times: when our round began, and when the next one is due.
+    /// When the current round began and when the next one is due, in protocol time.
     began_ms: u64,
     due_ms: u64,
 }
 
 impl ProbeRounds {
-    /// The number of the next round: one more than our own, or the one that
-    /// others are in.
+    /// Begins the next round and returns its number: our own plus one, or the round of the other members if they are ahead.
     fn begin(&mut self, now_ms: u64, period_ms: u64) -> u32 {
         (self.began_ms, self.due_ms) = (now_ms, now_ms + period_ms);
         let own_round = ((self.last_seq >> SEQ_BITS) + 1) & MAX_ROUND;
@@ -44,9 +45,8 @@ impl ProbeRounds {
         }
     }
 
-    /// When the next round begins instead, if somebody else has begun it: as
-    /// soon as three quarters of the period are over. Not earlier, because a
-    /// clock that runs too fast must not drive everybody on.
+    /// If another member has begun the next round, moves our own start forward and returns the new time. At least three quarters
+    /// of the period must pass, so that one fast clock cannot speed up the whole pool.
     fn bring_forward(&mut self, now_ms: u64, period_ms: u64) -> Option<u64> {
         let own_round = self.last_seq >> SEQ_BITS;
         let is_next = self.latest_round.wrapping_sub(own_round) & MAX_ROUND == 1;
@@ -58,7 +58,7 @@ impl ProbeRounds {
         Some(due_ms)
     }
 
-    /// For the next ping.
+    /// Returns the sequence number for the next ping.
     pub(super) fn next_seq(&mut self) -> u32 {
         self.last_seq = self.last_seq.wrapping_add(1);
         self.last_seq
@@ -68,7 +68,7 @@ impl ProbeRounds {
 impl GossipEngine {
     pub(super) fn handle_round_timer(&mut self) {
         let now = self.timers.now();
-        // One that was brought forward leaves its first timer behind.
+        // Ignore the stale timer of a round that was brought forward.
         if now < self.rounds.due_ms {
             return;
         }
@@ -83,8 +83,8 @@ impl GossipEngine {
         }
     }
 
-    /// All probe at the same moments by that, so nobody waits for two periods
-    /// to be probed.
+    /// Starts the next round early if a peer has already begun it. All members then probe at the same time, so no member goes two
+    /// periods without being probed.
     pub(super) fn synchronize_round(&mut self) {
         let now = self.timers.now();
         let period = self.health.scale(self.config.probe_period_ms);
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(rounds.bring_forward(1_100, 800), Some(1_600));
         assert_eq!(rounds.bring_forward(1_200, 800), None, "it is already");
         assert_eq!(rounds.begin(1_600, 800), first + 1);
-        // Who is far ahead is joined at the end of the round.
+        // If a peer is several rounds ahead, we catch up only when the current round ends.
         rounds.observe_seq((first + 9) << SEQ_BITS);
         assert_eq!(rounds.bring_forward(2_300, 800), None);
         assert_eq!(rounds.begin(2_400, 800), first + 9);

@@ -1,4 +1,5 @@
-//! A network in virtual time: engines, delay, loss and cuts, all from one seed.
+//! Simulates gossip engines on a network with delay, loss and partitions. Runs in virtual time, and is deterministic for a given
+//! seed.
 #![allow(dead_code, reason = "each test file uses its own part")]
 
 use std::collections::{BTreeMap, HashSet};
@@ -40,7 +41,7 @@ pub struct GossipSimulation {
     sequence: u64,
     rng: StdRng,
     seed: u64,
-    /// Of members that start from now on.
+    /// The configuration for members that are started from now on.
     pub config: GossipConfig,
 }
 
@@ -75,7 +76,7 @@ impl GossipSimulation {
         sim
     }
 
-    /// A pool in which everybody knows everybody.
+    /// Creates a pool in which all members see each other as alive.
     pub fn joined(members: usize, seed: u64) -> Self {
         Self::joined_with(members, seed, GossipConfig::lan())
     }
@@ -202,7 +203,7 @@ impl GossipSimulation {
         while self.step(until) {}
     }
 
-    /// How long it took, in steps of 100 ms; None when it did not happen.
+    /// Runs in steps of 100 ms until `done` is true. Returns the elapsed time, or `None` on timeout.
     pub fn run_until(
         &mut self,
         limit_ms: u64,
