@@ -1,4 +1,5 @@
-//! The bodies of backend responses: the JSON rewriter against `serde_json`, and XML and feeds in every output encoding.
+//! Fuzzes the bodies of backend responses: compares the JSON rewriter with `serde_json`, and converts XML and feeds to every
+//! output encoding.
 
 use bytes::Bytes;
 use futures::executor::block_on;

@@ -1,4 +1,4 @@
-//! Configuration documents in all three formats, and the routes that they define.
+//! Fuzzes configuration documents in JSON, YAML and TOML, and the routes that they define.
 
 use krakend_document::ConfigFormat;
 use krakend_gateway::{CheckStrictness, RouteTable, check, parse};

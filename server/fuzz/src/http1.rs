@@ -1,4 +1,5 @@
-//! HTTP/1 messages. Their framing must not depend on how the bytes arrive, and a request must end where it does for hyper.
+//! Fuzzes the HTTP/1 parsers. A message's framing must not depend on how its bytes are split across reads, and a request must end
+//! at the same byte as in hyper.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -55,7 +56,7 @@ pub const CHUNKED: FuzzTarget = FuzzTarget {
 const NEXT_REQUEST: &[u8] = b"GET /next HTTP/1.1\r\nHost: x\r\n\r\n";
 const MAX_HEADERS: usize = 1_024;
 
-/// A whole message at the beginning of some bytes.
+/// A complete HTTP/1 message that was parsed from the start of the input.
 #[derive(Debug, PartialEq)]
 struct FramedMessage {
     head: Bytes,
@@ -63,7 +64,7 @@ struct FramedMessage {
     end: usize,
 }
 
-/// `None` if the message is invalid or incomplete.
+/// Parses one message, feeding the parser `piece_bytes` at a time. Returns `None` if the message is invalid or incomplete.
 fn frame(
     input: &[u8],
     piece_bytes: usize,
@@ -113,7 +114,7 @@ fn check_request(input: &[u8]) {
         return;
     };
     let head = parse_request(&ours.head).expect("it was read before");
-    // Go's server takes more targets than hyper, and they have no part in framing.
+    // Replace the request line: Go's server accepts more request targets than hyper, and the target does not affect framing.
     let rest = ours
         .head
         .iter()
@@ -144,7 +145,7 @@ fn check_request(input: &[u8]) {
     );
 }
 
-/// The path and the body of each whole request.
+/// Parses the input with hyper's server, and returns the path and body of each complete request.
 fn requests_in_hyper(input: &[u8]) -> Vec<(String, Bytes)> {
     let requests = RefCell::new(Vec::new());
     let service = service_fn(|request: Request<Incoming>| async {

@@ -1,6 +1,7 @@
-//! Checks for the parsers that read outside input. Each takes any bytes, and panics if a parser does or if its result is wrong.
+//! Fuzz targets for the parsers that read untrusted input. Each target accepts arbitrary bytes, and panics if the parser panics
+//! or returns a wrong result.
 //!
-//! `cargo xtask fuzz` runs them under libFuzzer. The normal tests run them on seeded mutations of the same seeds.
+//! `cargo xtask fuzz` runs them under libFuzzer. The normal tests run them on deterministic mutations of the same seeds.
 
 mod bodies;
 mod configuration;
@@ -9,11 +10,11 @@ mod revocations;
 mod template;
 mod token;
 
-/// One parser's check.
+/// The check for one parser, with its seed corpus.
 pub struct FuzzTarget {
     pub name: &'static str,
     pub check: fn(&[u8]),
-    /// Valid inputs, and ones that have found a fault.
+    /// Valid inputs, and inputs that have exposed a bug.
     pub seeds: &'static [&'static [u8]],
 }
 
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     const MUTANTS_PER_TARGET: u64 = 2_000;
-    /// The bytes at which parsers decide.
+    /// Bytes that parsers branch on, which makes them useful in mutations.
     const DELIMITERS: &[u8] = b"\0\t\n\r \"%*+,-./019:;<=>[\\]aef{}\x7f\x80\xff";
 
     fn mutant(target: &FuzzTarget, rng: &mut StdRng) -> Vec<u8> {

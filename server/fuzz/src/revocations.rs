@@ -1,6 +1,6 @@
-//! Go's gob encoding, in which revocations arrive: the messages of the RPC, and a whole filter.
+//! Fuzzes the decoding of Go's gob format, in which token revocations arrive: both RPC messages and whole Bloom filters.
 
-/// Included as a file, because the crate of the node would double the time of an instrumented build.
+/// Included by path, because depending on the node crate would double the time of an instrumented build.
 #[path = "../../node/src/runtime/krakend/relay/gob.rs"]
 mod gob;
 
@@ -18,7 +18,7 @@ pub const GOB: FuzzTarget = FuzzTarget {
     check,
     seeds: &[
         b"\x03\x7f\x00\x00\x19\xff\x80\x01\x12BloomfilterRPC.Add\x01\x07\x00",
-        // A filter of three parts with 8 bits each.
+        // A rotating Bloom filter whose three parts have 8 bits each.
         b"\x3d\x02\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal\x01\x12\x11\x02\x01\x01\x55\x01\x08\x01\x06\x01\x07optimal",
     ],
 };

@@ -1,4 +1,4 @@
-//! Templates: parsing, and rendering within its bounds.
+//! Fuzzes template parsing, and checks that rendering stays within its limits.
 
 use std::time::Duration;
 

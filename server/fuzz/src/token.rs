@@ -1,4 +1,5 @@
-//! Tokens, through a whole gateway. An input is sent as it is, and then signed, so that the parsers behind the signature see it.
+//! Fuzzes JWT validation through a whole gateway. Each input is first sent unchanged, and then with a valid signature, so that it
+//! reaches the parsers that run after the signature check.
 
 use std::sync::{Arc, LazyLock};
 
@@ -33,7 +34,7 @@ struct GatewayFixture {
     _keys: NamedTempFile,
 }
 
-/// Its backend has no host, so a request that is admitted ends in 500 without any I/O.
+/// The gateway's backend has no host, so an admitted request ends in 500 without any I/O.
 static GATEWAY: LazyLock<GatewayFixture> = LazyLock::new(|| {
     let keys = NamedTempFile::new().expect("a file");
     let set =
@@ -65,7 +66,7 @@ static GATEWAY: LazyLock<GatewayFixture> = LazyLock::new(|| {
     }
 });
 
-/// An engine whose filter of revoked tokens has three parts of 8 bits.
+/// Returns an engine whose Bloom filter of revoked tokens has three parts of 8 bits each.
 pub fn engine() -> &'static Engine {
     &GATEWAY.engine
 }

@@ -1,6 +1,6 @@
 //! Collects a body into one buffer that counts against the memory budget.
 //!
-//! Each piece is copied, because a slice would keep its connection's whole read buffer alive.
+//! Each chunk is copied, because a slice would keep its connection's whole read buffer alive.
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
@@ -8,7 +8,7 @@ use hyper::body::Body;
 
 use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES};
 
-/// A body cannot be collected.
+/// The reason why a body could not be read into memory.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadBodyError {
     #[error("the body cannot be buffered: {0}")]
@@ -17,7 +17,7 @@ pub enum ReadBodyError {
     Read(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A body as far as it has arrived.
+/// The part of a body that has arrived so far, with the memory reserved for it.
 #[derive(Debug, Default)]
 pub struct BodyBuffer {
     data: Vec<u8>,
@@ -26,7 +26,7 @@ pub struct BodyBuffer {
 }
 
 impl BodyBuffer {
-    /// Reserves nothing yet: a declared length costs a client nothing.
+    /// Reserves no memory yet, because a client can declare a large length without sending any data.
     fn new(
         reservation: MemoryReservation,
         declared_bytes: Option<u64>,
@@ -44,7 +44,8 @@ impl BodyBuffer {
         &self.data
     }
 
-    /// Whether an optional copy may grow by this much: see [`Reservation::has_spare_room`].
+    /// Whether the budget lets an optional copy of a body, such as for a cache, grow by `bytes`. See
+    /// [`MemoryReservation::has_spare_room`].
     pub fn has_spare_room(&self, bytes: usize) -> bool {
         let needed = self.data.len() + bytes;
         needed <= self.data.capacity().max(UNCOUNTED_BYTES)
@@ -78,7 +79,8 @@ impl BodyBuffer {
                 return Ok(data);
             }
             self.push(&data)?;
-            // One read can hold ten thousand chunks, and one compressed piece megabytes.
+            // Yield to other tasks now and then: one read can contain ten thousand chunks, and one compressed chunk can expand to
+            // megabytes.
             tokio::task::consume_budget().await;
         }
     }

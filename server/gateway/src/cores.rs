@@ -1,5 +1,5 @@
-//! A runtime for each processor core. A connection stays with one, and with it the backends' connections that its requests use: no
-//! request is handed from one thread to another.
+//! Runs one Tokio runtime per CPU core. A client connection stays on one core, together with the backend connections that its
+//! requests use, so no request moves between threads.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 
-/// For each core. Every running Lua script needs one.
+/// The maximum number of blocking threads per core. Every running Lua script occupies one.
 pub const MAX_BLOCKING_THREADS: usize = 2_048;
 
 struct CoreRuntime {
@@ -20,7 +20,7 @@ struct CoreRuntime {
 
 thread_local!(static CURRENT_CORE: Cell<Option<usize>> = const { Cell::new(None) });
 
-/// Which core this thread serves, if any; below [`number`].
+/// The index of the core whose runtime runs on this thread, if any. It is less than [`count`].
 pub fn current() -> Option<usize> {
     CURRENT_CORE.get()
 }
@@ -29,10 +29,10 @@ pub fn count() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// They last as long as the process: all its servers share them.
+/// The per-core runtimes. They live as long as the process, and all its servers share them.
 static CORES: OnceLock<Vec<CoreRuntime>> = OnceLock::new();
 
-/// Serves a connection on the core that has the fewest.
+/// Serves a connection on the core that has the fewest open connections.
 pub fn serve<F>(
     stream: TcpStream,
     serve: impl FnOnce(TcpStream) -> F + Send + 'static,
@@ -60,7 +60,7 @@ where
     Ok(())
 }
 
-/// One connection of a core's.
+/// Counts one connection towards a core's load until it is dropped.
 struct ConnectionCountGuard(&'static CoreRuntime);
 
 impl ConnectionCountGuard {
@@ -95,6 +95,6 @@ fn start_runtimes() -> io::Result<&'static Vec<CoreRuntime>> {
         })
     });
     let cores = cores.collect::<io::Result<Vec<_>>>()?;
-    // Another server may have been quicker: its cores count, and these have nothing to do.
+    // If another server has initialised `CORES` meanwhile, its runtimes are used, and the ones just started stay idle.
     Ok(CORES.get_or_init(|| cores))
 }

@@ -14,7 +14,7 @@ pub fn first_text(headers: &HeaderMap, name: impl AsHeaderName) -> Cow<'_, str> 
     headers.get(name).map(text).unwrap_or_default()
 }
 
-/// The trimmed items of a list, over all lines of its header.
+/// The trimmed items of a list-valued header, across all its lines.
 pub fn items(
     headers: &HeaderMap,
     name: impl AsHeaderName,
@@ -36,7 +36,7 @@ pub fn is_event_stream(headers: &HeaderMap) -> bool {
     media_type.is_some_and(|it| it.eq_ignore_ascii_case(b"text/event-stream"))
 }
 
-/// A copy that does not keep the whole head alive which the value was parsed from.
+/// Copies a header value, so that it does not keep alive the buffer of the whole head that it was parsed from.
 pub fn detached(value: &HeaderValue) -> HeaderValue {
     HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone())
 }

@@ -10,7 +10,8 @@ use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
 
-/// Reading the clock costs as much as several steps.
+/// The trigger is checked only once in this many checkpoints, because reading the clock costs as much as several steps of the
+/// computation.
 const CHECKPOINTS_PER_CHECK: u32 = 64;
 
 /// The event that interrupts a computation.
@@ -42,7 +43,7 @@ pub fn run<T>(trigger: InterruptTrigger, work: impl FnOnce() -> T) -> Option<T> 
     catch::<InterruptPayload, T>(work)
 }
 
-/// Does nothing outside [`run`].
+/// Interrupts the current computation if its trigger has fired. Does nothing outside [`run`].
 #[inline]
 pub fn checkpoint() {
     let count = CHECKPOINTS.get().wrapping_add(1);

@@ -1,10 +1,10 @@
-//! The embedded gateway: KrakenD configuration (syntax version 3 or 4) in, HTTP service out.
+//! The embedded gateway: turns a KrakenD configuration (syntax version 3 or 4) into an HTTP service.
 //!
-//! [`check`] and [`parse`] judge a document, [`Engine`] serves it, [`Server`] brings an engine onto a port, and
-//! [`Statistics`] count what happened, and [`secrets`] says what of a configuration is not for everybody. The crate knows
-//! nothing of a cluster: who decides which configuration runs, calls [`Engine::apply`].
+//! [`check`] and [`parse`] validate a document, [`Engine`] serves it, [`Server`] exposes an engine on a port, and
+//! [`GatewayStatistics`] counts the requests. The crate knows nothing about the cluster: the caller decides which configuration
+//! runs, and passes it to [`Engine::apply`].
 
-/// Of a request or an answer. Go has no limit, other servers have one of 100.
+/// The maximum number of headers in a request or a response. Go has no limit; other servers allow 100.
 const MAX_HEADERS: usize = 1_024;
 
 mod body_buffer;

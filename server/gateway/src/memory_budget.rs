@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 
-/// Smaller buffers are bounded by the number of connections, so that ordinary requests share no counter.
+/// Buffers up to this size do not count against the budget, so that ordinary requests do not contend on a shared counter. The
+/// connection limit bounds their total.
 pub const UNCOUNTED_BYTES: usize = 16 * 1024;
 
 static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits::DEFAULT);
@@ -16,14 +17,14 @@ static BUDGET: MemoryBudget = MemoryBudget::new(BufferLimits::DEFAULT);
 /// The limits on buffered data. Streamed bodies have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BufferLimits {
-    /// For one request or response body.
+    /// The maximum size of one buffered request or response body.
     pub max_body_bytes: usize,
-    /// For all requests together.
+    /// The maximum size of the buffers of all requests together.
     pub max_buffer_bytes: usize,
 }
 
 impl BufferLimits {
-    /// The limits of a process that installs no others.
+    /// The limits that apply unless the process installs others.
     pub const DEFAULT: Self = Self {
         max_body_bytes: 64 << 20,
         max_buffer_bytes: 512 << 20,
@@ -41,7 +42,7 @@ pub fn buffered_bytes() -> usize {
     BUDGET.used_bytes.load(Relaxed)
 }
 
-/// A setting that a single message exceeds.
+/// The name and value of a size limit that a single message exceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExceededLimit {
     pub(crate) setting: &'static str,
@@ -54,10 +55,10 @@ impl fmt::Display for ExceededLimit {
     }
 }
 
-/// Data cannot be buffered.
+/// The reason why data cannot be buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemoryBudgetError {
-    /// A retry would fail as well.
+    /// The data exceeds a limit on its own, so a retry would fail as well.
     #[error("it is too large to process: {0}")]
     TooLarge(ExceededLimit),
     #[error("other requests use all of the gateway's max_buffer_bytes; retry later")]
@@ -108,15 +109,15 @@ impl MemoryReservation {
         Ok(reservation)
     }
 
-    /// Returns the largest size that a body may have, unless `bytes` exceeds it.
+    /// Returns the maximum size of a body, or an error if `bytes` exceeds it.
     pub fn check_body_size(&self, bytes: usize) -> Result<usize, MemoryBudgetError> {
         let body = check_limit(bytes, "max_body_bytes", &self.budget.max_body_bytes)?;
         let total = check_limit(bytes, "max_buffer_bytes", &self.budget.max_bytes)?;
         Ok(body.min(total))
     }
 
-    /// Whether optional work, such as gzip or a copy for a cache or a shadow backend, may take this much more. It must leave half of
-    /// the budget to requests that cannot do without.
+    /// Whether optional work, such as gzip or a copy for a cache or a shadow backend, may use `bytes` more. Such work must leave
+    /// half of the budget to requests that have to buffer.
     pub fn has_spare_room(&self, bytes: usize) -> bool {
         let used = self.budget.used_bytes.load(Relaxed).saturating_add(bytes);
         used < self.budget.max_bytes.load(Relaxed) / 2
@@ -135,7 +136,7 @@ impl MemoryReservation {
         Ok(())
     }
 
-    /// As [`Reservation::attach`], for data that several responses send.
+    /// Like [`MemoryReservation::attach`], for data that several responses share.
     pub fn attach_shared(self: Arc<Self>, data: Bytes) -> Bytes {
         Bytes::from_owner(CountedBytes {
             data,

@@ -15,7 +15,7 @@ use crate::memory_budget::{MemoryBudgetError, MemoryReservation, UNCOUNTED_BYTES
 /// A validation that takes longer starts again on a blocking thread.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 
-/// More computations at a time would only take more memory.
+/// Allows one computation per core. Running more at a time would only use more memory.
 static WORKERS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores::count()));
 
 /// Runs `work` on a blocking thread. If the future is dropped before a worker is free, it never runs.
@@ -55,7 +55,8 @@ fn within_budget<T>(text: &Bytes, work: impl FnOnce(&Bytes) -> T) -> Result<T, M
     Ok(work(text))
 }
 
-/// The workers of one schema or list of CEL rules. The size of an input does not bound their time, so they share no workers.
+/// The workers of one JSON schema or list of CEL rules. Each has its own, because even a small input can take very long to
+/// validate, which must not block other validations.
 pub struct ValidationWorkers(Arc<Semaphore>);
 
 impl Default for ValidationWorkers {

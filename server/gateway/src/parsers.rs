@@ -8,7 +8,7 @@ use crate::config::{BackendEncoding, OutputEncoding};
 use crate::engine::{GatewayBody, decode_body, render};
 use crate::json::{JsonShape, LazyJson};
 
-/// JSON as a client gets it; `None` if it is invalid.
+/// Parses JSON, and serialises it as a client would receive it. `None` if it is invalid.
 pub fn rewrite_json(text: &Bytes) -> Option<Bytes> {
     LazyJson::parse(text).ok().map(|it| it.to_bytes())
 }

@@ -1,4 +1,5 @@
-//! Optional copies leave memory to other requests. The budget belongs to the process, so this test has one of its own.
+//! Tests that optional body copies, for caches and shadow backends, leave memory for other requests. The buffer budget is
+//! process-wide, so this test runs in its own process.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! One backend of an endpoint.
+//! Parses and validates one backend of an endpoint.
 
 use super::endpoint::warn_unknown_encoding;
 use super::extra;
@@ -20,10 +20,10 @@ use crate::layers::{ConfigLevel, proxy_sequential};
 const ENCODINGS: [&str; 6] = ["json", "safejson", "string", "xml", "rss", "no-op"];
 const INVALID_ADDRESS_MESSAGE: &str =
     "is not a valid address; write it as \"http://name:port\" without a path";
-/// Ways of a real KrakenD to find hosts.
+/// The service discovery modes (`sd`) that a real KrakenD supports.
 const DISCOVERY_MODES: [&str; 2] = ["static", "dns"];
 
-/// Reads one backend. What is wrong with it is in the walk.
+/// Parses one backend, and records any findings in `linter`.
 pub fn read(
     linter: &mut ConfigLinter,
     object: &ConfigObject<'_>,
@@ -80,7 +80,7 @@ pub fn read(
     backend
 }
 
-/// What a backend gets of that which its endpoint lets through.
+/// Reads a backend's allow-list, which further restricts the headers or query strings that its endpoint forwards.
 fn read_backend_allow_list(
     linter: &mut ConfigLinter,
     object: &ConfigObject<'_>,
@@ -206,7 +206,8 @@ fn read_own_hosts(
     inherited.hosts.clone()
 }
 
-/// Reads a `host` list, of the service or a backend, as KrakenD cleans it. Whatever KrakenD starts with is asked.
+/// Reads the `host` list of the service or a backend, sanitized as KrakenD does it. Every host that KrakenD accepts at startup is
+/// kept and receives requests.
 pub fn read_hosts(linter: &mut ConfigLinter, object: &ConfigObject<'_>) -> Vec<String> {
     let mut hosts = Vec::new();
     for (index, raw) in object.strings("host").into_iter().enumerate() {
@@ -250,7 +251,7 @@ fn read_verbatim_hosts(
     }
     for (index, raw) in hosts.iter().enumerate() {
         let variable = variable_in(raw);
-        // Other backends than HTTP servers name theirs otherwise, such as amqp://…
+        // Backends that are not HTTP servers use other schemes, such as `amqp://`.
         let has_other_scheme = linter.is_lenient() && variable.is_none() && raw.contains("://");
         if is_http_url(raw) || has_other_scheme {
             continue;
@@ -266,7 +267,7 @@ fn read_verbatim_hosts(
     hosts
 }
 
-/// Whether one digit more would make a refused host a good one.
+/// Whether an invalid host would be valid if its port had one more digit.
 fn has_short_port(invalid_host: &str) -> bool {
     let longer = format!("{}0", invalid_host.trim_end_matches('/'));
     invalid_host.contains(':')

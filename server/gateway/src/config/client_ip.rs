@@ -1,4 +1,4 @@
-//! Who the client is: the other end of the connection, or whom a trusted proxy names.
+//! Determines the client's IP address: the connection's peer, or the address that a trusted proxy reports.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,14 +8,14 @@ use serde_json::{Map, Value};
 
 use crate::header_values;
 
-/// The router's options about the client's address, as gin's router takes them.
+/// The router options that determine the client's address, interpreted as gin does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientIpRules {
-    /// Those that name clients, the first good one counts. All lines of one are one list.
+    /// The headers that carry the client's address; the first valid one wins. Repeated lines of a header form one list.
     headers: Vec<HeaderName>,
-    /// `None` trusts everybody.
+    /// The networks of trusted proxies. `None` trusts every peer.
     trusted: Option<Vec<IpNet>>,
-    /// Whether `X-Appengine-Remote-Addr` has the first word.
+    /// Whether `X-Appengine-Remote-Addr` takes precedence.
     app_engine: bool,
 }
 
@@ -33,7 +33,7 @@ impl Default for ClientIpRules {
 }
 
 impl ClientIpRules {
-    /// What the configuration's `router` section says.
+    /// Reads the rules from the configuration's `router` section.
     pub fn read(router: &Map<String, Value>) -> Self {
         let mut rules = Self {
             app_engine: router.get("app_engine") == Some(&Value::Bool(true)),
@@ -54,7 +54,7 @@ impl ClientIpRules {
         rules
     }
 
-    /// The client's address.
+    /// Returns the client's address for a request that arrived from `peer`.
     pub fn resolve(&self, headers: &HeaderMap, peer: SocketAddr) -> IpAddr {
         if self.app_engine
             && let Some(value) = headers.get("x-appengine-remote-addr")
@@ -74,8 +74,8 @@ impl ClientIpRules {
         found.unwrap_or(peer)
     }
 
-    /// The last one in a list that is no trusted proxy, else the first one. What stands before a word that is no address may be
-    /// made up.
+    /// Returns the last address in the header that is not a trusted proxy, or the first address if all are trusted. Gives up at
+    /// an invalid entry, because the entries before it may be forged.
     fn client_from_header(&self, headers: &HeaderMap, name: &HeaderName) -> Option<IpAddr> {
         let mut first = None;
         for entry in header_values::items(headers, name, b',').rev() {
@@ -95,7 +95,8 @@ impl ClientIpRules {
     }
 }
 
-/// The first of the `trusted_proxies` that is no network: KrakenD does not trust it, nor those after it.
+/// The first entry of `trusted_proxies` that is not a valid address or network. KrakenD trusts neither that entry nor those after
+/// it.
 pub(super) fn first_invalid_proxy(router: &Map<String, Value>) -> Option<&str> {
     let mut proxies = proxies(router);
     proxies.find_map(|(text, network)| network.is_none().then_some(text))
@@ -110,7 +111,7 @@ fn strings<'a>(router: &'a Map<String, Value>, key: &'static str) -> impl Iterat
     list.into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// A network, or an address as a network of one.
+/// Parses a CIDR network, or a single address as a one-host network.
 fn network(text: &str) -> Option<IpNet> {
     match text.contains('/') {
         true => text.parse().ok(),

@@ -1,6 +1,7 @@
-//! Reads a document as KrakenD's parser does: `"8080"` is a number, `"*"` a list of one, and names count in any case.
+//! Coerces a document's values as KrakenD's parser does: `"8080"` is a number, `"*"` is a one-item list, and keys are
+//! case-insensitive.
 //!
-//! KrakenD CE decodes with mapstructure's weak typing; what that cannot convert, KrakenD refuses.
+//! KrakenD CE decodes with mapstructure's weak typing, and rejects any value that this cannot convert.
 
 use std::borrow::Cow;
 
@@ -16,16 +17,16 @@ use super::{
     unfilled::variable_in,
 };
 
-/// Durations below this were not meant as nanoseconds.
+/// A duration without a unit below this value was probably not meant as nanoseconds.
 const MIN_PLAUSIBLE_NANOSECONDS: i64 = 1_000_000;
 
-/// The document as KrakenD's parser reads it: for whoever looks at a configuration that KrakenD takes. What KrakenD would
-/// refuse stays as it was written.
+/// Returns the document as KrakenD's parser reads it, for callers that inspect a configuration which KrakenD accepts. Values that
+/// KrakenD would reject are left unchanged.
 pub fn coerce_like_krakend(document: &Value) -> Cow<'_, Value> {
     coerce_document(&mut ConfigLinter::new(CheckStrictness::Lenient), document)
 }
 
-/// The same; the walk hears what cannot be converted.
+/// Like [`coerce_like_krakend`], but reports values that cannot be converted to `linter`.
 pub fn coerce_document<'v>(linter: &mut ConfigLinter, document: &'v Value) -> Cow<'v, Value> {
     let mut coercer = TypeCoercer {
         linter,
@@ -117,14 +118,14 @@ impl TypeCoercer<'_> {
         Cow::Owned(format!("{nanoseconds}ns").into())
     }
 
-    /// One value is a list of one.
+    /// Coerces a list and its items. A single value becomes a one-item list.
     fn list<'v>(&mut self, value: &'v Value, kind: ConfigValueType) -> Cow<'v, Value> {
         match value {
             Value::Array(items) => {
                 let coerced = items.iter().enumerate();
                 let coerced = coerced.map(|(index, item)| {
                     self.descend(&index.to_string(), |it| match (item, kind) {
-                        // Nothing is the empty text there.
+                        // In a list of strings, `null` becomes the empty string.
                         (Value::Null, ConfigValueType::Text) => Cow::Owned("".into()),
                         (Value::Null, ConfigValueType::Object(_)) => {
                             it.wrong_type("an object", item)
@@ -196,7 +197,7 @@ impl TypeCoercer<'_> {
     }
 }
 
-/// The router's options are matched in any case too, but their values are not converted.
+/// The router's option names are case-insensitive too, but their values are not coerced.
 fn router_options(options: &Value) -> Cow<'_, Value> {
     let Value::Object(map) = options else {
         return Cow::Borrowed(options);
@@ -208,7 +209,7 @@ fn router_options(options: &Value) -> Cow<'_, Value> {
     rebuild_if_changed(options, coerced.collect())
 }
 
-/// The key that a name stands for; an exact one wins over one in another case.
+/// Looks up a member name case-insensitively. If the object also has the exact spelling, only that one counts.
 fn resolve_key(
     map: &Map<String, Value>,
     raw: &str,
@@ -218,7 +219,7 @@ fn resolve_key(
     (key.name == raw || !map.contains_key(key.name)).then_some(key)
 }
 
-/// The object as it was, or with what changed in it.
+/// Borrows the original object if no member changed, and otherwise builds a new one from the coerced members.
 fn rebuild_if_changed<'v>(
     object: &'v Value,
     coerced: Vec<(&str, Cow<'v, Value>)>,
@@ -244,10 +245,10 @@ fn coerce_string(value: &Value) -> Option<Value> {
     }
 }
 
-/// The whole number that KrakenD reads.
+/// Coerces a value to an integer as KrakenD does.
 pub fn coerce_integer(value: &Value) -> Option<i64> {
     match value {
-        // Go cuts the fraction off.
+        // Go truncates the fraction.
         Value::Number(number) => number.as_i64().or_else(|| Some(number.as_f64()? as i64)),
         Value::Bool(set) => Some(i64::from(*set)),
         Value::String(text) if text.is_empty() => Some(0),
@@ -256,7 +257,7 @@ pub fn coerce_integer(value: &Value) -> Option<i64> {
     }
 }
 
-/// As Go parses an integer that names its base itself.
+/// Parses an integer as Go does when the base is inferred from a prefix such as `0x`.
 fn parse_go_integer(text: &str) -> Option<i64> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),

@@ -15,7 +15,7 @@ const MAX_OVERWRITTEN_VALUES: usize = 32;
 pub struct DuplicateKeyTree {
     /// The earlier values of this member.
     pub overwritten: Vec<Value>,
-    /// By member name or array index, within the winning value.
+    /// The duplicates inside the winning value, keyed by member name or array index.
     pub children: BTreeMap<String, DuplicateKeyTree>,
 }
 

@@ -51,7 +51,7 @@ enum ConfigValueRole {
     ClientRules,
     /// A protecting namespace, or a restricting option at any depth in it.
     Protection,
-    /// The same for a JSON schema, in which `false` and `0` restrict too.
+    /// Like `Protection`, for a JSON schema, in which `false` and `0` are restrictions too.
     Schema,
     Other,
 }
@@ -289,7 +289,8 @@ impl ProtectionComparison {
     }
 }
 
-/// Whether `winner` restricts at least as `earlier` does. In most lists, such as `roles`, a further item lets more through.
+/// Whether `winner` is at least as restrictive as `earlier`. In most lists, such as `roles`, an additional item admits more
+/// requests.
 fn is_retained(name: &str, earlier: &Value, winner: &Value) -> bool {
     match short_namespace(name) {
         "deny" | "patterns" | "required" | "validation/cel" => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const HELP: &str = "write a number and a unit, such as \"300ms\", \"2s\" or \"1m30s\"";
 
-/// Parses Go's duration syntax. A negative duration is refused: no setting of a gateway has a use for it.
+/// Parses Go's duration syntax. A negative duration is rejected, because no gateway setting needs one.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let nanoseconds = parse_nanoseconds(text)?;
     u64::try_from(nanoseconds)
@@ -12,7 +12,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         .map_err(|_| format!("the duration {text:?} is negative; {HELP}"))
 }
 
-/// What Go's parser makes of a text, or why it refuses it.
+/// Parses a duration into signed nanoseconds as Go does, or returns the reason why it is invalid.
 pub fn parse_nanoseconds(text: &str) -> Result<i64, String> {
     let (sign, body) = match text.strip_prefix('-') {
         Some(body) => (-1, body),

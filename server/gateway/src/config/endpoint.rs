@@ -1,4 +1,4 @@
-//! One endpoint of the document.
+//! Parses and validates one endpoint of the document.
 
 use serde_json::Value;
 
@@ -21,11 +21,11 @@ const ENCODINGS: [(&str, OutputEncoding); 7] = [
     ("negotiate", OutputEncoding::Negotiate),
     ("no-op", OutputEncoding::NoOp),
 ];
-/// Each request of a client becomes so many for each backend.
+/// Limit on `concurrent_calls`, the number of requests sent to each backend for one client request.
 const MAX_CONCURRENT_CALLS: i64 = 1_000;
 const RESERVED_SEGMENTS: [&str; 3] = ["__debug", "__echo", "__health"];
 
-/// Reads one endpoint. `None` when its path is reserved, or KrakenD skips its method; the walk then holds the finding.
+/// Parses one endpoint. Returns `None`, and records a finding, if its path is reserved or KrakenD skips its method.
 pub fn read(
     linter: &mut ConfigLinter,
     object: &ConfigObject<'_>,
@@ -182,7 +182,7 @@ fn read_output_encoding(
     let known = ENCODINGS.map(|(name, _)| name);
     let pointer = object.nearest_pointer("output_encoding");
     warn_unknown_encoding(linter, ("output_encoding", &name), pointer, &known);
-    // An unknown one is that of the only backend, as far as clients can be written that way.
+    // An unknown output encoding falls back to the encoding of the only backend, if that is also a valid output encoding.
     let only = match object.array("backend") {
         [only] => only.get("encoding").and_then(Value::as_str),
         _ => None,
@@ -196,14 +196,14 @@ fn output_encoding(name: &str) -> Option<OutputEncoding> {
     found.map(|(_, encoding)| *encoding)
 }
 
-/// Tells of an encoding that KrakenD does not have, and replaces.
+/// Warns about an encoding that KrakenD does not know and replaces with a default.
 pub fn warn_unknown_encoding(
     linter: &mut ConfigLinter,
     (key, name): (&'static str, &str),
     pointer: String,
     known: &[&'static str],
 ) {
-    // The Enterprise edition's own way to the same answers.
+    // `fast-json` is an Enterprise encoding that produces the same responses as `json`.
     if name == "fast-json" {
         return;
     }

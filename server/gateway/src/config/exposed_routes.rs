@@ -1,5 +1,5 @@
-//! Warns where a wildcard takes requests for a path whose own endpoint is better protected: those with another method, or all of
-//! them once that endpoint is removed.
+//! Warns when a wildcard endpoint receives requests for a path whose own endpoint is better protected. This affects requests with
+//! another method, or all requests once that endpoint is removed.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +21,9 @@ const PROTECTIONS: [&str; 4] = [
     "security/bot-detector",
     "validation/cel",
 ];
-/// The options of a validator that narrow down whose tokens pass.
+/// The validator options that restrict which tokens are accepted.
 const RESTRICTIONS: [&str; 4] = ["roles", "scopes", "audience", "issuer"];
-/// Stands for the value of a parameter, and is no literal segment of any usual route.
+/// A sample value for path parameters that is unlikely to be a literal segment of any route.
 const ANY_SEGMENT: &str = "~";
 
 /// False if the document certainly has no wildcard, without parsing it.
@@ -32,7 +32,8 @@ pub fn may_have_wildcards(document: &[u8]) -> bool {
     has("/*\"") || has(&CATCH_ALL[1..])
 }
 
-/// Warns of the other methods of each endpoint's path. `pointers` has the JSON pointer of each endpoint.
+/// Warns if requests for an endpoint's path with another method reach a less protected wildcard. `pointers` has the JSON pointer
+/// of each endpoint.
 pub fn check_other_methods(linter: &mut ConfigLinter, config: &ServiceConfig, pointers: &[String]) {
     if !config.endpoints.iter().any(EndpointConfig::is_wildcard) {
         return;
@@ -42,7 +43,7 @@ pub fn check_other_methods(linter: &mut ConfigLinter, config: &ServiceConfig, po
         let others = METHODS.into_iter().filter(|it| *it != endpoint.method);
         let exposed = others.filter_map(|method| {
             let wildcard = wildcard_for(config, &table, method, endpoint)?;
-            // The same path with another method is its author's own choice.
+            // An endpoint with the same path and another method is deliberate, so it is not reported.
             let missing = missing_protection(endpoint, wildcard)
                 .filter(|_| wildcard.route != endpoint.route)?;
             Some(((&wildcard.endpoint, missing), method))
@@ -65,7 +66,8 @@ pub fn check_other_methods(linter: &mut ConfigLinter, config: &ServiceConfig, po
 }
 
 impl ConfigReport {
-    /// The report of `document`, with a warning for each endpoint of `serving` that it hands to a less protected wildcard.
+    /// Adds a warning for each endpoint of `serving` that `document` removes and whose requests would then reach a less protected
+    /// wildcard.
     #[must_use]
     pub fn with_removed_routes(mut self, document: &[u8], serving: &[u8]) -> Self {
         let (Some(new), Some(old), Ok(source)) = (

@@ -1,4 +1,4 @@
-//! `extra_config` at its three levels.
+//! Parses `extra_config` at the service, endpoint and backend levels.
 
 use std::collections::HashSet;
 
@@ -20,7 +20,7 @@ pub fn read_service(
 ) -> (RouterOptions, ExtraConfig) {
     let mut options = RouterOptions::default();
     let mut layers = ExtraConfig::default();
-    // The access log is there without being asked for.
+    // The access log is enabled by default, even without a `router` section.
     let mut access_log = Value::Null;
     if let Some(extra) = root.object("extra_config") {
         for name in effective_names(linter, &extra) {
@@ -52,7 +52,7 @@ pub fn read_endpoint_or_backend(
     layers
 }
 
-/// The namespaces of an `extra_config`, without long names whose short one is there too.
+/// The namespaces of an `extra_config`, omitting each long name whose short name is also present.
 fn effective_names<'v>(linter: &mut ConfigLinter, extra: &ConfigObject<'v>) -> Vec<&'v String> {
     for name in extra.map.keys() {
         check_long_name(linter, extra, name);
@@ -78,7 +78,7 @@ fn read_layer(
     check_edition(linter, extra, name, namespace);
     protections::check_nested(linter, "unknown-option", extra, name);
     let reported = check_options(linter, extra, name, namespace);
-    // Some readers lower-case the names of their options.
+    // Compare case-insensitively, because some layers lower-case the names of their options.
     let reported: HashSet<_> = reported
         .iter()
         .map(|pointer| pointer.to_lowercase())

@@ -1,4 +1,4 @@
-//! Gathers what a walk finds: each place, as far as anybody reads them, and each kind with the number of its places.
+//! Collects the linter's findings: individual occurrences up to a limit, and groups of equal findings with their counts.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,14 +9,14 @@ use super::{
     report::{ConfigReport, Finding, FindingGroup, FindingSeverity},
 };
 
-/// More would help nobody and cost memory: places, and kinds, of each severity.
+/// Limit on the occurrences, and on the groups, of each severity. More would cost memory without helping the reader.
 const MAX_FINDINGS: usize = 200;
 
-/// Where something was found; its position is not looked up yet.
+/// The location of a finding as a JSON pointer. Line and column are resolved later.
 #[derive(Clone)]
 pub struct FindingLocation {
     pub pointer: String,
-    /// At the member's name instead of its value.
+    /// Whether the finding points at the member's name instead of its value.
     pub at_key: bool,
 }
 
@@ -35,23 +35,23 @@ struct PendingFinding {
 struct SeverityBucket {
     occurrences: Vec<PendingFinding>,
     groups: Vec<(PendingFinding, usize)>,
-    /// Code and subject, to the kind's index.
+    /// Maps a code and subject to the index of their group in `groups`.
     group_indexes: HashMap<(&'static str, String), usize>,
 }
 
-/// Everything found so far.
+/// Accumulates the findings for one document.
 #[derive(Default)]
 pub struct FindingCollector {
     errors: SeverityBucket,
     warnings: SeverityBucket,
-    /// Not capped: a publication is refused for any new one, however many the fleet has already.
+    /// This list is not capped, because any newly dropped protection rejects a publication, however many the fleet already has.
     dropped_protections: Vec<PendingFinding>,
     /// The pointers of the options that KrakenD's schema lacks.
     unknown_options: BTreeSet<String>,
 }
 
 impl FindingCollector {
-    /// Adds a place to its kind, which is named by `subject`. The message is made only where it will be read.
+    /// Adds an occurrence to the group identified by `code` and `subject`. The message is only built if it will be stored.
     pub fn add(
         &mut self,
         (severity, code): (FindingSeverity, &'static str),
@@ -63,7 +63,7 @@ impl FindingCollector {
             FindingSeverity::Error => &mut self.errors,
             FindingSeverity::Warning => &mut self.warnings,
         };
-        // It may quote an address with who logs in there, and ends in a pipeline's log.
+        // Redact the message: it may quote a URL with credentials, and may end up in a CI log.
         let pending = |location, message: String| PendingFinding {
             severity,
             code,
@@ -125,9 +125,9 @@ impl FindingCollector {
             .collect()
     }
 
-    /// Looks up all positions and sorts by them.
+    /// Builds the report: resolves each finding's line and column, and sorts by position.
     pub fn into_report(self, text: &str) -> ConfigReport {
-        // Errors first: a document full of warnings must not pass for their number.
+        // Errors go first, so that a flood of warnings cannot truncate them away and let the document pass.
         let mut occurrences = self.errors.occurrences;
         occurrences.extend(self.warnings.occurrences);
         occurrences.truncate(MAX_FINDINGS);

@@ -1,4 +1,4 @@
-//! What a real KrakenD said of a document, beside what is known here.
+//! Merges the result of a real KrakenD's check into the report of the built-in check.
 
 use krakend_redact::push_token;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use super::{
     source,
 };
 
-/// Mistakes that KrakenD's check passes over, and that end it when it starts.
+/// Codes of errors that KrakenD's check misses, but that make KrakenD exit at startup.
 const FATAL_AT_START: [&str; 5] = [
     "duplicate-endpoint",
     "parameter-name-conflict",
@@ -20,20 +20,22 @@ const FATAL_AT_START: [&str; 5] = [
     "bad-port",
 ];
 
-/// Broken scripts and files, which KrakenD's check does not look at. A lenient check uses these codes for no other errors.
+/// Codes for broken scripts and files, which KrakenD's check does not inspect. A lenient check uses these codes for no other
+/// errors.
 const FATAL_AT_RUN_TIME: [&str; 2] = ["bad-option", "bad-file"];
 
-/// A KrakenD's answer to a document.
+/// The result of checking a document with a real KrakenD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KrakendCheckResult {
-    /// Who it is, such as `KrakenD 2.13.8 on web-1`.
+    /// The KrakenD that ran the check, such as `KrakenD 2.13.8 on web-1`.
     pub checked_by: String,
-    /// What its check wrote; `None` when it takes the document.
+    /// The output of the failed check, or `None` if KrakenD accepts the document.
     pub rejection: Option<String>,
 }
 
 impl ConfigReport {
-    /// The report with the word of who will serve the document: that counts more than what is believed here.
+    /// Merges KrakenD's result into the report. It takes precedence over the built-in check, because KrakenD will serve the
+    /// document.
     #[must_use]
     pub fn merge_krakend_check(mut self, document: &[u8], result: &KrakendCheckResult) -> Self {
         let Some(rejection) = &result.rejection else {
@@ -84,7 +86,7 @@ impl ConfigReport {
         self
     }
 
-    /// The report when no KrakenD could be asked.
+    /// Adds a warning that no KrakenD was available to check the document.
     #[must_use]
     pub fn warn_krakend_check_skipped(mut self, reason: &str) -> Self {
         self.add(Finding {
@@ -122,12 +124,12 @@ subject: String::new(),
     }
 }
 
-/// The reasons in what KrakenD's check wrote, in its own words.
+/// Extracts the individual error messages, verbatim, from the output of KrakenD's check.
 fn extract_reasons(output: &str) -> Vec<&str> {
     let error = output
         .find("ERROR")
         .map_or(output, |index| &output[index..]);
-    // Behind the file, whose name is the node's.
+    // Skip the file name, which is local to the node.
     let reason = error.split_once("': ").map_or(error, |(_, reason)| reason);
     let reason = reason.split("\n\ngoroutine ").next().unwrap_or(reason);
     match reason.split_once("error(s):\n") {
@@ -140,7 +142,7 @@ fn extract_reasons(output: &str) -> Vec<&str> {
     }
 }
 
-/// JSON pointer to what a reason is about, as far as it says so.
+/// The JSON pointer of the member that an error message refers to. Empty if the message does not identify one.
 fn locate_reason(reason: &str, document: &Value) -> String {
     let quoted = reason.split('\'').nth(1).unwrap_or_default();
     if reason.starts_with('\'') {
@@ -177,7 +179,7 @@ fn locate_reason(reason: &str, document: &Value) -> String {
     String::new()
 }
 
-/// From `endpoints[0].backend[1].host` to `/endpoints/0/backend/1/host`.
+/// Converts a path such as `endpoints[0].backend[1].host` to the JSON pointer `/endpoints/0/backend/1/host`.
 fn json_pointer(path: &str) -> String {
     let mut json_pointer = String::new();
     let tokens = path.split(['.', '[', ']']);
@@ -187,7 +189,8 @@ fn json_pointer(path: &str) -> String {
     json_pointer
 }
 
-/// The endpoint that KrakenD calls `GET /users/:id`; it may have left out the method, which it fills in late.
+/// The index of the endpoint that KrakenD names as, for example, `GET /users/:id`. The method may be empty, because KrakenD
+/// applies the default late.
 fn find_endpoint(document: &Value, route: &str) -> Option<usize> {
     let (method, path) = route.split_once(' ')?;
     let anywhere = document["disable_rest"].as_bool().unwrap_or_default();

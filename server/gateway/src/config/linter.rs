@@ -1,4 +1,4 @@
-//! Reading members out of a JSON tree while gathering findings instead of stopping at the first.
+//! Reads members from a JSON tree while collecting all findings instead of stopping at the first.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -18,10 +18,10 @@ use super::{
 };
 use crate::layers::enterprise_only;
 
-/// Names for which a near one is looked for: that takes longer than everything else.
+/// Limit on the number of names for which a spelling suggestion is computed, because that is the slowest part of a check.
 const MAX_SUGGESTION_LOOKUPS: usize = 500;
 
-/// The state of one walk over a document.
+/// The state of one pass over a document, including the findings so far.
 pub struct ConfigLinter {
     pub(super) strictness: CheckStrictness,
     pub(super) findings: FindingCollector,
@@ -30,7 +30,7 @@ pub struct ConfigLinter {
     pub(super) scope: FindingScope,
     /// Whether the service demands client certificates.
     pub(super) has_mtls: bool,
-    /// What a lenient walk let pass though the engine cannot do it.
+    /// The features that a lenient check accepted although the embedded engine does not support them.
     pub unsupported: Vec<String>,
     suggestions: HashMap<(&'static str, String), Option<&'static str>>,
 }
@@ -60,7 +60,7 @@ impl ConfigObject<'_> {
     }
 }
 
-/// Members of another type than KrakenD's parser makes of them count as absent: `convert` has told of them.
+/// These accessors treat a member of the wrong type as absent, because `coerce` has already reported it.
 impl<'v> ConfigObject<'v> {
     pub fn new(value: &'v Value, pointer: String) -> Option<Self> {
         let map = value.as_object()?;
@@ -71,7 +71,7 @@ impl<'v> ConfigObject<'v> {
         ConfigObject::new(self.map.get(key)?, self.pointer_to(key))
     }
 
-    /// The objects of a list.
+    /// The objects in the array member `key`.
     pub fn objects(&self, key: &str) -> impl Iterator<Item = Self> {
         let pointer = self.pointer_to(key);
         let items = self.array(key).iter().enumerate();
@@ -87,7 +87,7 @@ impl<'v> ConfigObject<'v> {
         self.map.get(key)?.as_str().map(str::to_owned)
     }
 
-    /// A string that is not empty.
+    /// The string member `key`, unless it is empty.
     pub fn non_empty_string(&self, key: &str) -> Option<String> {
         self.string(key).filter(|text| !text.is_empty())
     }
@@ -122,7 +122,7 @@ impl ConfigLinter {
         }
     }
 
-    /// The known name that was probably meant `among` others of its kind.
+    /// Suggests the known name that `input` was probably meant to be. Results are cached per `category` of names.
     pub fn did_you_mean(
         &mut self,
         (category, input): (&'static str, &str),
@@ -140,12 +140,12 @@ impl ConfigLinter {
         suggestion
     }
 
-    /// Whether [`Walk::did_you_mean`] has stopped looking at new names.
+    /// Whether [`ConfigLinter::did_you_mean`] has stopped computing suggestions for new names.
     pub fn is_suggestion_limit_reached(&self) -> bool {
         self.suggestions.len() >= MAX_SUGGESTION_LOOKUPS
     }
 
-    /// Judges every key of an object.
+    /// Reports every key of an object that is unknown or not fully supported.
     pub fn check_keys(&mut self, object: &ConfigObject<'_>, schema: &'static SectionSchema) {
         for (name, value) in object.map {
             let known = schema.key(name);
@@ -193,7 +193,7 @@ impl ConfigLinter {
         }
     }
 
-    /// KrakenD ignores such a key, and so does the engine.
+    /// Warns about an unknown key. KrakenD ignores such a key, and so does the engine.
     fn unknown_key(
         &mut self,
         schema: &'static SectionSchema,
@@ -255,13 +255,13 @@ impl ConfigLinter {
         self.error("wrong-type", pointer, message);
     }
 
-    /// A duration above zero; zero means unset, as it does to KrakenD.
+    /// Reads a positive duration. Zero means unset, as in KrakenD.
     pub fn duration(&mut self, object: &ConfigObject<'_>, key: &str) -> Option<Duration> {
         let text = object.string(key)?;
         match parse_duration(&text) {
             Ok(duration) => Some(duration).filter(|it| !it.is_zero()),
             Err(reason) => {
-                // What is no duration at all was told before: KrakenD takes one below zero.
+                // Malformed durations were already reported during coercion. That leaves negative ones, which KrakenD accepts.
                 if parse_nanoseconds(&text).is_ok() {
                     let message =
                         format!("{key:?}: {reason}; the embedded gateway treats it as unset");
@@ -272,7 +272,7 @@ impl ConfigLinter {
         }
     }
 
-    /// Looks up all positions and sorts by them.
+    /// Builds the report: resolves each finding's line and column, and sorts by position.
     pub fn into_report(self, text: &str) -> ConfigReport {
         self.findings.into_report(text)
     }
@@ -283,7 +283,7 @@ pub fn is_comment(key: &str) -> bool {
     key.starts_with(['@', '$', '_', '#'])
 }
 
-/// A value that says the same as leaving the key out.
+/// Whether the value is equivalent to omitting the key: null, false, zero or empty.
 pub fn is_zero_value(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,

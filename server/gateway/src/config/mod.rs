@@ -72,23 +72,23 @@ pub fn is_root_key(name: &str) -> bool {
     schema::SERVICE.key(name).is_some()
 }
 
-/// Everything wrong or remarkable in a document. Never fails: what cannot be read is a finding too.
+/// Returns all errors and warnings for a document. Never fails: an unparsable document is reported as a finding too.
 pub fn check(document: &[u8], strictness: CheckStrictness) -> ConfigReport {
     match parse(document, strictness) {
         Ok((_, report)) | Err(report) => report,
     }
 }
 
-/// As [`check`] for a document that is new, with the document as it was read. `None` when it is refused, also for a placeholder
-/// where a secret should be: gateways take one, because they may have served it for long.
+/// Like [`check`], for a new document. Also returns the parsed JSON, or `None` if the document is rejected. A placeholder instead
+/// of a secret is rejected here, whereas gateways accept one, because they may have been serving it for a long time.
 pub fn check_new(document: &[u8], strictness: CheckStrictness) -> (ConfigReport, Option<Value>) {
     let (report, value) = check_new_before_krakend(document, strictness);
     let value = value.filter(|_| !report.has_errors());
     (report, value)
 }
 
-/// The same where a KrakenD has the last word ([`Report::with_word`]): the document is there with its errors as well, unless
-/// nobody needs to be asked about them.
+/// Like [`check_new`], for when a real KrakenD makes the final decision ([`ConfigReport::merge_krakend_check`]). Returns the JSON
+/// even if it has errors, unless they make KrakenD's check pointless.
 pub fn check_new_before_krakend(
     document: &[u8],
     strictness: CheckStrictness,
@@ -100,7 +100,7 @@ pub fn check_new_before_krakend(
     (report, value.filter(|_| config.is_some()))
 }
 
-/// Reads a document. The report of a good one holds its warnings; that of a refused one at least one error.
+/// Parses a document. On success the report holds the warnings; on failure it holds at least one error.
 pub fn parse(
     document: &[u8],
     strictness: CheckStrictness,
@@ -131,7 +131,8 @@ pub fn dropped_protections(document: &[u8]) -> BTreeSet<String> {
     linter.findings.into_dropped_protections()
 }
 
-/// What there is to a document: no value without JSON, no configuration without a version that is read here.
+/// Parses and lints a document. The value is `None` if it is not JSON, and the configuration is also `None` if its syntax version
+/// is unsupported.
 fn analyze(
     document: &[u8],
     strictness: CheckStrictness,
@@ -150,7 +151,7 @@ fn analyze(
 
 fn read_source(linter: &mut ConfigLinter, source: &ParsedDocument<'_>) -> Option<ServiceConfig> {
     let value = &source.value;
-    // Looked at first: every other line of an older version has its own mistakes.
+    // Check the version first, because a document in an older syntax would produce findings all over.
     if !service::check_version(linter, value) {
         return None;
     }
@@ -160,7 +161,7 @@ fn read_source(linter: &mut ConfigLinter, source: &ParsedDocument<'_>) -> Option
     service::read(linter, &value)
 }
 
-/// The placeholders alone: whatever else is wrong where they stand may be their fault.
+/// Reports the placeholders of redacted secrets and nothing else, because they may be the cause of other errors.
 fn check_secret_placeholders(document: &[u8]) -> Option<ConfigReport> {
     let text = std::str::from_utf8(document).ok()?;
     let value = match text.contains(krakend_redact::PLACEHOLDER_PREFIX) {

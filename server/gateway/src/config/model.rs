@@ -9,10 +9,10 @@ use serde_json::Value;
 use super::client_ip::ClientIpRules;
 use super::transport::TransportConfig;
 
-/// The path of the endpoint that takes every request which no other one does.
+/// The path of the endpoint that receives every request which no other endpoint matches.
 pub const CATCH_ALL: &str = "/__catchall";
 
-/// One parsed document.
+/// A parsed and validated gateway configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceConfig {
     /// The document's `version`, which decides whether the engine behaves as KrakenD 2.13 or 3.0.
@@ -27,21 +27,21 @@ pub struct ServiceConfig {
     pub read_header_timeout: Option<Duration>,
     /// Longest time from a request's head to the end of its response; `None` for no limit.
     pub write_timeout: Option<Duration>,
-    /// Longest time a graceful stop may take (`max_shutdown_wait_time`); `None` when the document does not say.
+    /// Longest time a graceful stop may take (`max_shutdown_wait_time`); `None` if it is not set.
     pub max_shutdown_wait: Option<Duration>,
-    /// Whether clients come over TLS.
+    /// Whether clients connect over TLS.
     pub is_secure: bool,
-    /// How backends are called.
+    /// The settings for connections to backends.
     pub transport: TransportConfig,
     pub router: RouterOptions,
     pub extra: ExtraConfig,
-    /// In the document's order, without those that KrakenD skips because of their method.
+    /// The endpoints in document order, without those that KrakenD skips because of their method.
     pub endpoints: Vec<EndpointConfig>,
-    /// What the embedded engine cannot do with this document. Empty for one that was parsed strictly.
+    /// The reasons why the embedded engine cannot serve this document. Empty after a strict parse.
     pub unsupported: Vec<String>,
 }
 
-/// The router's options.
+/// The options of the service's `router` namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouterOptions {
     /// The health endpoint's path; `None` when it is disabled.
@@ -52,25 +52,25 @@ pub struct RouterOptions {
     pub redirect_trailing_slash: bool,
     /// Whether `/V1//Users` redirects to `/v1/users` when only that is an endpoint.
     pub redirect_fixed_path: bool,
-    /// Whether superfluous slashes in a path do not count.
+    /// Whether repeated slashes in a path are ignored.
     pub remove_extra_slash: bool,
-    /// Whether a known path with another method answers 405 (else 404).
+    /// Whether a request for a known path with another method gets 405 instead of 404.
     pub method_not_allowed: bool,
-    /// Whether parameters that are encoded twice are refused.
+    /// Whether doubly encoded path parameters are rejected.
     pub checks_parameters: bool,
-    /// Whether every path answers OPTIONS with its methods.
+    /// Whether every path responds to OPTIONS with its allowed methods.
     pub auto_options: bool,
-    /// Who the client is.
+    /// The rules for determining the client's IP address.
     pub client_ip: ClientIpRules,
-    /// JSON for 404 instead of KrakenD's own text.
+    /// A JSON body for 404 responses, replacing KrakenD's default text.
     pub not_found_body: Option<Value>,
-    /// JSON for 405 instead of KrakenD's own text.
+    /// A JSON body for 405 responses, replacing KrakenD's default text.
     pub method_not_allowed_body: Option<Value>,
     /// Whether requests to `/__debug/` are logged.
     pub has_debug: bool,
-    /// Whether requests to `/__echo/` come back.
+    /// Whether requests to `/__echo/` are echoed back to the client.
     pub has_echo: bool,
-    /// Whether clients are told why there is no answer.
+    /// Whether error responses include the error message.
     pub return_error_msg: bool,
     /// `None` if responses are not compressed.
     pub gzip: Option<GzipProfile>,
@@ -78,7 +78,7 @@ pub struct RouterOptions {
     pub max_payload: u64,
 }
 
-/// How much time is spent on compressing responses.
+/// The trade-off between speed and size when compressing responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GzipProfile {
     Speed,
@@ -109,7 +109,7 @@ impl Default for RouterOptions {
     }
 }
 
-/// What an `extra_config` holds for the engine's layers, by short namespace.
+/// The options in an `extra_config` that the engine's layers use, keyed by short namespace name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExtraConfig(pub(crate) Vec<(&'static str, Value)>);
 
@@ -121,7 +121,7 @@ impl ExtraConfig {
     }
 }
 
-/// One endpoint.
+/// The configuration of one endpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndpointConfig {
     /// The configured pattern, such as `/users/{id}`.
@@ -130,17 +130,17 @@ pub struct EndpointConfig {
     pub route: String,
     /// The document's syntax version.
     pub syntax: SyntaxVersion,
-    /// Upper case.
+    /// The HTTP method, in upper case.
     pub method: String,
     pub timeout: Duration,
-    /// Zero for no `Cache-Control`.
+    /// The lifetime announced in `Cache-Control`. Zero omits the header.
     pub cache_ttl: Duration,
-    /// How often each backend is asked the same at once; the first good answer counts.
+    /// The number of identical requests sent to each backend at once. The first successful response wins.
     pub concurrent_calls: usize,
     pub output_encoding: OutputEncoding,
     pub input_headers: AllowList,
     pub input_query_strings: AllowList,
-    /// At least one.
+    /// The endpoint's backends; there is at least one.
     pub backends: Vec<BackendConfig>,
     pub extra: ExtraConfig,
 }
@@ -161,17 +161,17 @@ impl EndpointConfig {
 pub struct BackendConfig {
     /// The configured pattern, beginning with `/`.
     pub url_pattern: String,
-    /// What stands before the path, such as `http://10.0.0.1:8000`; may be no URL, as KrakenD takes any text.
+    /// The base URLs, such as `http://10.0.0.1:8000`. They may be invalid, because KrakenD accepts any string.
     pub hosts: Vec<String>,
-    /// How its hosts are found, where they are not listed.
+    /// Present if the hosts are discovered through DNS instead of being listed.
     pub discovery: Option<DnsDiscovery>,
-    /// Upper case.
+    /// The HTTP method, in upper case.
     pub method: String,
-    /// Whether it gets the client's method instead, as behind the catch-all.
+    /// Whether the backend receives the client's method instead of `method`, as for the catch-all endpoint.
     pub forwards_method: bool,
     pub encoding: BackendEncoding,
     pub is_collection: bool,
-    /// Dotted path to the part of the answer that is kept; empty for all of it.
+    /// Dotted path to the part of the response that is kept; empty for all of it.
     pub target: String,
     /// Dotted fields to keep; empty for all.
     pub allow: Vec<String>,
@@ -179,38 +179,38 @@ pub struct BackendConfig {
     pub deny: Vec<String>,
     /// Top-level renames, old to new.
     pub mapping: Vec<(String, String)>,
-    /// Name that wraps the answer; empty for none.
+    /// The key under which the response is nested; empty for none.
     pub group: String,
-    /// Narrows what the endpoint lets through.
+    /// Further restricts the headers that the endpoint forwards.
     pub input_headers: AllowList,
-    /// Narrows what the endpoint lets through.
+    /// Further restricts the query strings that the endpoint forwards.
     pub input_query_strings: AllowList,
     pub extra: ExtraConfig,
 }
 
-/// A service whose hosts DNS knows (`sd: dns`).
+/// Settings for discovering a backend's hosts through DNS (`sd: dns`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsDiscovery {
-    /// Of the SRV records.
+    /// The name whose SRV records are looked up.
     pub name: String,
-    /// `http` or `https`.
+    /// The URL scheme for discovered hosts, `http` or `https`.
     pub scheme: String,
-    /// `dns_cache_ttl`.
+    /// The interval between lookups (`dns_cache_ttl`).
     pub refresh_interval: Duration,
 }
 
-/// What of the client's headers or query strings passes.
+/// Selects the client's headers or query strings that are forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AllowList {
     /// The list is absent or empty.
     Unset,
-    /// The list holds `*`.
+    /// The list contains `*`, so everything is forwarded.
     All,
-    /// Exactly these.
+    /// Only these names are forwarded.
     Only(Vec<String>),
 }
 
-/// How an endpoint's answer is written.
+/// The encoding of an endpoint's response to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputEncoding {
     Json,
@@ -218,12 +218,12 @@ pub enum OutputEncoding {
     String,
     Xml,
     Yaml,
-    /// JSON, XML or YAML, as the client's `Accept` says.
+    /// JSON, XML or YAML, depending on the client's `Accept` header.
     Negotiate,
     NoOp,
 }
 
-/// How a backend's answer is read.
+/// The encoding in which a backend's response is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackendEncoding {
     Json,

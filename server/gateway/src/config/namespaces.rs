@@ -1,7 +1,7 @@
-//! The namespaces of `extra_config`, by all their names.
+//! Checks the namespaces of `extra_config`, under their short and long names.
 //!
-//! KrakenD ignores a namespace that it does not know: a token check whose name is misspelt checks nothing, and nobody is told.
-//! So a name that is close to a known one is named, and nobody is advised to leave out what protects.
+//! KrakenD silently ignores unknown namespaces, so a token check with a misspelt name checks nothing. Findings therefore suggest
+//! the closest known name, and never advise removing a protection.
 
 use std::sync::LazyLock;
 
@@ -13,7 +13,7 @@ use super::{old_names, protections, synonyms, tls_keys};
 use crate::layers::failover::NAMESPACE as FAILOVER;
 use crate::layers::ignored_by_community_edition;
 
-/// Those of the community edition that have one name only, and two that every edition takes as documentation.
+/// The community edition's namespaces that have no long name, plus two documentation namespaces that every edition accepts.
 static WITHOUT_ALIAS: [&str; 9] = [
     "backend/http/client",
     "qos/ratelimit/router",
@@ -26,7 +26,7 @@ static WITHOUT_ALIAS: [&str; 9] = [
     "documentation/postman",
 ];
 
-/// The levels at which KrakenD reads a namespace, by the beginning of its name. The first match counts.
+/// The levels at which KrakenD reads a namespace, by name prefix. The first match wins.
 static LEVELS: [(&str, &str); 22] = [
     (FAILOVER, "the service or a backend"),
     ("async/", "an async agent"),
@@ -52,7 +52,7 @@ static LEVELS: [(&str, &str); 22] = [
     ("validation/json-schema", "an endpoint"),
 ];
 
-/// Those of the Enterprise edition, as KrakenD's published schema lists them.
+/// The Enterprise edition's namespaces, as listed in KrakenD's published schema.
 static ENTERPRISE: [&str; 45] = [
     "ai/llm",
     "ai/mcp",
@@ -101,7 +101,7 @@ static ENTERPRISE: [&str; 45] = [
     "github.com/devopsfaith/krakend-websocket",
 ];
 
-/// Those of the Enterprise edition without which clients get the same answers.
+/// Prefixes of the Enterprise namespaces that do not affect responses to clients.
 const TUNING_ONLY: [&str; 5] = [
     "generator/",
     "telemetry/",
@@ -110,10 +110,11 @@ const TUNING_ONLY: [&str; 5] = [
     "github_com/devopsfaith/krakend-instana",
 ];
 
-/// In a protecting family, but no client gets more without them: two instruct browsers, and one is a cache.
+/// Namespaces that have a protecting prefix, but whose absence gives clients no additional access: two instruct browsers, and one
+/// is a cache.
 const HARMLESS: [&str; 3] = ["security/cors", "security/http", "qos/http-cache"];
 
-/// Limits, which have a finding code of their own when they are misplaced.
+/// Rate limits and the circuit breaker, which have their own finding code when they are misplaced.
 const LIMITS: [&str; 4] = [
     "qos/ratelimit/service",
     "qos/ratelimit/router",
@@ -143,7 +144,7 @@ pub fn is_protection(short: &str) -> bool {
     is_protecting(short) && !HARMLESS.contains(&short)
 }
 
-/// What it means that KrakenD ignores a namespace that was meant as `short`.
+/// Describes the consequence of KrakenD ignoring a namespace that was meant to be `short`.
 pub fn consequence_of_ignoring(short: &str) -> &'static str {
     match short {
         "qos/http-cache" => "nothing is cached",
@@ -153,7 +154,7 @@ pub fn consequence_of_ignoring(short: &str) -> &'static str {
     }
 }
 
-/// Warns that a namespace which was meant as `meant` is ignored.
+/// Warns that a namespace is ignored. If the `intended` namespace is a protection, reports it as dropped.
 pub fn warn_ignored(
     linter: &mut ConfigLinter,
     code: &'static str,
@@ -183,7 +184,7 @@ pub fn is_read_at(extra: &ConfigObject<'_>, name: &str, level: &str) -> bool {
     !is_overridden(extra, name) && expected_levels(short, level).is_none()
 }
 
-/// Whether `name` is a long name whose short one is there too. KrakenD 2.13 then uses the short one.
+/// Whether `name` is a long name whose short name is also present. KrakenD 2.13 then uses the short one.
 pub fn is_overridden(extra: &ConfigObject<'_>, name: &str) -> bool {
     let short = short_namespace(name);
     short != name && extra.map.contains_key(short)
@@ -215,7 +216,7 @@ pub fn check_long_name(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name
     }
 }
 
-/// Judges a namespace that the engine does not have at this level.
+/// Reports a namespace that the engine does not implement at this level.
 pub fn check_unhandled_namespace(
     linter: &mut ConfigLinter,
     extra: &ConfigObject<'_>,
@@ -306,7 +307,8 @@ pub fn check_edition(linter: &mut ConfigLinter, extra: &ConfigObject<'_>, name: 
     }
 }
 
-/// Warns of options under a synonym or their name of version 2, which KrakenD ignores. Returns the pointers of those options.
+/// Warns about options written under a synonym or their version 2 name, which KrakenD ignores. Returns the pointers of those
+/// options.
 pub fn check_options(
     linter: &mut ConfigLinter,
     extra: &ConfigObject<'_>,
@@ -355,7 +357,7 @@ fn unknown_namespace_message(name: &str, intended: Option<&str>, level: &str) ->
     }
 }
 
-/// Known names that begin with the same word, in quotes.
+/// The known namespaces with the same first segment as `name`, each in quotes.
 fn names_in_family(name: &str) -> Vec<String> {
     let family = name.split_inclusive('/').next().unwrap_or_default();
     known_names()
@@ -364,12 +366,12 @@ fn names_in_family(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// The short name of what was probably meant.
+/// The short name of the namespace that the author probably intended.
 fn suggest_namespace(linter: &mut ConfigLinter, name: &str) -> Option<&'static str> {
     if let Some(current_name) = old_names::current_namespace(name) {
         return Some(current_name);
     }
-    // The long names mix both hosts, and nobody remembers which has which.
+    // The long names mix `github.com` and `github_com`, which are easily confused.
     let normalize = |name: &str| name.to_lowercase().replace("github_com", "github.com");
     let normalized = normalize(name);
     let other_host = ALIASES
@@ -407,8 +409,8 @@ pub fn known_names() -> impl Iterator<Item = &'static str> {
     short.chain(others.filter(|name| !name.starts_with("github")))
 }
 
-/// Warns if the unknown key `name` is a namespace, or a misspelt one, that stands beside `extra_config` instead of in it.
-/// Returns whether it is.
+/// Warns if the unknown key `name` is a namespace, possibly misspelt, that was placed next to `extra_config` instead of inside
+/// it. Returns whether it warned.
 pub fn check_outside_extra_config(
     linter: &mut ConfigLinter,
     object: &ConfigObject<'_>,

@@ -1,6 +1,6 @@
-//! Names of configuration version 2, and what they are called since version 3. KrakenD ignores the old ones.
+//! Maps the names of configuration version 2 to their replacements since version 3. KrakenD ignores the old names.
 
-/// Keys of endpoints and backends.
+/// Renamed keys of endpoints and backends, as old and current name.
 const KEYS: [(&str, &str); 4] = [
     ("headers_to_pass", "input_headers"),
     ("querystring_params", "input_query_strings"),
@@ -8,7 +8,7 @@ const KEYS: [(&str, &str); 4] = [
     ("blacklist", "deny"),
 ];
 
-/// Options, by the namespace whose they are.
+/// Renamed options, as namespace, old name and current name.
 const OPTIONS: [(&str, &str, &str); 16] = [
     ("qos/ratelimit/router", "maxRate", "max_rate"),
     ("qos/ratelimit/router", "clientMaxRate", "client_max_rate"),
@@ -32,7 +32,7 @@ const OPTIONS: [(&str, &str, &str); 16] = [
     ("security/bot-detector", "cacheSize", "cache_size"),
 ];
 
-/// Namespaces that KrakenD knows under another name alone.
+/// Renamed namespaces whose old name KrakenD does not accept as an alias.
 const NAMESPACES: [(&str, &str); 3] = [
     ("security/secure-headers", "security/http"),
     (
@@ -45,13 +45,13 @@ const NAMESPACES: [(&str, &str); 3] = [
     ),
 ];
 
-/// What a key is called now.
+/// The current name of a renamed key.
 pub fn current_key(name: &str) -> Option<&'static str> {
     let known = KEYS.iter().find(|(old, _)| *old == name)?;
     Some(known.1)
 }
 
-/// What an option of a namespace (by its short name) is called now.
+/// The current name of a renamed option. `namespace` is a short name.
 pub fn current_option(namespace: &str, name: &str) -> Option<&'static str> {
     let is_match = |(owner, old, _): &&(&str, &str, &str)| *owner == namespace && *old == name;
     OPTIONS
@@ -60,7 +60,7 @@ pub fn current_option(namespace: &str, name: &str) -> Option<&'static str> {
         .map(|(_, _, current_name)| *current_name)
 }
 
-/// Whether more gets through if the option with this present name is ignored.
+/// Whether ignoring the option with this current name admits more requests.
 pub fn is_restricting(current_name: &str) -> bool {
     !matches!(
         current_name,
@@ -68,7 +68,7 @@ pub fn is_restricting(current_name: &str) -> bool {
     )
 }
 
-/// What a namespace is called now.
+/// The current name of a renamed namespace.
 pub fn current_namespace(name: &str) -> Option<&'static str> {
     let known = NAMESPACES.iter().find(|(old, _)| *old == name)?;
     Some(known.1)

@@ -1,4 +1,4 @@
-//! Patterns of paths and addresses of hosts.
+//! Parses and validates endpoint paths, backend URL patterns and host addresses.
 
 use http::uri::PathAndQuery;
 
@@ -18,7 +18,7 @@ pub fn parameters(path: &str, anywhere: bool) -> Vec<&str> {
         .collect()
 }
 
-/// What stands in the braces that begin a text.
+/// The name inside the braces at the start of `text`.
 fn braced_name(text: &str) -> Option<&str> {
     let name = &text[1..text.find('}')?];
     (!name.is_empty()).then_some(name)
@@ -34,18 +34,18 @@ pub fn to_gin_path(path: &str, parameters: &[&str]) -> String {
     route + query
 }
 
-/// What is wrong with an endpoint's path, as the end of a sentence that begins with it.
+/// A problem with an endpoint's path. The message completes a sentence that begins with the path.
 #[derive(Debug, PartialEq, Eq)]
 pub enum EndpointPathProblem {
-    /// KrakenD does not start with it.
+    /// KrakenD does not start with this path.
     Rejected(String),
-    /// The router of KrakenD CE panics on it, or the engine cannot route it. Other editions may serve it.
+    /// The router of KrakenD CE panics on the path, or the engine cannot route it. Other editions may serve it.
     Unroutable(String),
-    /// KrakenD takes it, and may do something else than was meant.
+    /// KrakenD accepts the path, but may not treat it as the author intended.
     Suspicious(String),
 }
 
-/// The first flaw of an endpoint's path.
+/// Returns the first problem with an endpoint's path.
 pub fn path_problem(path: &str, anywhere: bool) -> Option<EndpointPathProblem> {
     let inner_wildcard = path.find('*').is_some_and(|offset| offset + 1 < path.len());
     if inner_wildcard {
@@ -79,8 +79,8 @@ pub fn path_problem(path: &str, anywhere: bool) -> Option<EndpointPathProblem> {
     })
 }
 
-/// Why a path, as KrakenD gives it to its router, cannot be routed. Without an odd segment, every colon in it belongs to a
-/// well-formed `{parameter}`.
+/// Checks that a path in gin's syntax can be routed. Without a suspicious segment, every colon in it comes from a well-formed
+/// `{parameter}`.
 fn routing_problem(route: &str, has_suspicious_segment: bool) -> Option<EndpointPathProblem> {
     let is_invalid = |segment: &str| segment.ends_with(':') || segment.matches(':').count() > 1;
     let reason = if route == "/*" {
@@ -134,7 +134,7 @@ fn segment_problem(segment: &str, names: &[&str], anywhere: bool) -> Option<Endp
     }
 }
 
-/// Parameters that KrakenD fills from an earlier backend's answer or a token.
+/// Whether KrakenD fills this parameter from an earlier backend's response or from a token.
 pub fn is_sequential(name: &str) -> bool {
     let after_resp = name
         .strip_prefix("resp")
@@ -153,14 +153,14 @@ pub enum UrlPatternPart {
     Query(String),
 }
 
-/// A backend's `url_pattern`, taken apart.
+/// A backend's `url_pattern`, split into literals and parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UrlPattern {
     pub parts: Vec<UrlPatternPart>,
 }
 
 impl UrlPattern {
-    /// Whether it is the same for every request.
+    /// Whether the pattern has no parameters, and so is the same for every request.
     pub fn is_fixed(&self) -> bool {
         let is_literal = |part: &UrlPatternPart| matches!(part, UrlPatternPart::Literal(_));
         self.parts.iter().all(is_literal)
@@ -202,7 +202,7 @@ impl UrlPattern {
         UrlPattern { parts }
     }
 
-    /// The names of its parameters.
+    /// The names of the pattern's parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {
             UrlPatternPart::Literal(_) => None,
@@ -210,7 +210,7 @@ impl UrlPattern {
         })
     }
 
-    /// As KrakenD writes it in its messages.
+    /// The pattern with `{{.Name}}` placeholders, as KrakenD prints it in messages.
     pub fn to_go_template(&self) -> String {
         let parts = self.parts.iter().map(|part| match part {
             UrlPatternPart::Literal(text) => text.clone(),
@@ -233,7 +233,7 @@ impl UrlPattern {
     }
 }
 
-/// What KrakenD puts in a parameter's place, and asks a backend for where nothing fills it: `{{.Id}}`.
+/// KrakenD's placeholder for a parameter, such as `{{.Id}}`. It is sent to the backend literally if nothing fills it.
 pub fn placeholder(name: &str) -> String {
     let mut chars = name.chars();
     let first = chars.next().map(|first| first.to_ascii_uppercase());
@@ -248,8 +248,8 @@ fn is_plain_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_-".contains(c)
 }
 
-/// A host as KrakenD cleans it: `scheme://name[:port]`, http when no scheme is given. It takes the one part of the text that
-/// looks like a host, and refuses a text with none or several.
+/// Sanitizes a host as KrakenD does, to `scheme://name[:port]` with http as the default scheme. Extracts the one part of the text
+/// that looks like a host, and returns `None` if there are none or several.
 pub fn sanitize_host(host: &str) -> Option<String> {
     let mut found = None;
     let mut rest = host;
@@ -266,7 +266,7 @@ pub fn sanitize_host(host: &str) -> Option<String> {
     found
 }
 
-/// The host that begins a text, and how much of the text it takes.
+/// Parses the host at the start of `text`, and returns it with the number of bytes consumed.
 fn parse_leading_host(text: &str) -> Option<(String, usize)> {
     let in_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let scheme = ["http://", "https://"].into_iter().find(|scheme| {
@@ -296,7 +296,7 @@ fn parse_leading_host(text: &str) -> Option<(String, usize)> {
     ))
 }
 
-/// Whether a cleaned host is what its author wrote, and can be reached.
+/// Whether the sanitized host still matches the configured one, and its port is valid.
 pub fn is_intended_host(raw: &str, sanitized: &str) -> bool {
     let raw = raw.trim();
     let raw = raw.strip_suffix('/').unwrap_or(raw);
@@ -305,7 +305,7 @@ pub fn is_intended_host(raw: &str, sanitized: &str) -> bool {
     same && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
-/// Whether requests can go to a host that is taken as it stands (`disable_host_sanitize`).
+/// Whether a host that is used verbatim (`disable_host_sanitize`) is a valid HTTP or HTTPS URL.
 pub fn is_http_url(host: &str) -> bool {
     let uri = host.parse::<http::Uri>();
     uri.is_ok_and(|uri| {

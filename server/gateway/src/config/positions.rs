@@ -1,12 +1,13 @@
-//! Where the members of a JSON document stand: JSON pointer to line and column.
+//! Maps JSON pointers to lines and columns in a document's text.
 //!
-//! serde_json gives values without positions, so a second pass over the (already valid) text finds those that findings name.
+//! serde_json does not record positions, so a second pass over the (already valid) text locates the members that findings refer
+//! to.
 
 use std::collections::{HashMap, HashSet};
 
 use krakend_redact::push_token;
 
-/// A place in the text, both 1-based; columns count characters.
+/// A line and column, both 1-based. Columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TextPosition {
     pub line: usize,
@@ -17,14 +18,14 @@ impl TextPosition {
     pub const START: TextPosition = TextPosition { line: 1, column: 1 };
 }
 
-/// A member as it stands in the text.
+/// A member's JSON pointer, spelt as in the text, and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberPosition {
     pub pointer: String,
     pub position: TextPosition,
 }
 
-/// Where a member's key (absent for array items and the document) and value begin, in bytes.
+/// The byte offsets of a member's key (absent for array items and the root) and value.
 #[derive(Clone, Debug)]
 struct MemberOffsets {
     pointer: String,
@@ -32,9 +33,9 @@ struct MemberOffsets {
     value: usize,
 }
 
-/// The positions of all members that are asked for, found in one pass over the text.
+/// The positions of the requested members, found in one pass over the text.
 pub struct PositionIndex {
-    /// By the pointer in lower case: KrakenD's parser takes names in any case.
+    /// Keyed by the lower-cased pointer, because KrakenD's parser matches names case-insensitively.
     members: HashMap<String, MemberOffsets>,
     positions: HashMap<usize, TextPosition>,
 }
@@ -53,7 +54,7 @@ impl PositionIndex {
         };
         for pointer in wanted {
             let mut pointer = pointer.to_owned();
-            // With all above it: KrakenD's parser makes a list of one value, whose item has no place of its own.
+            // Index all ancestors too: KrakenD's parser turns a single value into a list, whose item has no position of its own.
             while scanner.exact.insert(pointer.clone()) {
                 scanner.wanted.insert(pointer.to_ascii_lowercase());
                 pointer.truncate(pointer.rfind('/').unwrap_or(0));
@@ -69,7 +70,7 @@ impl PositionIndex {
         PositionIndex { members, positions }
     }
 
-    /// The member, or the nearest above it that the text has.
+    /// Locates the member, or its nearest ancestor that exists in the text.
     pub fn find(&self, pointer: &str, at_key: bool) -> MemberPosition {
         let mut lowercase_pointer = pointer.to_ascii_lowercase();
         let full_length = lowercase_pointer.len();
@@ -126,7 +127,7 @@ fn positions(text: &str, mut offsets: Vec<usize>) -> HashMap<usize, TextPosition
     found
 }
 
-/// The byte offset that serde_json gave as line and byte column.
+/// Converts serde_json's line and byte column to a byte offset.
 pub fn offset_from_serde(text: &str, line: usize, byte_column: usize) -> usize {
     let before = text.split_inclusive('\n').take(line.saturating_sub(1));
     let start: usize = before.map(str::len).sum();
@@ -147,7 +148,7 @@ struct JsonPositionScanner<'t> {
     text: &'t str,
     offset: usize,
     pointer: String,
-    /// The same in lower case.
+    /// `pointer` in lower case.
     lowercase_pointer: String,
     exact: HashSet<String>,
     wanted: HashSet<String>,
@@ -211,7 +212,7 @@ impl JsonPositionScanner<'_> {
             let raw = self.string();
             let key: String = serde_json::from_str(raw).unwrap_or_default();
             self.skip_space();
-            self.offset += 1; // the colon
+            self.offset += 1; // Skip the colon.
             self.member(&key, Some(key_offset));
             if !self.next_item() {
                 return;
@@ -243,7 +244,7 @@ impl JsonPositionScanner<'_> {
         more
     }
 
-    /// Steps over a string and gives it with its quotes.
+    /// Consumes a string and returns it with its quotes.
     fn string(&mut self) -> &str {
         let start = self.offset;
         self.offset += 1;

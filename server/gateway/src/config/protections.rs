@@ -1,7 +1,8 @@
 //! Findings about protections that have no effect, and their identities.
 //!
-//! The gateway serves such a document as KrakenD does, but a manager refuses to publish a new one. To tell new ones from those
-//! that a fleet has already, an identity must survive reordering, reformatting and `config migrate`.
+//! The gateway serves such a document as KrakenD does, but a manager rejects a publication that drops a further protection. To
+//! distinguish new findings from those that a fleet already has, an identity must survive reordering, reformatting and `config
+//! migrate`.
 
 use krakend_document::short_namespace;
 use md5::{Digest as _, Md5};
@@ -19,9 +20,9 @@ const MAX_SCOPE_CHARS: usize = 200;
 /// The service, endpoint or backend that a finding belongs to.
 #[derive(Clone)]
 pub struct FindingScope {
-    /// Such as `GET /users` or `GET /users -> /v1/users`.
+    /// The scope's name in messages, such as `GET /users` or `GET /users -> /v1/users`.
     name: String,
-    /// The length of its JSON pointer.
+    /// The length of the scope's JSON pointer.
     pointer_length: usize,
 }
 
@@ -87,7 +88,7 @@ fn path(object: &ConfigObject<'_>, key: &str) -> String {
 }
 
 impl ConfigLinter {
-    /// Warns, under both strictnesses, that the protection at `pointer` has no effect.
+    /// Warns, at every strictness, that the protection at `pointer` has no effect.
     pub fn warn_dropped_protection(&mut self, code: &'static str, pointer: String, message: &str) {
         let subject = self.scope.subject(&pointer);
         let message = format!("{} lacks a protection: {message}", self.scope.name);

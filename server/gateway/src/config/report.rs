@@ -1,46 +1,47 @@
-//! What a look at a configuration found.
+//! The findings of a configuration check, and the report that holds them.
 
 use std::fmt;
 
-/// How a document is judged.
+/// How strictly a document is checked, which depends on the gateways that will serve it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckStrictness {
-    /// For the embedded engine: what it would not do exactly is an error by name.
+    /// For the embedded engine: every feature that it cannot reproduce exactly is an error that names the feature.
     Strict,
     /// As `Strict`, for a fleet that may have KrakenDs too: features that KrakenD CE lacks get a warning.
     Mixed,
-    /// For a fleet of real KrakenDs, whose own check judges: the same things are warnings.
+    /// For a fleet of real KrakenDs, whose own check decides: limitations of the embedded engine are at most warnings.
     Lenient,
 }
 
-/// How bad a [`Finding`] is.
+/// The severity of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FindingSeverity {
-    /// The document is refused.
+    /// The document is rejected.
     Error,
-    /// The document is taken, and the author should know.
+    /// The document is accepted, but the author should review the finding.
     Warning,
 }
 
-/// One thing found in a document.
+/// One error or warning about a document.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Finding {
-    /// Whether the document is refused because of it.
+    /// Whether the finding causes the document to be rejected.
     pub severity: FindingSeverity,
-    /// Stable, kebab-case: programs may match on it.
+    /// A stable kebab-case identifier that programs may match on.
     pub code: &'static str,
     /// JSON pointer (RFC 6901) to the member; empty for the document itself.
     pub pointer: String,
-    /// 1-based.
+    /// The 1-based line number.
     pub line: usize,
-    /// 1-based, in characters.
+    /// The 1-based column, counted in characters.
     pub column: usize,
-    /// What is wrong, where, and what to do.
+    /// Describes the problem, its location and how to fix it.
     pub message: String,
-    /// Whether a protection that the author wrote has no effect. Such a finding is a warning under both strictnesses.
+    /// Whether a protection that the author wrote has no effect. Such a finding is a warning at every strictness.
     pub drops_protection: bool,
-    /// Whether KrakenD's schema lacks the option. Such a finding shares the released code `option` with mere advice.
+    /// Whether KrakenD's schema lacks the option. The code cannot show this, because the already released code `option` is also
+    /// used for mere advice.
     #[serde(skip)]
     pub is_unknown_option: bool,
     /// Identifies a dropped protection across versions of a document, as [`crate::unprotected`] does. Empty for other findings.
@@ -61,11 +62,11 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The same finding in all its places.
+/// A group of equal findings at different locations.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct FindingGroup {
     pub first: Finding,
-    /// Places, the first one included.
+    /// The number of occurrences, including the first.
     pub count: usize,
 }
 
@@ -80,12 +81,13 @@ impl fmt::Display for FindingGroup {
     }
 }
 
-/// Everything found in one document, in the document's order.
+/// All findings for one document, in document order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct ConfigReport {
-    /// Sorted by line and column; every dropped protection, and at most 200 others, errors before warnings.
+    /// The findings, sorted by line and column. Holds every dropped protection and at most 200 others, of which errors take
+    /// priority over warnings.
     pub findings: Vec<Finding>,
-    /// Each kind of finding once, with the number of its places and the first of them. Dropped protections are listed one by one.
+    /// One entry per group of equal findings, with its count and first occurrence. Dropped protections are listed individually.
     pub summary: Vec<FindingGroup>,
 }
 
@@ -101,17 +103,17 @@ impl ConfigReport {
         }
     }
 
-    /// True when the document must be refused.
+    /// Whether the document must be rejected.
     pub fn has_errors(&self) -> bool {
         self.errors().next().is_some()
     }
 
-    /// The findings that refuse the document.
+    /// The findings that cause the document to be rejected.
     pub fn errors(&self) -> impl Iterator<Item = &Finding> {
         self.with_severity(FindingSeverity::Error)
     }
 
-    /// The findings that do not.
+    /// The findings that do not cause a rejection.
     pub fn warnings(&self) -> impl Iterator<Item = &Finding> {
         self.with_severity(FindingSeverity::Warning)
     }

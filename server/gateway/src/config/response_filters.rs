@@ -1,4 +1,4 @@
-//! Filters and checks of a response body that never see one, above all with `no-op`, which passes the body through undecoded.
+//! Reports response filters and checks that never see a body, mainly because `no-op` passes the body through undecoded.
 
 use krakend_document::short_namespace;
 use serde_json::Value;
@@ -141,7 +141,7 @@ fn check_expressions(linter: &mut ConfigLinter, object: &ConfigObject<'_>) {
     }
 }
 
-/// The pointer and options of a namespace, under whichever of its names counts.
+/// The pointer and options of a namespace, under its short or long name, whichever takes effect.
 pub fn namespace<'v>(object: &ConfigObject<'v>, short: &str) -> Option<(String, &'v Value)> {
     let extra = object.object("extra_config")?;
     let mut members = extra.map.iter();

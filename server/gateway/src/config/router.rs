@@ -1,4 +1,4 @@
-//! The service's `router` namespace.
+//! Parses the service's `router` namespace.
 
 use serde_json::{Map, Value};
 
@@ -68,7 +68,7 @@ pub fn effective_options(
     options
 }
 
-/// The type that `value` should have, if it has another.
+/// Describes the expected type if `value` has a different one.
 fn expected_type(kind: ConfigValueType, value: &Value) -> Option<&'static str> {
     let is_text = |item: &Value| item.is_string() || item.is_null();
     let (is_valid, expected) = match kind {
@@ -137,7 +137,7 @@ fn needs_embedded(linter: &mut ConfigLinter, router: &ConfigObject<'_>, name: &s
     linter.needs_embedded("doubtful-option", router.pointer_to(name), message.into());
 }
 
-/// KrakenD Enterprise compresses by default and CE never does. So only an option that is written out turns it on.
+/// KrakenD Enterprise compresses by default and CE never does, so compression is only enabled by an explicit option.
 fn read_gzip(linter: &mut ConfigLinter, router: &ConfigObject<'_>) -> Option<GzipProfile> {
     let name = router.non_empty_string("gzip_profile");
     let is_disabled = router.map.get("disable_gzip").and_then(Value::as_bool);

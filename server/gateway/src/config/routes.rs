@@ -16,7 +16,7 @@ pub fn route(path: &str, anywhere: bool) -> String {
     let escaped = |text: &str| text.replace('{', "{{").replace('}', "}}");
     let gin_path = to_gin_path(path, &parameters(path, anywhere));
     let mut seen = HashSet::new();
-    // From the end, because the last of two parameters with one name wins.
+    // Iterate from the end, because the last of two parameters with the same name wins.
     let segments = gin_path
         .rsplit('/')
         .map(|segment| match segment.split_once(':') {
@@ -38,7 +38,7 @@ pub fn parameter_count(route: &str) -> usize {
 }
 
 /// Removes `//`, `.` and `..` from routes, as gin does. A route that would then collide with another stays as it is: gin refuses
-/// such a pair, which [`RouteConflicts`] has reported.
+/// such a pair, which [`RouteConflictDetector`] has reported.
 pub fn clean_routes(endpoints: &mut [EndpointConfig], conflicts: &RouteConflictDetector) {
     for endpoint in endpoints {
         let shape = RouteShape::from_gin_path(&clean_path(&conflicts.gin_path(endpoint))).text;
@@ -52,7 +52,7 @@ pub fn clean_routes(endpoints: &mut [EndpointConfig], conflicts: &RouteConflictD
 /// A gin path without the names of its parameters.
 struct RouteShape {
     text: String,
-    /// Each parameter's name, after the shape up to it.
+    /// For each parameter, the shape of the path before it and the parameter's name.
     parameters: Vec<(String, String)>,
 }
 
@@ -74,9 +74,9 @@ impl RouteShape {
     }
 }
 
-/// Why gin panics when it is given a path.
+/// The reason why gin panics when a path is registered.
 enum RouteConflict {
-    /// With this earlier path.
+    /// The path matches the same requests as this earlier path.
     Duplicate(String),
     ParameterName {
         name: String,
@@ -84,7 +84,7 @@ enum RouteConflict {
     },
 }
 
-/// The paths that gin has been given. The keys are a method and a shape.
+/// The paths registered with gin so far. All maps are keyed by method and route shape.
 #[derive(Default)]
 struct GinRouteRegistry {
     /// The first path with each shape, as written.

@@ -1,11 +1,11 @@
-//! The keys of KrakenD's configuration: how its parser reads each of them, and what the engine makes of it.
+//! The schema of KrakenD's configuration: the type of each key, and whether the embedded engine supports it.
 
 use ConfigValueType::{
     Duration, Extra, Flag, Number, Numbers, Object, Objects, Text, TextMap, Texts,
 };
 use EngineSupport::{Full, Overridden, TuningOnly, Unsupported};
 
-/// What KrakenD's parser makes of a value, whatever it was written as.
+/// The type to which KrakenD's parser coerces a value, however it is written.
 #[derive(Clone, Copy)]
 pub enum ConfigValueType {
     Text,
@@ -14,38 +14,38 @@ pub enum ConfigValueType {
     Duration,
     Texts,
     Numbers,
-    /// Texts by name.
+    /// A map from strings to strings.
     TextMap,
-    /// `extra_config`: each namespace has a reader of its own.
+    /// An `extra_config`, in which each namespace has its own parser.
     Extra,
     Object(&'static SectionSchema),
     Objects(&'static SectionSchema),
 }
 
-/// What the engine does with a key.
+/// The degree to which the embedded engine supports a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum EngineSupport {
     Full,
-    /// It tunes a KrakenD process and has no effect on answers: taken with a warning.
+    /// The key tunes a KrakenD process and has no effect on responses. It is accepted with a warning.
     TuningOnly,
-    /// It changes behaviour and is not implemented.
+    /// The key changes behaviour and is not implemented.
     Unsupported,
-    /// KrakenD reads it, and then takes what the level above says.
+    /// KrakenD parses the key, but then overrides it with the value of the enclosing section.
     Overridden,
-    /// Only KrakenD Enterprise reads it: accepted with a warning.
+    /// Only KrakenD Enterprise reads the key. It is accepted with a warning.
     Enterprise,
 }
 
-/// One key of a level.
+/// The name, type and support status of one configuration key.
 pub struct KeySchema {
     pub name: &'static str,
     pub kind: ConfigValueType,
     pub support: EngineSupport,
 }
 
-/// The keys of one level of the document.
+/// The known keys of one section of the document, such as the service or an endpoint.
 pub struct SectionSchema {
-    /// How messages name it.
+    /// The section's name in messages.
     pub name: &'static str,
     pub keys: &'static [KeySchema],
 }
@@ -55,7 +55,7 @@ impl SectionSchema {
         self.keys.iter().find(|key| key.name == name)
     }
 
-    /// KrakenD's parser takes names in any case.
+    /// Looks up a key case-insensitively, as KrakenD's parser does.
     pub fn key_ignore_case(&self, name: &str) -> Option<&'static KeySchema> {
         let matches_name = |key: &&KeySchema| key.name.eq_ignore_ascii_case(name);
         self.key(name)
@@ -241,7 +241,7 @@ static CLIENT_CERTIFICATE: SectionSchema = SectionSchema {
     ],
 };
 
-/// The router's reader is strict: nothing is converted here.
+/// The router's options. KrakenD parses them strictly, so their values are not coerced.
 pub static ROUTER: SectionSchema = SectionSchema {
     name: "the router's options",
     keys: &[
@@ -271,7 +271,7 @@ pub static ROUTER: SectionSchema = SectionSchema {
     ],
 };
 
-/// Any JSON for each.
+/// The keys of the router's `error_body`. Each may hold any JSON value.
 pub static ERROR_BODY: SectionSchema = SectionSchema {
     name: "the router's error_body",
     keys: &[key("404", Text, Full), key("405", Text, Full)],

@@ -1,4 +1,4 @@
-//! The document's top level.
+//! Parses the top level of a document, which configures the service.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,23 +20,23 @@ use crate::server::TlsSettings;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_DNS_CACHE_TTL: Duration = Duration::from_secs(30);
-/// A shorter one has no effect in KrakenD.
+/// KrakenD ignores a shorter `dns_cache_ttl`.
 const MIN_DNS_CACHE_TTL: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 8080;
 
-/// What endpoints and backends inherit.
+/// The service-level settings that endpoints and backends inherit.
 pub struct ServiceDefaults {
     pub timeout: Duration,
     pub cache_ttl: Duration,
     pub output_encoding: Option<String>,
     pub hosts: Vec<String>,
-    /// How long what DNS says of a service holds.
+    /// How long the results of DNS service discovery are cached.
     pub dns_cache_ttl: Duration,
-    /// Whether parameters may stand inside a segment (`disable_rest`).
+    /// Whether parameters may appear inside a segment (`disable_rest`).
     pub parameters_anywhere: bool,
 }
 
-/// Reads the service. `None` when there is nothing to build on; the walk then holds the errors.
+/// Parses the service. Returns `None` if the document is not an object, in which case `linter` holds the errors.
 pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
     let root = ConfigObject::new(value, String::new())?;
     linter.has_mtls = tls_keys::has_mtls(&root);
@@ -86,7 +86,8 @@ pub fn read(linter: &mut ConfigLinter, value: &Value) -> Option<ServiceConfig> {
     Some(config)
 }
 
-/// Whether the document, as it was written, is of a version that is read here. Nothing else is worth telling of one that is not.
+/// Checks the `version` of the uncoerced document. Returns false if it is an unsupported number, in which case no other finding
+/// is worth reporting.
 pub fn check_version(linter: &mut ConfigLinter, value: &Value) -> bool {
     let Some(map) = value.as_object() else {
         return true;
@@ -118,7 +119,7 @@ pub fn check_version(linter: &mut ConfigLinter, value: &Value) -> bool {
     false
 }
 
-/// Whether clients come over TLS. The files are on the nodes: this looks at the words alone.
+/// Returns whether clients connect over TLS. Only the settings are validated, because the files are on the nodes.
 fn check_tls(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> bool {
     match TlsSettings::read(root.map) {
         Ok(None) => false,
@@ -195,7 +196,7 @@ fn read_endpoints(
     (endpoints, pointers)
 }
 
-/// Reports endpoints that gin keeps apart and the engine's route table cannot.
+/// Reports endpoints that gin can distinguish but the engine's route table cannot.
 fn check_route_table(linter: &mut ConfigLinter, config: &ServiceConfig) {
     if linter.is_lenient() || linter.findings.has_errors() {
         return;

@@ -1,16 +1,16 @@
-//! How bad something is depends on who will serve the document.
+//! Records findings with a severity that depends on whether the embedded gateway or a real KrakenD will serve the document.
 
 use super::findings::FindingLocation;
 use super::linter::ConfigLinter;
 use super::report::{CheckStrictness, FindingSeverity};
 
-/// More reasons would help nobody.
+/// Limit on the recorded reasons why the embedded engine cannot serve a document. More would not help the reader.
 const MAX_UNSUPPORTED_REASONS: usize = 200;
 
-/// What is told of a place. Equal ones are one kind with a number of places.
+/// The message of a finding. Findings with equal messages are grouped and counted.
 pub struct FindingMessage {
     text: String,
-    /// Names the kind where the text names more, such as one host of many.
+    /// The grouping key, for when the text includes details that vary between occurrences, such as a host.
     subject: Option<String>,
 }
 
@@ -51,7 +51,7 @@ impl ConfigLinter {
         self.findings.add(kind, location, subject, || message.text);
     }
 
-    /// What KrakenD refuses as well: an error in any fleet.
+    /// Reports a mistake that KrakenD rejects too, which is an error in every fleet.
     pub fn error(
         &mut self,
         code: &'static str,
@@ -66,7 +66,7 @@ impl ConfigLinter {
         );
     }
 
-    /// What the author should know.
+    /// Reports a warning that points at the key.
     pub fn warn(
         &mut self,
         code: &'static str,
@@ -81,7 +81,7 @@ impl ConfigLinter {
         );
     }
 
-    /// A warning that points at the value instead of the key.
+    /// Reports a warning that points at the value instead of the key.
     pub fn warn_at_value(
         &mut self,
         code: &'static str,
@@ -96,7 +96,8 @@ impl ConfigLinter {
         );
     }
 
-    /// A mistake that KrakenD's check passes and the embedded engine cannot serve: an error where that engine is meant.
+    /// Reports a mistake that passes KrakenD's check but that the embedded engine cannot serve. It is an error if that engine may
+    /// serve the document, and a warning otherwise.
     pub fn error_if_embedded(
         &mut self,
         code: &'static str,
@@ -106,7 +107,7 @@ impl ConfigLinter {
         self.push((self.severity(), code), pointer, false, message.into());
     }
 
-    /// The same, said at the key.
+    /// Like [`Self::error_if_embedded`], but points at the key.
     pub fn error_if_embedded_at_key(
         &mut self,
         code: &'static str,
@@ -116,7 +117,7 @@ impl ConfigLinter {
         self.push((self.severity(), code), pointer, true, message.into());
     }
 
-    /// What only a real KrakenD refuses.
+    /// Reports a mistake that only a real KrakenD rejects. It is an error for a fleet of KrakenDs, and a warning otherwise.
     pub fn error_if_krakend(
         &mut self,
         code: &'static str,
@@ -130,7 +131,7 @@ impl ConfigLinter {
         self.push((severity, code), pointer, false, message.into());
     }
 
-    /// What only who runs the embedded engine should know.
+    /// Reports a warning that only concerns fleets which run the embedded engine.
     pub fn warn_if_embedded(
         &mut self,
         code: &'static str,
@@ -142,7 +143,7 @@ impl ConfigLinter {
         }
     }
 
-    /// What a real KrakenD does and the embedded engine cannot, said at the key. A fleet of KrakenDs need not hear of it.
+    /// Reports, at the key, a KrakenD feature that the embedded engine lacks. A fleet of KrakenDs gets no finding.
     pub fn unsupported(
         &mut self,
         code: &'static str,
@@ -158,7 +159,8 @@ impl ConfigLinter {
         }
     }
 
-    /// What the embedded engine cannot do, and a real KrakenD may not know either.
+    /// Reports a feature that the embedded engine lacks and that a real KrakenD may lack too. A fleet of KrakenDs gets a warning
+    /// instead of an error.
     pub fn unsupported_or_warn(
         &mut self,
         code: &'static str,
@@ -170,7 +172,8 @@ impl ConfigLinter {
         self.error_if_embedded_at_key(code, pointer, message);
     }
 
-    /// Warns a fleet with KrakenDs of a feature that only the embedded gateway has. `in_krakend` says what KrakenD does with it.
+    /// Warns a fleet with KrakenDs about a feature that only the embedded gateway has. `krakend_behavior` describes how KrakenD
+    /// treats it.
     pub fn needs_embedded(
         &mut self,
         code: &'static str,

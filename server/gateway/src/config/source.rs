@@ -1,4 +1,4 @@
-//! From the bytes that somebody saved to JSON, or to the reason why they are none.
+//! Parses a document's bytes as JSON, or explains why they are not valid JSON.
 
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub struct ParsedDocument<'d> {
     pub duplicates: DuplicateKeyTree,
 }
 
-/// Parses a document.
+/// Parses a document as JSON, and records its duplicate members.
 pub fn read(document: &[u8]) -> Result<ParsedDocument<'_>, Box<Finding>> {
     let error_at = |code, line, column, message| {
         Box::new(Finding {
@@ -73,7 +73,7 @@ pub fn read(document: &[u8]) -> Result<ParsedDocument<'_>, Box<Finding>> {
     })
 }
 
-/// Why a text is no JSON, by what stands where the parser gave up.
+/// Explains a syntax error, based on the text at the offset where the parser stopped.
 fn explain_syntax_error(text: &str, offset: usize, reason: &str) -> String {
     if text.trim().is_empty() {
         return "the document is empty".to_owned();
@@ -83,7 +83,7 @@ fn explain_syntax_error(text: &str, offset: usize, reason: &str) -> String {
             .to_owned();
     }
     let (before, after) = text.split_at(offset);
-    // The parser may stop at the first of two letters or at the second.
+    // The parser may stop at either character of a two-character token.
     let is_at = |pair: &str| {
         after.starts_with(pair) || before.ends_with(&pair[..1]) && after.starts_with(&pair[1..])
     };
@@ -109,7 +109,7 @@ fn explain_syntax_error(text: &str, offset: usize, reason: &str) -> String {
     format!("the document is not valid JSON: {reason}; {advice}")
 }
 
-/// What a text without a bracket at its beginning is, going by its first line that says something.
+/// Guesses the format of a text that does not begin with a bracket, from its first line that is neither blank nor a comment.
 fn other_format_hint(text: &str) -> Option<&'static str> {
     let mut lines = text.lines().map(str::trim);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'))?;

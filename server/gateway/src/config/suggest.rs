@@ -1,10 +1,10 @@
-//! What somebody may have meant.
+//! Suggests corrections for misspelt names.
 
-/// The known name nearest to what was written, when it is near enough to be meant.
+/// The known name with the smallest edit distance to `input`, if it is close enough for a typo.
 pub fn did_you_mean<'k>(input: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
-    // Longer words than any key cannot be near: bounds the work on hostile keys.
+    // Input longer than any key cannot match, so truncate it to bound the work on hostile keys.
     let input: String = input.to_lowercase().chars().take(96).collect();
-    // Long names differ in their last few letters: these must not count as slips.
+    // Cap the distance: distinct long names may differ only in their last few letters, which must not count as a typo.
     let max_distance = |name: &str| 1 + (name.len() / 5).min(2);
     let length = input.chars().count();
     known

@@ -8,7 +8,8 @@ use super::linter::{ConfigLinter, ConfigObject, is_comment, is_zero_value};
 use super::namespaces::{consequence_of_ignoring, known_names, warn_ignored};
 use super::suggest::did_you_mean;
 
-/// Namespaces without their family, normalized. Generic words such as `basic` or `service` may be a plugin's, and are left out.
+/// Normalized namespace names without their family prefix (such as `auth/`). Generic words such as `basic` or `service` are left
+/// out, because a plugin may use them.
 const BARE_NAMESPACES: [(&str, &str); 17] = [
     ("apikeys", "auth/api-keys"),
     ("botdetector", "security/bot-detector"),
@@ -60,13 +61,13 @@ const RATE_SYNONYMS: [&str; 14] = [
     "rps",
 ];
 
-/// The namespaces that have a family, by their normalized names.
+/// The namespaces that have a family prefix, keyed by their normalized names.
 static NAMESPACES: LazyLock<Vec<(String, &str)>> = LazyLock::new(|| {
     let names = known_names().filter(|name| name.contains('/'));
     names.map(|name| (normalize(name), name)).collect()
 });
 
-/// Lower case, without separators.
+/// Lower-cases a name and removes its separators.
 pub fn normalize(name: &str) -> String {
     name.replace(['/', '.', '_', '-', ':', ' '], "")
         .to_lowercase()
@@ -94,7 +95,7 @@ pub fn check_namespace(
     if !nested.is_empty() {
         return true;
     }
-    // With a slash it is a misspelling; `false` or `0` switches nothing on.
+    // A name with a slash is handled as a misspelling instead, and `false` or `0` would not enable anything.
     let is_candidate = !name.contains('/') && (value.is_object() || !is_zero_value(value));
     let Some(intended) = namespace(&normalize(name)).filter(|_| is_candidate) else {
         return false;
@@ -127,7 +128,8 @@ fn namespace(normalized: &str) -> Option<&'static str> {
     Some(name)
 }
 
-/// The pointers and names of the namespaces that the members of `name` complete. `prefix` holds the normalized outer names.
+/// Finds namespaces written as nested objects below `name`, such as `"auth": {"validator": …}`, and returns their pointers and
+/// names. `prefix` holds the normalized outer names.
 fn nested_namespaces(
     parent: &ConfigObject<'_>,
     name: &str,

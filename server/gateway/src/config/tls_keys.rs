@@ -1,4 +1,4 @@
-//! Unknown keys in the TLS sections, and requests for client certificates in places where KrakenD ignores them.
+//! Reports unknown keys in the TLS sections, and mutual TLS settings in places where KrakenD ignores them.
 
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ pub fn check_ignored(
     let Some(value) = parent.map.get(name).filter(|value| !is_zero_value(value)) else {
         return false;
     };
-    // The TLS sections are the service's. A backend's unknown keys would be about its own connections.
+    // The TLS sections exist only at service level. A backend's unknown keys would be about its own connections.
     if !linter.scope.is_service() {
         return false;
     }

@@ -1,4 +1,4 @@
-//! CEL expressions on a token that never see one. Only an endpoint's `auth/validator` evaluates them.
+//! Reports CEL expressions on a JWT that are never evaluated. Only an endpoint's `auth/validator` evaluates them.
 
 use super::linter::{ConfigLinter, ConfigObject};
 use super::response_filters::namespace;

@@ -1,4 +1,4 @@
-//! How backends are called, as KrakenD sets up Go's HTTP transport.
+//! Settings for connections to backends, matching how KrakenD sets up Go's HTTP transport.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,43 +14,44 @@ const TLS_SECTION: TlsConfigSection = TlsConfigSection {
     peers: "backends",
 };
 const MAX_IDLE_PER_HOST: usize = 250;
-/// As in Go's default transport. KrakenD has none, and never closes its connections to a host that DNS has stopped naming.
+/// The idle timeout of Go's default transport. KrakenD has no default, so it never closes connections to a host that has
+/// disappeared from DNS.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// Everything about connections to backends. Configurations with equal ones share them.
+/// All settings for connections to backends. Configurations with equal settings share their connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransportConfig {
-    /// `None` where the configuration says nothing of it.
+    /// `None` if the configuration has no client TLS settings.
     pub tls: Option<ClientTlsConfig>,
-    /// Whether answers are asked for without gzip.
+    /// Whether responses are requested without gzip.
     pub disable_compression: bool,
     pub disable_keep_alives: bool,
     pub max_idle_per_host: usize,
     /// How long a connection may wait for its next request.
     pub idle_timeout: Duration,
-    /// From the request's last byte to the answer's head.
+    /// Limit on the time from the request's last byte to the response's head.
     pub response_header_timeout: Option<Duration>,
     pub dialer_timeout: Option<Duration>,
-    /// How long IPv6 is tried before IPv4 is as well; `None` for one after the other.
+    /// How long IPv6 is tried before IPv4 is tried in parallel. `None` tries them one after the other.
     pub dialer_fallback_delay: Option<Duration>,
-    /// How often TCP asks whether the other end is there.
+    /// The interval of TCP keep-alive probes.
     pub dialer_keep_alive: Option<Duration>,
 }
 
-/// The section `client_tls`.
+/// The TLS settings for connections to backends (`client_tls`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTlsConfig {
-    /// Takes any certificate.
+    /// Whether any server certificate is accepted without verification.
     pub allow_insecure: bool,
     pub ca_certs: Vec<PathBuf>,
-    /// Whether those that the machine trusts are trusted as well.
+    /// Whether the system's CAs are trusted in addition to `ca_certs`.
     pub trusts_system_cas: bool,
     pub protocols: TlsProtocols,
-    /// Certificates with their keys.
+    /// The paths of the client certificates, each with the path of its private key.
     pub certificates: Vec<(PathBuf, PathBuf)>,
-    /// SHA-256 of public keys, of which a server must have one, where there are any.
+    /// SHA-256 digests of pinned public keys. If there are any, a server must match one of them.
     pub pins: Vec<Vec<u8>>,
 }
 
@@ -72,14 +73,14 @@ impl Default for TransportConfig {
 
 pub fn read(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> TransportConfig {
     let positive = |key: &str| signed_duration(root, key).and_then(Result::ok);
-    // Below zero it is switched off, and zero is the default.
+    // A negative duration disables the feature, and zero selects the default.
     let unless_disabled = |key: &str, default: Duration| match signed_duration(root, key) {
         Some(Ok(duration)) => Some(duration),
         Some(Err(NegativeDurationError)) => None,
         None => Some(default),
     };
     let number = |key: &str| root.integer(key).filter(|number| *number != 0);
-    // Nothing is kept below zero, and the bound for all hosts holds for each.
+    // A negative per-host limit keeps no idle connections. The limit for all hosts is applied to each host.
     let pool_size = |number: i64| usize::try_from(number).unwrap_or(0);
     let per_host = number("max_idle_connections_per_host").map_or(MAX_IDLE_PER_HOST, pool_size);
     let total_limit = number("max_idle_connections").filter(|all| *all > 0);
@@ -98,7 +99,7 @@ pub fn read(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> TransportConf
 
 struct NegativeDurationError;
 
-/// A duration that is set.
+/// Reads a duration that may be negative. `None` if it is absent, invalid or zero.
 fn signed_duration(
     root: &ConfigObject<'_>,
     key: &str,
@@ -119,7 +120,7 @@ fn read_tls(linter: &mut ConfigLinter, root: &ConfigObject<'_>) -> Option<Client
     let empty = Map::new();
     let map = section.map_or(&empty, |section| section.map);
     let mut warnings = Vec::new();
-    // The files are on the nodes: this looks at the words alone.
+    // Only the settings are validated, because the files are on the nodes.
     match client_tls(map, insecure, &mut warnings) {
         Ok(tls) => {
             for warning in warnings {

@@ -1,21 +1,21 @@
-//! Variables and templates that nobody has filled in.
+//! Detects unsubstituted variables and unrendered template actions.
 
 use krakend_redact::push_token;
 use serde_json::Value;
 
 use super::linter::{ConfigLinter, is_comment};
 
-/// What stands in a text instead of a value.
+/// A variable or template action that was left in a string instead of its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnfilledPlaceholder<'t> {
-    /// As written: `$PORT` or `${PORT}`.
+    /// A variable as it is written, such as `$PORT` or `${PORT}`.
     Variable(&'t str),
-    /// `{{ … }}`.
+    /// A template action, `{{ … }}`.
     Template,
 }
 
 impl UnfilledPlaceholder<'_> {
-    /// What it is, and what to do.
+    /// Describes the placeholder and how to fix it.
     pub fn message(self) -> String {
         match self {
             UnfilledPlaceholder::Variable(name) => format!(
@@ -37,7 +37,7 @@ pub fn variable_in(text: &str) -> Option<UnfilledPlaceholder<'_>> {
         .find_map(|(offset, _)| variable_at(&text[offset..]))
 }
 
-/// The variable that begins a text.
+/// The variable at the start of `text`.
 pub fn variable_at(text: &str) -> Option<UnfilledPlaceholder<'_>> {
     let rest = text.strip_prefix('$')?;
     let inner = rest.strip_prefix('{').unwrap_or(rest);
@@ -51,7 +51,7 @@ pub fn variable_at(text: &str) -> Option<UnfilledPlaceholder<'_>> {
     let braced = inner.len() < rest.len();
     let end = match braced {
         false => 1 + length,
-        // With what stands behind the name, as in ${PORT:-8080}.
+        // Include any default after the name, as in `${PORT:-8080}`.
         true => text.find('}')? + 1,
     };
     Some(UnfilledPlaceholder::Variable(&text[..end]))
@@ -89,7 +89,8 @@ pub fn check_placeholders(linter: &mut ConfigLinter, value: &Value, pointer: &mu
     }
 }
 
-/// `{{` also opens nested Lua tables, and KrakenD's own URL parameters are written as `{{.Name}}`.
+/// Whether the text contains a template action. `{{` alone is not enough: it also opens nested Lua tables, and KrakenD's own URL
+/// parameters are written as `{{.Name}}`.
 fn has_action(text: &str) -> bool {
     const FUNCTIONS: [&str; 5] = ["env", "expandenv", "include", "marshal", "template"];
     let ends_word = |c: char| !c.is_alphanumeric() && !"._$\"`".contains(c);

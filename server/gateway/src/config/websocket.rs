@@ -4,7 +4,7 @@ use super::linter::{ConfigLinter, ConfigObject};
 use super::model::{AllowList, BackendConfig, EndpointConfig, OutputEncoding};
 use crate::layers::websocket::{NAMESPACE, WebSocketOptions};
 
-/// The backend needs them whatever `input_headers` says.
+/// The headers that the backend needs for the handshake. They are forwarded regardless of `input_headers`.
 const HANDSHAKE_HEADERS: [&str; 2] = ["Sec-WebSocket-Key", "Sec-WebSocket-Protocol"];
 
 pub fn is_direct(endpoint: &EndpointConfig) -> bool {

@@ -1,4 +1,4 @@
-//! One backend: which host is asked, under which address, and what of the client's request it gets.
+//! Prepares a request for one backend: chooses the host, builds the URL, and filters the client's headers and query.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +22,7 @@ use crate::statistics::{BackendCallOutcome, BackendSeries};
 
 /// Chooses a host, and hands the finished request to the backend's own layers.
 pub struct BackendProxy {
-    /// `None` for the client's.
+    /// The method of the backend request. `None` forwards the client's method.
     method: Option<Method>,
     input_headers: HeaderAllowList,
     input_query_strings: AllowList,
@@ -30,7 +30,7 @@ pub struct BackendProxy {
     /// Whether the rest of the client's path is appended to the pattern.
     is_wildcard: bool,
     hosts: BackendHosts,
-    /// `None` without failover.
+    /// The health of the hosts. `None` if the backend has no failover.
     pool: Option<Arc<HostPool>>,
     response_time: PeakResponseTime,
     next: NextProxy,
@@ -99,7 +99,7 @@ impl BackendProxy {
         }
     }
 
-    /// Tries one host after the other, for as long as that is safe and the budget allows it.
+    /// Tries one host after the other, for as long as a retry is safe and the retry budget allows it.
     async fn call_with_failover(
         &self,
         pool: &HostPool,
@@ -167,7 +167,7 @@ impl Proxy for BackendProxy {
     }
 }
 
-/// The path, with the pattern's own query.
+/// Fills the request's parameters into `pattern`. Returns the path, followed by the pattern's own query.
 fn path(
     pattern: &UrlPattern,
     request: &ProxyRequest,
@@ -178,14 +178,14 @@ fn path(
         match piece {
             UrlPatternPart::Literal(text) => path.push_str(text),
             UrlPatternPart::Path(name) | UrlPatternPart::Query(name) => match request.param(name) {
-                // The rest of the client's path would move into the place of an empty claim.
+                // Keep the placeholder for an empty claim, or the rest of the client's path would take over its segment.
                 Some("") if is_wildcard && matches!(piece, UrlPatternPart::Path(_)) => {
                     path.push_str(&placeholder(name))
                 }
                 Some(value) => {
                     push_value(&mut path, value, matches!(piece, UrlPatternPart::Query(_)))?
                 }
-                // Never a shorter path, which may stand for more.
+                // Keep the placeholder for a missing parameter: a shorter path could address a broader resource.
                 None => path.push_str(&placeholder(name)),
             },
         }
@@ -204,7 +204,8 @@ fn append_wildcard_rest(target: &str, rest: &str) -> String {
     format!("{}/{rest}{query}", path.strip_suffix('/').unwrap_or(path))
 }
 
-/// A value stays in its place: clients, tokens and earlier backends add no parameter to a query and end no path.
+/// Appends a parameter's value with delimiters escaped, so that a value from a client, a token or an earlier backend can neither
+/// add a query parameter nor end the path.
 fn push_value(path: &mut String, value: &str, in_query: bool) -> Result<(), BackendCallError> {
     let is_dot_segment = |segment: &str| {
         let decoded = escape::decode(segment);
@@ -243,7 +244,7 @@ fn url(host: &str, request: &ProxyRequest) -> Result<Uri, http::uri::InvalidUri>
     Uri::from_maybe_shared(bytes::Bytes::from(url))
 }
 
-/// Counts a backend's call; one that is dropped unfinished was abandoned by its client.
+/// Records a backend call in the statistics. A call that is dropped before it finishes counts as abandoned by the client.
 struct BackendCallRecorder<'t> {
     series: &'t Arc<BackendSeries>,
     started: Instant,

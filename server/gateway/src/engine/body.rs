@@ -1,4 +1,4 @@
-//! The bodies that go to clients and to backends.
+//! The body types for responses to clients and for requests to backends.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,19 +19,19 @@ use crate::memory_budget;
 use crate::server::{IncomingBody, UpgradedConnection};
 use crate::statistics::RequestRecorder;
 
-/// Why an answer ended before its end.
+/// The reason why a response body ended prematurely.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
-    /// The backend broke off; what the client has is incomplete.
+    /// The backend aborted its response, so the client has received only a part.
     #[error("the backend's response was cut short: {0}")]
     Backend(#[source] std::io::Error),
-    /// It says that it is packed, and cannot be unpacked.
+    /// The response is declared as gzip, but cannot be decompressed.
     #[error("the backend's response is not valid gzip: {0}")]
     Decompression(#[source] std::io::Error),
-    /// The encoder for the client failed.
+    /// Compressing the response for the client failed.
     #[error("the response cannot be compressed: {0}")]
     Compression(#[source] std::io::Error),
-    /// The endpoint's timeout covers the whole answer, as with KrakenD.
+    /// The endpoint's timeout expired. As in KrakenD, it covers the whole response, including the body.
     #[error(
         "the answer was cut off because the endpoint's timeout passed; raise the endpoint's timeout"
     )]
@@ -55,7 +55,7 @@ enum BodySource {
     Stream {
         inner: BackendBody,
         deadline: tokio::time::Instant,
-        /// Set once there is something to wait for.
+        /// The timer for `deadline`, created when the body first has to wait for the backend.
         timer: Option<Pin<Box<Sleep>>>,
     },
     Gzip(Box<GzipBody>),
@@ -70,7 +70,7 @@ impl GatewayBody {
         }))
     }
 
-    /// A body that is there already; may be empty.
+    /// Creates a body from data that is already in memory. It may be empty.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = memory_budget::count(bytes.into());
         Self::new(BodySource::Full(
@@ -78,7 +78,7 @@ impl GatewayBody {
         ))
     }
 
-    /// A backend's body, passed on as it comes.
+    /// Creates a body that streams a backend's response as it arrives.
     pub(crate) fn stream(inner: BackendBody, deadline: tokio::time::Instant) -> Self {
         Self::new(BodySource::Stream {
             inner,
@@ -87,7 +87,7 @@ impl GatewayBody {
         })
     }
 
-    /// The end of the endpoint's timeout, if the body still occupies a backend.
+    /// The time at which the endpoint's timeout expires, if the body is streamed from a backend.
     pub fn deadline(&self) -> Option<tokio::time::Instant> {
         match &self.0.source {
             BodySource::Full(_) => None,
@@ -96,14 +96,15 @@ impl GatewayBody {
         }
     }
 
-    /// Puts an encoder around the data. The request stays counted here, with the bytes that the client gets.
+    /// Wraps the data in a gzip encoder. The recorder stays on the outer body, so it counts the compressed bytes that the client
+    /// receives.
     pub(super) fn compressed(mut self, encoder: impl FnOnce(Self) -> GzipBody) -> Self {
         let inner = Self::new(self.0.source);
         self.0.source = BodySource::Gzip(Box::new(encoder(inner)));
         self
     }
 
-    /// Whether it comes from a backend that has declared no length.
+    /// Whether the body is streamed from a backend that has declared no length.
     pub(super) fn has_unknown_length(&self) -> bool {
         matches!(&self.0.source, BodySource::Stream { inner, .. } if hyper::body::Body::size_hint(inner).exact().is_none())
     }
@@ -116,14 +117,15 @@ impl GatewayBody {
         }
     }
 
-    /// Counts the request when this body has been sent.
+    /// Attaches a recorder, which counts the request once this body has been sent.
     pub(crate) fn with_recorder(mut self, recorder: RequestRecorder) -> Self {
         self.0.recorder = Some(recorder);
         self.0.is_counted = true;
         self
     }
 
-    /// Tells the recorder when the server will cut the response off, and whether it is an event stream.
+    /// Passes to the recorder the timeout after which the server cuts the response off, and whether the response is an event
+    /// stream.
     pub(super) fn begin_sending(
         &mut self,
         method: &Method,
@@ -149,7 +151,7 @@ impl GatewayBody {
             return;
         };
         match frame {
-            // The recorder makes it 504 if the time is over.
+            // The recorder changes this status to 504 if the timeout has expired.
             Some(Err(_)) => return recorder.set_status(StatusCode::BAD_GATEWAY),
             Some(Ok(frame)) => recorder.add_bytes(frame.data_ref().map_or(0, Bytes::len)),
             None => {}
@@ -160,13 +162,13 @@ impl GatewayBody {
         }
     }
 
-    /// One of an answer that is in no statistics.
+    /// Excludes this body's request from the statistics.
     pub(crate) fn uncounted(mut self) -> Self {
         self.0.is_counted = true;
         self
     }
 
-    /// Whether it is settled where the request counts.
+    /// Whether the request already has a recorder, or has been excluded from the statistics.
     pub(crate) fn is_counted(&self) -> bool {
         self.0.is_counted
     }
@@ -198,7 +200,7 @@ impl hyper::body::Body for GatewayBody {
                         .as_mut()
                         .poll(cx)
                         .is_ready(),
-                    // A backend that is faster than the client is never waited for.
+                    // If the backend is faster than the client, the timer above is never polled, so check the deadline here too.
                     Poll::Ready(Some(Ok(_))) if !inner.is_end_stream() => {
                         tokio::time::Instant::now() >= *deadline
                     }
@@ -241,9 +243,9 @@ impl hyper::body::Body for GatewayBody {
 pub enum ClientBody {
     Empty,
     Full(Option<Bytes>),
-    /// The client's body as it comes.
+    /// The client's body, streamed as it arrives.
     Stream(IncomingBody),
-    /// A streamed body that another host may still get.
+    /// A streamed body that can be retried on another host as long as it is unread.
     Retryable(Box<LazyBody>),
 }
 
@@ -257,7 +259,7 @@ impl From<IncomingBody> for ClientBody {
 }
 
 impl ClientBody {
-    /// A buffered body; an empty one is none.
+    /// Creates a buffered body, or `Empty` if there are no bytes.
     pub fn full(bytes: Bytes) -> Self {
         if bytes.is_empty() {
             ClientBody::Empty
@@ -270,7 +272,7 @@ impl ClientBody {
         matches!(self, ClientBody::Empty)
     }
 
-    /// Reads it, so that it can be looked at and copied.
+    /// Buffers the whole body, so that it can be inspected and copied.
     pub async fn read(
         &mut self,
         deadline: tokio::time::Instant,
@@ -290,7 +292,7 @@ impl ClientBody {
         Ok(bytes)
     }
 
-    /// The same body once more; none where it was not read yet.
+    /// Returns a copy of a buffered body, or an empty body if this one has not been buffered yet.
     pub fn copy(&self) -> Self {
         match self {
             ClientBody::Full(bytes) => ClientBody::Full(bytes.clone()),

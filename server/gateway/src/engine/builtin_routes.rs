@@ -1,4 +1,4 @@
-//! What the router answers by itself, beside the endpoints of the configuration.
+//! The routes that the gateway serves itself, in addition to the configured endpoints: health, debug, echo and automatic OPTIONS.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,37 +14,38 @@ use super::{escape, headers, render};
 use crate::config::ServiceConfig;
 use crate::json::LazyJson;
 
-/// Every method that gin's router means by "any", in its order.
+/// The methods that gin's `Any` registers, in the same order.
 const ALL_METHODS: [&str; 9] = [
     "GET", "POST", "PUT", "PATCH", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE",
 ];
-/// For the body of a request to `/__debug/` or `/__echo/`.
+/// The timeout for reading the body of a request to `/__debug/` or `/__echo/`.
 const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One of them.
+/// A route that the gateway serves itself.
 #[derive(Clone, Debug)]
 pub struct BuiltinRoute {
     pub method: &'static str,
-    /// As an endpoint's path.
+    /// The path, in the syntax of a configured endpoint.
     pub path: String,
-    /// In the syntax of the route table.
+    /// The path, in the syntax of the route table.
     pub route: String,
     pub handler: BuiltinHandler,
 }
 
-/// What is answered.
+/// Determines the response of a built-in route.
 #[derive(Clone, Debug)]
 pub enum BuiltinHandler {
     Health,
     /// Logs the request.
     Debug,
-    /// Sends it back.
+    /// Returns a description of the request to the client.
     Echo,
-    /// The methods that a path has (`auto_options`).
+    /// Responds with this `Allow` header, which lists the path's methods (`auto_options`).
     AutoOptions(HeaderValue),
 }
 
-/// All that a configuration has, in the order in which KrakenD's router gets them: the last ones come after the endpoints.
+/// The built-in routes of a configuration, in the order in which KrakenD registers them: the first list before the endpoints, and
+/// the second after them.
 pub fn from_config(config: &ServiceConfig) -> (Vec<BuiltinRoute>, Vec<BuiltinRoute>) {
     let router = &config.router;
     let health = router.health_path.iter().map(|path| BuiltinRoute {
@@ -107,7 +108,7 @@ impl BuiltinHandler {
         version: &VersionHeaders,
     ) -> Response<GatewayBody> {
         match self {
-            // Without the visit, and before anything that guards endpoints: see the gateway.
+            // `RequestRouter` responds to health checks itself, before any service-level layer, so they do not normally get here.
             BuiltinHandler::Health => health(false),
             BuiltinHandler::AutoOptions(methods) => {
                 let mut response = render::empty(StatusCode::OK);
@@ -138,7 +139,7 @@ impl BuiltinHandler {
     }
 }
 
-/// Whether this gateway wants requests.
+/// The response of the health path: 200, or 503 while the gateway is draining.
 pub fn health(draining: bool) -> Response<GatewayBody> {
     let now = httpdate::fmt_http_date(std::time::SystemTime::now());
     let (status, body) = match draining {
@@ -156,7 +157,7 @@ pub fn health(draining: bool) -> Response<GatewayBody> {
 
 type ValuesByName = BTreeMap<String, Vec<String>>;
 
-/// A request as a client may read it.
+/// A request in readable form, for `/__debug/` and `/__echo/`.
 struct RequestDump {
     method: String,
     uri: String,
@@ -194,7 +195,7 @@ impl RequestDump {
         }
     }
 
-    /// In KrakenD's order, which is not that of the alphabet.
+    /// Serialises the request with the members in KrakenD's order, which is not alphabetical.
     fn to_json(&self) -> String {
         let mut query = String::new();
         for (name, value) in self

@@ -1,4 +1,5 @@
-//! Calling a backend: one HTTP exchange as Go's client has it, with redirects and the retry of a stale connection.
+//! The HTTP client for backends. Like Go's client, it follows redirects and retries a request that was sent on a stale
+//! connection.
 
 mod backend_body;
 mod cached;
@@ -45,11 +46,11 @@ use crate::server::RequestBodyError;
 use crate::tls::FileChangeStamps;
 
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
-/// What Go calls itself where nobody else has a name, such as behind a backend's `input_headers`.
+/// Go's default `User-Agent`. It is sent if the request has none, for example because a backend's `input_headers` removed it.
 const GO_USER_AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
-/// Why a call gave no usable answer.
+/// The reason why a backend call produced no usable response.
 #[derive(Debug, thiserror::Error)]
 pub enum BackendCallError {
     #[error("the backend's address is not a URL: {0}")]
@@ -71,18 +72,18 @@ pub enum BackendCallError {
     ResponseTooDeep(usize),
     #[error("{}", MemoryBudgetError::Exhausted)]
     Overloaded,
-    /// Neither 200 nor 201. In KrakenD's words: clients may read them.
+    /// The backend's status is neither 200 nor 201. The message matches KrakenD's, because clients may read it.
     #[error("invalid status code {} {target}", .status.as_u16())]
     Status {
         status: StatusCode,
-        /// Method, pattern and address.
+        /// The method, URL pattern and URL of the backend request.
         target: String,
     },
     #[error("the backend's answer could not be read: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
     #[error("the backend's answer could not be decoded: {0}")]
     Decode(String),
-    /// Of several backends that all failed.
+    /// The errors of several backends that all failed.
     #[error("{}", join_errors(.0))]
     Multiple(Vec<BackendCallError>),
     #[error("a parameter contains a control character, which URLs do not allow")]
@@ -133,7 +134,7 @@ fn join_errors(errors: &[BackendCallError]) -> String {
     messages.join("\n")
 }
 
-/// An error with what led to it, which alone says what to do.
+/// Formats an error with its chain of causes, because only the causes show what to fix.
 fn format_with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -149,11 +150,11 @@ fn format_with_causes(error: &dyn std::error::Error) -> String {
 #[derive(Clone)]
 pub struct HttpClient {
     state: Arc<HttpClientState>,
-    /// Of a backend that wants one.
+    /// The response cache, if the backend has `qos/http-cache`.
     cache: Option<BackendCache>,
-    /// Of a backend that telemetry is told of.
+    /// Records each request, if telemetry is enabled for the backend.
     telemetry: Option<Arc<HttpClientTelemetry>>,
-    /// Whether a redirect may get the body as well, which has been read then.
+    /// Whether the request body is sent again after a redirect. If so, the caller has buffered it.
     pub resends_body_on_redirect: bool,
     pub follows_redirects: bool,
 }
@@ -183,7 +184,8 @@ impl HttpClientState {
 }
 
 impl HttpClient {
-    /// One with these settings: `previous` with its connections, where nothing has changed, nor any file that is named.
+    /// Creates a client with these settings. Reuses the connections of `previous` if neither the settings nor the TLS files that
+    /// they name have changed.
     pub fn new(transport: &TransportConfig, previous: Option<&Self>) -> Self {
         let tls_file_stamps = tls_file_stamps(transport);
         let is_same = |it: &&Arc<HttpClientState>| {
@@ -215,7 +217,7 @@ impl HttpClient {
         &self.state.tls_file_stamps
     }
 
-    /// The same for a backend with `qos/http-cache`.
+    /// Returns a clone of this client that uses `cache`, for a backend with `qos/http-cache`.
     pub fn with_cache(&self, cache: Option<BackendCache>) -> Self {
         HttpClient {
             cache,
@@ -249,7 +251,8 @@ impl HttpClient {
                 None => self.state.pool.request(request).await,
                 Some(timeout) => Box::pin(self.send_with_header_timeout(timeout, request)).await?,
             };
-            // The backend closed a pooled connection while the request was on its way. Each attempt uses up one of them.
+            // Retry if the backend closed a pooled connection while the request was in transit. The loop ends, because each
+            // attempt uses up one pooled connection.
             if !(is_repeatable && matches!(result, Err(HttpExchangeError::Stale(_)))) {
                 break result?;
             }
@@ -263,7 +266,7 @@ impl HttpClient {
         Ok(Response::from_parts(parts, BackendBody::from_gzip(body)))
     }
 
-    /// The answer's head must come so soon after the request's end.
+    /// Sends a request, and fails unless the response head arrives within `timeout` after the request has been sent completely.
     async fn send_with_header_timeout(
         &self,
         timeout: Duration,
@@ -282,7 +285,8 @@ impl HttpClient {
         }
     }
 
-    /// As Go's transport, which asks for gzip where nobody else had a wish.
+    /// Whether to add `Accept-Encoding: gzip`. Like Go's transport, the client does so only if the request names no encoding
+    /// itself.
     fn requests_gzip(&self, hop: &RequestHop) -> bool {
         let accept_encoding = hop.headers.get(header::ACCEPT_ENCODING);
         !self.state.transport.disable_compression
@@ -303,7 +307,7 @@ impl HttpClient {
         }
         match headers.entry(header::USER_AGENT) {
             Entry::Vacant(missing) => drop(missing.insert(GO_USER_AGENT)),
-            // Go sends one.
+            // Go sends only the first `User-Agent` value.
             Entry::Occupied(mut values) if values.iter().nth(1).is_some() => {
                 let first = values.get().clone();
                 values.insert(first);
@@ -330,7 +334,8 @@ impl HttpClient {
     }
 }
 
-/// One exchange, redirects followed. The answer is as the backend sent it, or unpacked where gzip was the gateway's own wish.
+/// Sends a request and follows redirects. The response is returned as the backend sent it, but is decompressed if the gateway
+/// itself requested gzip.
 ///
 /// A `Host` header replaces the host of `uri` in the request.
 pub async fn exchange(

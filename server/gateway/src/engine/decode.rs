@@ -1,4 +1,4 @@
-//! What a backend's answer says, by its encoding: always an object, or `null`.
+//! Decodes a backend's response body according to its `encoding`. The result is always an object, or `null`.
 
 use bytes::Bytes;
 

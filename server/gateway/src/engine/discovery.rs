@@ -1,4 +1,4 @@
-//! Hosts that DNS names for a service (`sd: dns`).
+//! Discovers a backend's hosts through DNS SRV records (`sd: dns`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -15,30 +15,30 @@ use super::hosts::BackendHost;
 use crate::config::DnsDiscovery;
 use crate::statistics::GatewayStatistics;
 
-/// How soon a service is looked for again that had no host.
+/// The time until the next lookup while no host of the service is known.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Parts that the weights of more hosts are cut into, as with KrakenD.
+/// If the weights add up to more than this, they are scaled down to it, as in KrakenD.
 const MAX_TOTAL_WEIGHT: usize = 100;
-/// More hosts than these are not asked.
+/// The maximum number of hosts of a service. Further records are ignored.
 const MAX_HOSTS: usize = 1_000;
 
-/// Where a service is.
+/// A DNS SRV record: one host of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SrvRecord {
     pub priority: u16,
     pub weight: u16,
-    /// As DNS has it, with a dot at its end.
+    /// The host name as DNS returns it, with a trailing dot.
     pub target: String,
     pub port: u16,
 }
 
-/// Asks for the locations of a service.
+/// A function that looks up the SRV records of a service.
 pub type SrvLookup = Box<dyn Fn(String) -> BoxFuture<'static, Vec<SrvRecord>> + Send + Sync>;
 
-/// The hosts of one backend. They are looked up with the first request, and then again and again.
+/// The hosts of one backend. They are looked up at the first request, and then refreshed periodically.
 pub struct DiscoveredHosts {
     discovery: DnsDiscovery,
-    /// The backend's pattern in the statistics.
+    /// The URL pattern that identifies the backend in the statistics.
     pattern: String,
     statistics: Arc<GatewayStatistics>,
     lookup: SrvLookup,
@@ -63,7 +63,7 @@ impl DiscoveredHosts {
         })
     }
 
-    /// Each as often as its weight says.
+    /// Returns the hosts, each repeated in proportion to its weight.
     pub async fn hosts(self: &Arc<Self>) -> Arc<[Arc<BackendHost>]> {
         let start = || async {
             self.refresh().await;
@@ -78,7 +78,7 @@ impl DiscoveredHosts {
         hosts.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What was known stays when nothing is found.
+    /// Looks the hosts up again. The previous hosts are retained if the lookup returns none.
     async fn refresh(&self) {
         let authorities = expand_by_weight((self.lookup)(self.discovery.name.clone()).await);
         if authorities.is_empty() {
@@ -99,7 +99,7 @@ impl DiscoveredHosts {
     }
 }
 
-/// Ends with the backend.
+/// Refreshes the hosts at intervals, until the backend is dropped.
 async fn refresh_periodically(backend: Weak<DiscoveredHosts>) {
     loop {
         let Some(interval) = backend.upgrade().map(|it| match it.current().is_empty() {
@@ -115,7 +115,7 @@ async fn refresh_periodically(backend: Weak<DiscoveredHosts>) {
     }
 }
 
-/// Hosts with their ports, those of the best priority alone, each as often as its weight says.
+/// Returns `host:port` for the records with the best priority, each repeated in proportion to its weight.
 fn expand_by_weight(mut records: Vec<SrvRecord>) -> Vec<String> {
     records.sort_by(|a, b| {
         let order = a.priority.cmp(&b.priority).then(b.weight.cmp(&a.weight));
@@ -136,7 +136,7 @@ fn expand_by_weight(mut records: Vec<SrvRecord>) -> Vec<String> {
     let mut copies: Vec<usize> = weights.into_iter().map(scale).collect();
     let divisor = copies.iter().copied().fold(0, greatest_common_divisor);
     match divisor {
-        // KrakenD finds no host where none weighs anything. They are meant to be equal.
+        // All weights are zero, which means that the hosts are equal. KrakenD finds no host in this case.
         0 => copies.fill(1),
         _ => copies.iter_mut().for_each(|copies| *copies /= divisor),
     }
@@ -158,9 +158,9 @@ fn greatest_common_divisor(a: usize, b: usize) -> usize {
     }
 }
 
-/// Asks the servers that this machine asks.
+/// Returns a lookup function that queries the system's name servers.
 pub fn system_srv_lookup() -> SrvLookup {
-    // Made anew each time: the machine's servers may change.
+    // The resolver is rebuilt for each lookup, because the system's name servers may change.
     Box::new(|name| Box::pin(lookup_srv(TokioResolver::builder_tokio(), name)))
 }
 
@@ -260,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Answers one question with an SRV record.
+    /// Starts a DNS server that responds to each query with one SRV record.
     async fn start_name_server() -> std::net::SocketAddr {
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0")
             .await
@@ -270,7 +270,7 @@ mod tests {
             let mut query = [0; 512];
             while let Ok((length, client)) = socket.recv_from(&mut query).await {
                 let (id, sections) = (&query[..2], &query[12..length]);
-                // Up to the class of the question; what follows is about the protocol.
+                // Find the end of the question section, after its type and class. Only protocol options follow.
                 let end = sections
                     .iter()
                     .position(|byte| *byte == 0)
@@ -333,7 +333,7 @@ mod tests {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        // What DNS has lost stays until there is something else.
+        // An empty lookup does not remove the known hosts: they stay until DNS returns others.
         assert!(!observed[1..].contains(&None), "{observed:?}");
         drop(found);
         while Arc::strong_count(&lookups) > 1 {

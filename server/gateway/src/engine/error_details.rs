@@ -1,5 +1,5 @@
-//! What is told of a backend's error (`return_error_details`). In KrakenD it is a structure of Go's, which each encoding writes in
-//! a way of its own; whatever else an answer holds is written alike.
+//! The details of a backend's error that clients receive with `return_error_details`. In KrakenD they are a Go struct, which each
+//! output encoding renders in its own way, unlike the other data of a response.
 
 use std::fmt::Write as _;
 
@@ -10,12 +10,12 @@ use crate::json::{JsonObject, LazyJson};
 const STATUS_KEY: &str = "http_status_code";
 const BODY_KEY: &str = "http_body";
 const ENCODING_KEY: &str = "http_body_encoding";
-/// Begins the name of the member that holds it.
+/// The prefix of the name of the member that contains the details. The backend's name follows.
 const MEMBER_PREFIX: &str = "error_";
 
-/// The only member of an answer that is an error.
+/// Builds the response data for a failed backend: an object whose only member contains the error details.
 pub fn to_json(backend: &str, status: StatusCode, body: &[u8], encoding: &[u8]) -> LazyJson {
-    // In this order, in which no other object is written.
+    // No other object is written with its members in this order, which lets `from_member` recognise the details.
     let mut details = format!("{{\"{STATUS_KEY}\":{}", status.as_u16());
     for (name, text) in [(BODY_KEY, body), (ENCODING_KEY, encoding)] {
         if !text.is_empty() {
@@ -29,17 +29,17 @@ pub fn to_json(backend: &str, status: StatusCode, body: &[u8], encoding: &[u8]) 
     JsonObject::from([(name.into(), LazyJson::Raw(details.into()))]).into()
 }
 
-/// The same, read by those who write it.
+/// The error details, parsed back from the JSON for the XML and YAML writers.
 pub struct BackendErrorDetails {
     pub status: String,
-    /// Empty where there is none.
+    /// The backend's response body. Empty if there was none.
     pub body: String,
-    /// Empty where there is none.
+    /// The content type of the backend's response. Empty if there was none.
     pub encoding: String,
 }
 
 impl BackendErrorDetails {
-    /// `None` for every other member of an answer.
+    /// Parses a member that [`to_json`] created. Returns `None` for any other member of a response.
     pub fn from_member(name: &str, value: &LazyJson) -> Option<Self> {
         let LazyJson::Raw(text) = value else {
             return None;
@@ -60,14 +60,14 @@ impl BackendErrorDetails {
         })
     }
 
-    /// The names and texts that YAML has.
+    /// The keys and values of the details in YAML output.
     pub fn members(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let texts = [(BODY_KEY, &*self.body), (ENCODING_KEY, &*self.encoding)];
         let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
         std::iter::once((STATUS_KEY, &*self.status)).chain(texts)
     }
 
-    /// The text that XML has: a document of its own.
+    /// The details in XML output, where they are a separate document that is embedded as text.
     pub fn to_xml(&self) -> String {
         format!(
             "<NamedHTTPResponseError><Code>{}</Code><Msg>{}</Msg><Enc>{}</Enc></NamedHTTPResponseError>",
@@ -78,14 +78,14 @@ impl BackendErrorDetails {
     }
 }
 
-/// As Go's encoder of XML writes text.
+/// Escapes text as Go's XML encoder does.
 fn escape_xml(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for char in text.chars() {
         match char {
             '"' | '\'' | '\t' | '\n' | '\r' => {
                 let code = u32::from(char);
-                // Quotes have decimal numbers, blanks hexadecimal ones.
+                // Go writes decimal character references for quotes, and hexadecimal ones for whitespace.
                 let _ = match code < 0x20 {
                     true => write!(out, "&#x{code:X};"),
                     false => write!(out, "&#{code};"),
@@ -121,7 +121,7 @@ mod tests {
         );
         let names: Vec<_> = details.members().map(|(name, _)| name).collect();
         assert_eq!(names, [STATUS_KEY, BODY_KEY, ENCODING_KEY]);
-        // The same members, as they come from a backend.
+        // The same members are not recognised as error details if a backend sent them.
         let from_backend = LazyJson::parse(&value.to_bytes()).unwrap();
         assert!(BackendErrorDetails::from_member(&name, &from_backend).is_none());
         assert!(BackendErrorDetails::from_member("other", &value).is_none());

@@ -1,16 +1,17 @@
 //! Percent-encoding in paths and queries, as Go reads and writes it.
 //!
-//! Clients may send bytes that are no UTF-8 (`?n=M%FCller` from a page in Latin-1), and backends must get them as they came. In text
-//! each of them is a character of its own at the end of Unicode's last private plane, until the text is written again.
+//! Clients may send bytes that are not UTF-8 (`?n=M%FCller` from a page in Latin-1), and backends must receive them unchanged. In
+//! decoded text, each such byte is represented by a character from the end of Unicode's last private use plane, and is restored
+//! when the text is encoded again.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
 const RAW_BYTE_CHARS: std::ops::RangeInclusive<char> = '\u{10FEFF}'..='\u{10FFFF}';
-/// Stands for an empty part of a path where there has to be something. No client can send it.
+/// A placeholder for an empty path segment, which the router would not match. No client can send this character.
 pub const EMPTY_SEGMENT: &str = "\u{10FEFF}";
 
-/// A path with its encoding taken away; `None` when that is broken.
+/// Percent-decodes a path. Returns `None` if an escape sequence is invalid.
 pub fn decode(path: &str) -> Option<Cow<'_, str>> {
     match path.contains('%') {
         true => unescape(path, false).map(Cow::Owned),
@@ -36,7 +37,7 @@ pub fn decode_unreserved(path: &str) -> String {
     normalized
 }
 
-/// The pairs of a query in their order. Go drops those that are encoded badly or hold a semicolon.
+/// The decoded names and values of a query, in order. As in Go, a pair with an invalid escape or a semicolon is dropped.
 pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
     let pairs = query.split('&');
     let pairs = pairs.filter(|pair| !pair.is_empty() && !pair.contains(';'));
@@ -47,7 +48,7 @@ pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
-    // A pattern's text may hold what a client sent, taken out of its encoding already.
+    // A filled-in URL pattern may contain client input that is already decoded, so restore its raw bytes first.
     let input = match text.is_ascii() {
         true => Cow::Borrowed(text.as_bytes()),
         false => Cow::Owned(self::bytes(text)),
@@ -76,12 +77,12 @@ fn hex_digit(digit: u8) -> Option<u8> {
     u8::try_from(value).ok()
 }
 
-/// As people may read it.
+/// Converts decoded text for display: bytes that are not UTF-8 become U+FFFD.
 pub fn to_lossy_string(text: &str) -> String {
     String::from_utf8_lossy(&bytes(text)).into_owned()
 }
 
-/// As the client sent it.
+/// Converts decoded text back to the bytes that the client sent.
 pub fn bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for c in text.chars() {
@@ -90,7 +91,7 @@ pub fn bytes(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// Bytes as text, from which [`bytes`] makes the same bytes again.
+/// Converts arbitrary bytes to text without loss: [`bytes`] restores them.
 pub fn from_bytes(bytes: Vec<u8>) -> String {
     let bytes = match String::from_utf8(bytes) {
         Ok(text) if !text.contains(|c| RAW_BYTE_CHARS.contains(&c)) => return text,
@@ -141,7 +142,7 @@ fn push_encoded(out: &mut String, text: &str, is_allowed: fn(u8) -> bool) {
     }
 }
 
-/// A name or a value of a query.
+/// Appends the name or value of a query parameter, percent-encoded.
 pub fn push_query(out: &mut String, text: &str) {
     for (index, part) in text.split(' ').enumerate() {
         if index > 0 {
@@ -151,15 +152,15 @@ pub fn push_query(out: &mut String, text: &str) {
     }
 }
 
-/// A decoded path.
+/// Percent-encodes a decoded path, and appends it.
 pub fn push_path(out: &mut String, path: &str) {
     push_encoded(out, path, |byte| {
         is_unreserved(byte) || b"$&+,/:;=@".contains(&byte)
     });
 }
 
-/// A backend's path and query, parameters filled in. Go leaves a path alone as long as nothing in it needs an encoding, else it
-/// writes all of it anew; a query stays as it is.
+/// Encodes a backend's path and query after the parameters have been filled in. As in Go, the path is left alone if nothing in it
+/// needs encoding, and is otherwise re-encoded completely. The query is never re-encoded.
 pub fn encode_target(text: String) -> String {
     let is_query_byte = |byte: u8| matches!(byte, b'!' | b'$'..=b';' | b'=' | b'?'..=b'~');
     let is_path_byte = |byte: u8| is_unreserved(byte) || b"!$&'()*+,;=:@[]%/".contains(&byte);
@@ -183,7 +184,7 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte)
 }
 
-/// Without `.`, `..` and empty segments; a slash at the end stays.
+/// Resolves `.` and `..` and removes empty segments. A trailing slash is preserved.
 pub fn clean_path(path: &str) -> Cow<'_, str> {
     let is_clean = path.starts_with('/') && !path.contains("//") && !path.contains("/.");
     if is_clean {
@@ -214,7 +215,7 @@ mod tests {
             ("a%20b%2F", "a+b%2F"),
             ("M%FCller", "M%FCller"),
             ("%C3%BC%ff%80", "%C3%BC%FF%80"),
-            // Characters that stand in for bytes elsewhere.
+            // The client sends the very characters that represent raw bytes internally.
             (
                 "%F4%8F%BF%BF%F4%8F%BC%80%F4%8F%BB%BF",
                 "%F4%8F%BF%BF%F4%8F%BC%80%F4%8F%BB%BF",

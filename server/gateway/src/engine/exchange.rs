@@ -1,7 +1,7 @@
-//! What travels between the layers of an endpoint, and the two shapes that a layer can have.
+//! The requests and responses that pass between the layers of an endpoint, and the two traits that a layer can implement.
 //!
-//! A [`Responder`] sees the client's request and its answer as HTTP: it lets in, limits, or answers by itself. A [`Proxy`] sees
-//! what goes to the backends and their data. Either holds the next one and calls it, or does not.
+//! A [`Responder`] works on the client's HTTP request and response: it authorises, limits, or responds by itself. A [`Proxy`]
+//! works on the request to the backends and on their decoded data. Each layer holds the next one, and decides whether to call it.
 //! Requests are boxed, because each layer's future would otherwise copy them several times.
 
 use std::borrow::Cow;
@@ -18,22 +18,22 @@ use super::client::BackendCallError;
 use super::failover::AttemptProgress;
 use crate::json::LazyJson;
 
-/// Path parameters by name, and whatever layers add to them, such as `JWT.sub`.
+/// The path parameters by name, and the values that layers add to them, such as `JWT.sub`.
 pub type PathParams = Vec<(String, String)>;
 
-/// A client's request.
+/// A client's HTTP request, together with the result of routing it.
 #[derive(Debug)]
 pub struct ClientRequest {
     pub parts: http::request::Parts,
     pub body: ClientBody,
     pub params: PathParams,
     pub destination: RouteDestination,
-    /// The client's address, by its headers where those are trusted.
+    /// The client's IP address, taken from the forwarding headers if those are trusted.
     pub client_ip: IpAddr,
 }
 
 impl ClientRequest {
-    /// Before its client's address is taken from its headers, and before routing.
+    /// Creates a request that has not been routed yet. Its client IP is the peer's until the forwarding headers are evaluated.
     pub fn new(parts: http::request::Parts, body: ClientBody, peer: SocketAddr) -> Box<Self> {
         Box::new(Self {
             parts,
@@ -45,35 +45,35 @@ impl ClientRequest {
     }
 }
 
-/// Where a request goes, as the router found.
+/// The result of routing a request.
 #[derive(Debug)]
 pub enum RouteDestination {
-    /// To the route with this index: an endpoint, or something that the router answers by itself.
+    /// The route with this index matched: an endpoint, or a built-in route.
     Route(usize),
-    /// Nowhere: its path has other methods only.
+    /// The path has routes, but only for other methods.
     MethodNotAllowed,
-    /// Nowhere. Also as long as nobody has looked.
+    /// No route matched, or routing has not run yet.
     NotFound,
 }
 
-/// A step between a client and the pipe to its backends.
+/// A layer that handles the client's HTTP request, in front of the endpoint's proxy pipeline.
 pub trait Responder: Send + Sync {
     fn respond(&self, request: Box<ClientRequest>) -> BoxFuture<'_, Response<GatewayBody>>;
 }
 
-/// What goes towards the backends.
+/// The request that passes through the proxy layers to the backends.
 #[derive(Debug)]
 pub struct ProxyRequest {
     pub method: Method,
-    /// As the client sent it, without its encoding; for a backend's own layers the path that it is asked.
+    /// The client's path, percent-decoded. Within a backend's own layers, it is the path of the backend request.
     pub path: String,
     pub params: PathParams,
     pub query: Vec<(String, String)>,
     pub headers: HeaderMap,
     pub body: ClientBody,
-    /// The address to ask, once a backend's host is chosen.
+    /// The URL of the backend request, set once a host has been chosen.
     pub url: Option<Uri>,
-    /// When nobody waits for the answer any more.
+    /// The time at which the request times out.
     pub deadline: Instant,
     /// Set for an attempt of a backend with failover, and for an upload behind a circuit breaker.
     pub progress: Option<AttemptProgress>,
@@ -85,7 +85,7 @@ impl ProxyRequest {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// One more of the same. A body that was not read yet stays with this one: see [`ClientBody::read`].
+    /// Clones the request. A body that has not been buffered yet stays with the original: see [`ClientBody::read`].
     pub fn copy(&self) -> Box<Self> {
         Box::new(ProxyRequest {
             method: self.method.clone(),
@@ -101,26 +101,26 @@ impl ProxyRequest {
     }
 }
 
-/// What the backends gave.
+/// The response of one or more backends, as it passes back through the proxy layers.
 #[derive(Debug)]
 pub struct ProxyResponse {
-    /// An object, or `null`.
+    /// The decoded response data: an object, or `null`.
     pub data: LazyJson,
     pub is_complete: bool,
-    /// Of a backend's answer that is passed through.
+    /// The backend's status, if its response is passed through (`no-op`).
     pub status: StatusCode,
-    /// Sent to the client where there is data, or the answer is passed through.
+    /// These headers are sent to the client if there is data, or if the response is passed through.
     pub headers: HeaderMap,
-    /// A backend's answer that is passed through.
+    /// The backend's body, if its response is passed through (`no-op`).
     pub body: Option<GatewayBody>,
-    /// A backend's text that is no UTF-8, for clients who get it as text.
+    /// The original bytes of a `string` response that is not valid UTF-8, for endpoints with `string` output.
     pub raw_text: Option<Bytes>,
-    /// What went wrong on the way to an answer that is there all the same.
+    /// The errors that occurred without preventing this response, such as those of some of the merged backends.
     pub errors: Vec<BackendCallError>,
 }
 
 impl ProxyResponse {
-    /// A whole one with this data.
+    /// Creates a complete response with this data and status 200.
     pub fn from_data(data: LazyJson) -> Self {
         ProxyResponse {
             data,
@@ -134,7 +134,7 @@ impl ProxyResponse {
     }
 }
 
-/// A step on the way to the backends.
+/// A layer of the proxy pipeline between an endpoint and its backends.
 pub trait Proxy: Send + Sync {
     fn call(
         &self,
@@ -142,14 +142,14 @@ pub trait Proxy: Send + Sync {
     ) -> BoxFuture<'_, Result<ProxyResponse, BackendCallError>>;
 }
 
-/// An answer that a layer gives instead of the backends.
+/// A layer's rejection of a request. It determines the response that the client gets instead of the backends' data.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct RejectionError {
     pub status: StatusCode,
-    /// For the client where the router returns errors (`return_error_msg`), else for the log.
+    /// The message for the log. The client also receives it if `return_error_msg` is set.
     pub message: Cow<'static, str>,
-    /// Of the message, where it is no plain text.
+    /// The content type of the message, if it is not plain text.
     pub content_type: Option<http::HeaderValue>,
     pub headers: HeaderMap,
     /// A condition in the configuration has skipped the backend, so there is no call to count.
@@ -168,7 +168,7 @@ impl RejectionError {
     }
 }
 
-/// The next layer.
+/// The inner layer that a [`Proxy`] calls.
 pub type NextProxy = Arc<dyn Proxy>;
-/// The next layer.
+/// The inner layer that a [`Responder`] calls.
 pub type NextResponder = Arc<dyn Responder>;

@@ -1,4 +1,4 @@
-//! Feeds from backends: RSS, Atom and JSON Feed come out alike, as with KrakenD.
+//! Decodes feeds from backends. As in KrakenD, RSS, Atom and JSON Feed are converted to the same JSON structure.
 
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -8,7 +8,7 @@ use super::client::BackendCallError;
 use super::xml_tree::{self, XmlElement};
 use crate::json::LazyJson;
 
-/// Prefixes of names that belong to the feed's own.
+/// The namespace prefixes that belong to the feed format itself. Elements with other prefixes are extensions.
 const CORE_PREFIXES: [&str; 4] = ["", "rss", "rdf", "content"];
 
 pub fn parse(document: &[u8]) -> Result<LazyJson, BackendCallError> {
@@ -30,7 +30,7 @@ pub fn parse(document: &[u8]) -> Result<LazyJson, BackendCallError> {
     Ok(LazyJson::from_serializable(&feed))
 }
 
-/// Members that are there even when the feed has nothing for them.
+/// Builds the feed object with the members that are always present, even if the feed has no value for them.
 fn feed(kind: &str, texts: [(&str, String); 6], items: Vec<Value>) -> Value {
     let mut feed =
         json!({"type": kind, "items": items, "author": null, "categories": null, "custom": null});
@@ -42,7 +42,7 @@ fn feed(kind: &str, texts: [(&str, String); 6], items: Vec<Value>) -> Value {
 
 fn from_rss(root: &XmlElement) -> Value {
     let mut channel: Vec<&XmlElement> = Vec::new();
-    // Old versions have the items beside the channel.
+    // In old RSS versions, the items are siblings of the channel instead of its children.
     for child in root.children() {
         match child.name.to_lowercase().as_str() {
             "channel" => channel.extend(child.children()),
@@ -300,7 +300,8 @@ fn children_named<'e>(
     core_elements.filter(move |it| it.name.eq_ignore_ascii_case(name))
 }
 
-/// The text of the last element of a name, or of an extension's first.
+/// The text of the element with this prefix and name. If there are several, the last one is used for core elements, and the first
+/// one for extensions.
 fn text(children: &[&XmlElement], prefix: &str, name: &str) -> String {
     let mut found = children
         .iter()
@@ -337,7 +338,7 @@ fn insert_authors(output: &mut Map<String, Value>, authors: Vec<Value>) {
     output.insert("authors".to_owned(), authors.into());
 }
 
-/// The time as it was written, and in UTC where it can be read.
+/// Inserts the time as it was written and, if it can be parsed, also in UTC as `{name}Parsed`.
 fn insert_time(output: &mut Map<String, Value>, name: &str, raw: String) {
     let rfc2822 = || DateTimeParser::new().parse_timestamp(&raw).ok();
     let time = raw.parse::<Timestamp>().ok().or_else(rfc2822);
@@ -347,7 +348,7 @@ fn insert_time(output: &mut Map<String, Value>, name: &str, raw: String) {
     insert_text(output, name, raw);
 }
 
-/// From `a@b.c (Name)`, `Name (a@b.c)`, or one of both.
+/// Parses an author from `a@b.c (Name)`, `Name (a@b.c)`, or just an address or a name.
 fn person(raw: &str) -> Value {
     let (outer, inner) = match raw.split_once('(') {
         Some((outer, inner)) => (outer.trim(), inner.trim_end_matches(')')),
@@ -385,7 +386,7 @@ fn enclosure(element: &XmlElement, url_attribute: &str) -> Value {
     output.into()
 }
 
-/// What other vocabularies add, by prefix and name.
+/// Inserts the elements of other XML namespaces, grouped by prefix and name.
 fn insert_extensions(output: &mut Map<String, Value>, children: &[&XmlElement]) {
     let mut extensions = Map::new();
     let mut dublin_core = Map::new();

@@ -1,4 +1,4 @@
-//! The exchange with a backend, and what its answer means.
+//! Sends the HTTP request to a backend, and decodes the response or passes it through.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub struct BackendFetcher {
     is_collection: bool,
     manipulation: Arc<ResponseManipulation>,
     on_error: BackendErrorPolicy,
-    /// Method and pattern, as errors name them.
+    /// The backend's method and URL pattern, for error messages.
     name: String,
     modifier: Option<Arc<MartianModifier>>,
     is_websocket: bool,
@@ -92,7 +92,7 @@ impl BackendFetcher {
         if is_buffered {
             body.read(deadline).await?;
         }
-        // As with KrakenD, a body goes in chunks unless it was read or the client's `Content-Length` may pass.
+        // As in KrakenD, the body is sent chunked unless it was buffered or the client's `Content-Length` is forwarded.
         if headers.remove(header::CONTENT_LENGTH).is_none() && !body.is_none() && !is_buffered {
             headers.insert(header::TRANSFER_ENCODING, CHUNKED);
         }
@@ -152,7 +152,7 @@ impl BackendFetcher {
         let (mut parts, body) = response.into_parts();
         let text = match parts.extensions.remove() {
             Some(ReplacementBody(text)) => text,
-            // Packed for a client that wanted it so.
+            // The body is still compressed if the client's own `Accept-Encoding` was forwarded.
             None if is_gzip(&parts.headers) => buffer_body(body.decompressed()).await?,
             None => buffer_body(body).await?,
         };

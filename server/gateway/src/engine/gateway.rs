@@ -1,4 +1,5 @@
-//! One configuration, ready to serve: what stands in front of its routes, and what the router answers by itself.
+//! Builds a configuration into a gateway that is ready to serve: the router, the layers in front of it, and the router's own
+//! responses such as redirects and 404.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -36,11 +37,11 @@ pub struct Gateway {
     pub table: Arc<RouteTable>,
     pub log: Arc<GatewayLog>,
     pub meters: ServiceTelemetry,
-    /// For its backends.
+    /// The HTTP client for this configuration's backends.
     client: HttpClient,
     states: RetainedLayerStates,
     statistics: Arc<GatewayStatistics>,
-    /// The router, with what stands in front of it.
+    /// The entry point for requests: the router, wrapped in the layers that run before routing.
     entry: NextResponder,
 }
 
@@ -51,23 +52,23 @@ struct RequestRouter {
     statistics: Arc<GatewayStatistics>,
     draining: Arc<AtomicBool>,
     dispatcher: Arc<RouteDispatcher>,
-    /// The routes with the layers of the service around them, where it has any. Redirects and the health path have none.
+    /// The dispatcher wrapped in the service-level layers, if any are configured. Redirects and the health path bypass them.
     service_layers: Option<NextResponder>,
 }
 
-/// What a request gets to once its route is known.
+/// Passes a routed request to its handler, or responds with 404 or 405.
 struct RouteDispatcher {
-    /// By the table's indexes.
+    /// The routes, with the same indexes as in the [`RouteTable`].
     routes: Vec<Route>,
     version: VersionHeaders,
-    /// For 404 and 405 (`error_body`).
+    /// The custom response bodies for 404 and 405 (`error_body`).
     not_found: Option<LazyJson>,
     wrong_method: Option<LazyJson>,
 }
 
 struct Route {
     handler: RouteHandler,
-    /// `None` for the catch-all, which has one for each method.
+    /// The route's statistics. `None` for the catch-all, which has a series for each method.
     series: Option<Arc<EndpointSeries>>,
 }
 
@@ -77,7 +78,7 @@ enum RouteHandler {
 }
 
 impl Gateway {
-    /// Takes over the connections of `previous` where both call backends alike.
+    /// Builds the gateway. It takes over the backend connections of `previous` if the transport settings are the same.
     pub fn new(
         config: Arc<ServiceConfig>,
         engine: &EngineState,
@@ -198,7 +199,7 @@ impl Gateway {
         self.states.all().into_iter()
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub async fn handle(
         &self,
         mut request: Box<ClientRequest>,
@@ -207,12 +208,13 @@ impl Gateway {
         let started = Instant::now();
         let (method, uri) = (request.parts.method.clone(), request.parts.uri.clone());
         let response = match escape::decode(uri.path()) {
-            // About the server and no resource of it (RFC 9110, 9.3.7).
+            // `OPTIONS *` refers to the server as a whole, not to a resource (RFC 9110, 9.3.7).
             Some(_) if method == Method::OPTIONS && uri.path() == "*" => {
                 render::empty(StatusCode::OK)
             }
             Some(_) => {
-                // First, or `Connection: X-Forwarded-For` would hide a client behind its balancer.
+                // Determine the client IP before headers are removed, or a client could hide behind its load balancer with
+                // `Connection: X-Forwarded-For`.
                 request.client_ip = self
                     .config
                     .router
@@ -245,7 +247,7 @@ fn backend_hosts(config: &ServiceConfig) -> HashSet<&String> {
     backends.flat_map(|it| &it.hosts).collect()
 }
 
-/// For a request that no endpoint has handled.
+/// The statistics series for a request that no endpoint has handled.
 fn unhandled_series(
     table: &RouteTable,
     statistics: &GatewayStatistics,
@@ -331,7 +333,7 @@ impl RequestRouter {
             RouteLookup::MethodNotAllowed(methods) => {
                 request.destination = RouteDestination::MethodNotAllowed;
                 let mut response = self.dispatch(request).await;
-                // Also where a guard answered.
+                // Set `Allow` even if a service-level layer produced the response.
                 if let Ok(allowed) = HeaderValue::from_str(&methods.join(", ")) {
                     response.headers_mut().insert(ALLOW, allowed);
                 }
@@ -394,7 +396,8 @@ impl RouteDispatcher {
     }
 }
 
-/// Why a parameter cannot be put into a backend's path: it is encoded twice, begins a query, or leads a step up. In KrakenD's words.
+/// Returns KrakenD's error message if a parameter must not be put into a backend's path: it is encoded twice, starts a query or
+/// fragment, or is a dot segment.
 fn parameter_error(value: &str) -> Option<String> {
     let encoded = || Some("error: encoded url params".to_owned());
     if value.contains(['?', '#']) || value == "." || value == ".." {
@@ -415,7 +418,8 @@ fn parameter_error(value: &str) -> Option<String> {
     }
 }
 
-/// Where a path leads that lacks the slash at its end, or has one too many. Proxies say what they took off its beginning.
+/// The redirect target for a path with a missing or superfluous trailing slash. It restores the prefix that a proxy has stripped
+/// and reported in `X-Forwarded-Prefix`.
 fn trailing_slash_target(path: &str, headers: &HeaderMap) -> String {
     let prefix = header_values::first_text(headers, "x-forwarded-prefix");
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-');
@@ -431,7 +435,7 @@ fn redirect(method: &Method, path: &str, query: Option<&str>) -> Response<Gatewa
         Method::GET => StatusCode::MOVED_PERMANENTLY,
         _ => StatusCode::TEMPORARY_REDIRECT,
     };
-    // Cleaned, because two slashes at the beginning would name another host.
+    // Clean the path, because a location with two leading slashes would redirect to another host.
     let mut location = String::with_capacity(path.len() + 16);
     escape::push_path(&mut location, &escape::clean_path(path));
     if let Some(query) = query {

@@ -21,13 +21,13 @@ use crate::content_coding;
 use crate::header_values::{first_text, has_token, is_event_stream, items};
 use crate::memory_budget::MemoryReservation;
 
-/// A smaller body fits into one packet anyway.
+/// A smaller body is not compressed, because it fits into one packet anyway.
 const MIN_BYTES: u64 = 1_024;
-/// The input that is compressed before other requests get the thread.
+/// The number of input bytes that are compressed before the task yields to other requests.
 const SLICE_BYTES: usize = 32 * 1024;
-/// The window and the tables of one encoder.
+/// The memory for the window and the tables of one encoder.
 const ENCODER_BYTES: usize = 320 * 1024;
-/// Beside `text/*`. Images, archives and the like are compressed already.
+/// The media subtypes that are compressed in addition to `text/*`. Images, archives and the like are compressed already.
 const TEXT_SUBTYPES: [&str; 6] = [
     "json",
     "xml",
@@ -42,11 +42,11 @@ struct GzipLayer {
     next: NextResponder,
 }
 
-/// Another body, compressed as it is polled.
+/// Wraps a body, and compresses it as it is polled.
 #[derive(Debug)]
 pub struct GzipBody {
     pub inner: GatewayBody,
-    /// `None` once the trailer is out.
+    /// `None` once the gzip trailer has been emitted.
     encoder: Option<GzEncoder<Vec<u8>>>,
     uncompressed: Bytes,
     /// Whether the encoder holds input that the client cannot decode yet.
@@ -111,7 +111,8 @@ impl GzipLayer {
     }
 }
 
-/// By RFC 9110, section 12.5.3: `gzip` itself counts before `*`, and a weight of zero refuses.
+/// Whether `Accept-Encoding` allows gzip. By RFC 9110, section 12.5.3, an entry for `gzip` takes precedence over `*`, and a
+/// weight of zero means not acceptable.
 fn accepts_gzip(headers: &HeaderMap) -> bool {
     let accepts = |coding: &str| {
         items(headers, header::ACCEPT_ENCODING, b',').find_map(|item| {
@@ -171,7 +172,7 @@ impl GzipBody {
                         self.uncompressed = frame.into_data().unwrap_or_default()
                     }
                     Poll::Ready(None) => return Poll::Ready(self.finish()),
-                    // A backend that streams slowly must not be held up.
+                    // Flush while waiting, so that the data of a slowly streaming backend is not delayed in the encoder.
                     Poll::Pending if std::mem::take(&mut self.is_unflushed) => {
                         encoder.flush().map_err(BodyError::Compression)?;
                         return Poll::Ready(Some(Ok(Frame::data(

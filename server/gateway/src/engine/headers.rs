@@ -1,4 +1,4 @@
-//! Which headers and query strings travel, and under which names the gateway speaks.
+//! Decides which headers and query parameters are forwarded, and adds the headers that identify the gateway.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use super::escape;
 use crate::config::{AllowList, ServiceConfig};
 use crate::header_values;
 
-/// The gateway's own version, for those who run it.
+/// The embedded gateway's real version, as shown to operators.
 pub const GATEWAY_VERSION: &str = concat!("krakend-node/", env!("CARGO_PKG_VERSION"));
 
 /// The release of KrakenD that the engine behaves as, for a document of this syntax version.
@@ -54,11 +54,11 @@ const X_FORWARDED_VIA: HeaderName = HeaderName::from_static("x-forwarded-via");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
-/// Headers that the gateway adds to a backend's request.
+/// Extra capacity for the headers that the gateway adds to a backend request.
 const ADDED_HEADERS_CAPACITY: usize = 8;
 const UNKNOWN_ADDRESS: HeaderValue = HeaderValue::from_static("unknown");
 
-/// They belong to one connection (RFC 9110, section 7.6.1) and never travel on.
+/// These headers apply to a single connection (RFC 9110, section 7.6.1), and are never forwarded.
 static HOP_BY_HOP: [HeaderName; 9] = [
     header::CONNECTION,
     KEEP_ALIVE,
@@ -78,12 +78,12 @@ pub fn add_krakend_headers(headers: &mut HeaderMap, version: &VersionHeaders, co
     prepend(headers, X_KRAKEND_COMPLETED, complete);
 }
 
-/// Writes `X-Krakend`.
+/// Sets the `X-Krakend` response header, which names the KrakenD version.
 pub fn set_version(headers: &mut HeaderMap, version: &VersionHeaders) {
     headers.insert(X_KRAKEND, version.response.clone());
 }
 
-/// Adds a value in front of those that a header has: whoever stands further outside wrote it first.
+/// Adds a value in front of a header's existing values, because in KrakenD outer layers write theirs first.
 pub fn prepend(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     match headers.entry(name) {
         Entry::Occupied(mut entry) => {
@@ -109,14 +109,14 @@ pub fn canonical_name(name: &str) -> String {
     letters.collect()
 }
 
-/// Which headers pass.
+/// The request headers that are forwarded (`input_headers`).
 pub enum HeaderAllowList {
     All,
     Only(Vec<HeaderName>),
 }
 
 impl HeaderAllowList {
-    /// Through an endpoint, which lets only one through unless it says more.
+    /// The allow list of an endpoint. By default, only `Content-Type` is forwarded.
     pub fn for_endpoint(allowed: &AllowList) -> Self {
         match allowed {
             AllowList::Unset => HeaderAllowList::Only(vec![header::CONTENT_TYPE]),
@@ -124,7 +124,7 @@ impl HeaderAllowList {
         }
     }
 
-    /// On to one of its backends.
+    /// The allow list of a backend. By default, it gets all headers that its endpoint forwards.
     pub fn for_backend(allowed: &AllowList) -> Self {
         let AllowList::Only(configured) = allowed else {
             return HeaderAllowList::All;
@@ -138,7 +138,7 @@ impl HeaderAllowList {
         HeaderAllowList::Only(names)
     }
 
-    /// Those of `headers` that pass, with room for a few more.
+    /// Copies the allowed headers into a new map, with capacity for a few more.
     fn copy_allowed(&self, headers: &HeaderMap) -> HeaderMap {
         let names = match self {
             HeaderAllowList::All => return headers.clone(),
@@ -153,7 +153,7 @@ impl HeaderAllowList {
         allowed
     }
 
-    /// Takes out what does not pass.
+    /// Removes the headers that are not allowed.
     pub fn retain_allowed(&self, headers: &mut HeaderMap) {
         if let HeaderAllowList::Only(_) = self {
             *headers = self.copy_allowed(headers);
@@ -161,7 +161,7 @@ impl HeaderAllowList {
     }
 }
 
-/// The headers for the backends: what the endpoint lets through, and the gateway's own.
+/// Builds the headers for backend requests: the client's headers that the endpoint allows, and those that the gateway adds.
 pub fn for_backends(
     client: &HeaderMap,
     allow_list: &HeaderAllowList,
@@ -187,7 +187,7 @@ pub fn for_backends(
     headers
 }
 
-/// An address as a header's value. Nearly all are IPv4, which need no formatter.
+/// Formats an IP address as a header value. Nearly all are IPv4, which has a fast path without `fmt`.
 fn ip_header_value(address: IpAddr) -> HeaderValue {
     let mut text = [0_u8; 15];
     let mut length = 0;
@@ -223,14 +223,14 @@ pub fn remove_connection_options(headers: &mut HeaderMap) {
 
 /// Removes the standard hop-by-hop headers.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    // Most messages have one of them, or none.
+    // Scan the keys instead of removing each name, because most messages have at most one such header.
     while let Some(name) = headers.keys().find(|name| HOP_BY_HOP.contains(name)) {
         let name = name.clone();
         headers.remove(name);
     }
 }
 
-/// The client's query strings that pass, sorted by name and in the client's order within a name.
+/// The client's query parameters that are forwarded, sorted by name. Values of the same name keep the client's order.
 pub fn query(query: Option<&str>, allowed: &AllowList) -> Vec<(String, String)> {
     let (Some(query), true) = (query, *allowed != AllowList::Unset) else {
         return Vec::new();

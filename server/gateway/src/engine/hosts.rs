@@ -1,4 +1,4 @@
-//! The hosts of a backend, which take turns.
+//! The hosts of a backend, which are load-balanced by round robin.
 
 use std::sync::{
     Arc, OnceLock,
@@ -20,10 +20,10 @@ use crate::{
 
 /// One host with its statistics.
 pub struct BackendHost {
-    /// What stands before the path; no URL where the configuration has none.
+    /// The part of the URL before the path. It comes from the configuration, and need not be a valid URL.
     pub address: String,
     pub series: Arc<BackendSeries>,
-    /// What is asked, where that is always the same.
+    /// The cached request URL, for a backend whose URL is the same for every request.
     url: OnceLock<Uri>,
 }
 
@@ -36,7 +36,7 @@ impl BackendHost {
         })
     }
 
-    /// The address that `made` gave the first time.
+    /// Returns the cached URL, and calls `build` to create it the first time.
     pub fn url(&self, build: impl FnOnce() -> Result<Uri, InvalidUri>) -> Result<Uri, InvalidUri> {
         match self.url.get() {
             Some(url) => Ok(url.clone()),
@@ -61,7 +61,7 @@ enum HostSource {
 
 impl BackendHosts {
     pub fn new(backend: &config::BackendConfig, statistics: &Arc<GatewayStatistics>) -> Self {
-        // Statistics are for more readers than the configuration is.
+        // Redact secrets, because more users may read the statistics than the configuration.
         let pattern = without_secrets(&backend.url_pattern);
         let source = match &backend.discovery {
             Some(discovery) => {
@@ -87,7 +87,7 @@ impl BackendHosts {
         }
     }
 
-    /// The next host in turn.
+    /// Returns the next host in round-robin order.
     pub async fn next(&self, deadline: Instant) -> Result<Arc<BackendHost>, BackendCallError> {
         match &self.source {
             HostSource::Static(hosts) => self.choose(hosts),
@@ -95,7 +95,7 @@ impl BackendHosts {
         }
     }
 
-    /// Each as often as its weight says.
+    /// Returns all hosts. Those from DNS are repeated in proportion to their weight.
     pub async fn all(
         &self,
         deadline: Instant,

@@ -1,4 +1,4 @@
-//! What happens to a backend's answer before it is merged: target, allow or deny, mapping, group.
+//! Transforms a backend's response before it is merged, by applying `target`, `allow` or `deny`, `mapping` and `group`.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use crate::json::{JsonObject, LazyJson};
 use crate::layers::proxy;
 use crate::layers::proxy_flatmap::FlatmapFilter;
 
-/// The manipulations of one backend, prepared.
+/// The response manipulations of one backend, precompiled from its configuration.
 #[derive(Debug)]
 pub struct ResponseManipulation {
     target: Vec<String>,
@@ -23,11 +23,11 @@ enum FieldFilter {
     None,
     Allow(FieldTree),
     Deny(FieldTree),
-    /// In place of all others.
+    /// A flatmap replaces `allow`, `deny` and `mapping`.
     Flatmap(FlatmapFilter),
 }
 
-/// Dotted fields as a tree; a `None` is the end of a field.
+/// Dotted field paths as a tree. `None` marks the last segment of a path.
 #[derive(Debug, Default)]
 struct FieldTree(HashMap<String, Option<FieldTree>>);
 
@@ -57,13 +57,13 @@ impl ResponseManipulation {
         }
     }
 
-    /// Applies all of them, in KrakenD's order, to an object or `null`.
+    /// Applies all manipulations, in KrakenD's order, to an object or `null`.
     pub fn apply(&self, mut data: LazyJson) -> LazyJson {
         if data.is_null() && self.target.is_empty() {
             return self.wrap_in_group(data);
         }
         for part in &self.target {
-            // What is not an object under the target leaves nothing.
+            // If the target is missing or is not an object, the result is an empty object.
             let inner = data
                 .into_object()
                 .and_then(|mut it| it.remove(part.as_str()));
@@ -91,7 +91,7 @@ impl ResponseManipulation {
         for (from, to) in &self.mapping {
             if let Some(members) = data.object_mut()
                 && let Some(value) = members.remove(from.as_str())
-                // What is mapped to itself is gone, as with KrakenD.
+                // As in KrakenD, a field that is mapped to its own name is removed.
                 && from != to
             {
                 members.insert(CompactString::from(to.as_str()), value);
@@ -109,7 +109,7 @@ impl ResponseManipulation {
 }
 
 impl FieldTree {
-    /// Of two fields of which one holds the other, the later one wins, as with KrakenD.
+    /// Builds the tree for `allow`. If one field path is a prefix of another, the later one wins, as in KrakenD.
     fn from_allow_list(fields: &[String]) -> Self {
         let mut root = FieldTree::default();
         for field in fields {
@@ -127,7 +127,7 @@ impl FieldTree {
         root
     }
 
-    /// Of two fields of which one holds the other, the shorter one wins.
+    /// Builds the tree for `deny`. If one field path is a prefix of another, the shorter one wins.
     fn from_deny_list(fields: &[String]) -> Self {
         let mut root = FieldTree::default();
         for field in fields {
@@ -148,7 +148,7 @@ impl FieldTree {
         root
     }
 
-    /// Keeps the allowed fields; false when nothing is left.
+    /// Removes all but the allowed fields. Returns false if none are left.
     fn retain_allowed(&self, members: &mut JsonObject) -> bool {
         members.retain(|name, value| match self.0.get(name.as_str()) {
             Some(None) => true,

@@ -1,4 +1,4 @@
-//! Several backends, one answer.
+//! Merges the responses of several backends into one.
 
 use std::sync::Arc;
 
@@ -9,14 +9,15 @@ use super::client::BackendCallError;
 use super::exchange::{NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::json::{JsonObject, LazyJson};
 
-/// Asks all backends at once. Where members collide, the later backend in the configuration wins.
+/// Calls all backends concurrently. If their responses have the same member, the backend that comes later in the configuration
+/// wins.
 pub struct ParallelMerge {
     backends: Vec<NextProxy>,
     timeout: std::time::Duration,
 }
 
 impl ParallelMerge {
-    /// The merge must be done before the endpoint's own time is up.
+    /// The merge gets 85% of the endpoint's timeout, so that it finishes before the endpoint times out.
     pub fn wrap(backends: Vec<NextProxy>, endpoint_timeout: std::time::Duration) -> NextProxy {
         Arc::new(ParallelMerge {
             backends,
@@ -51,7 +52,7 @@ impl Proxy for ParallelMerge {
     }
 }
 
-/// Answers, put together one after the other.
+/// Accumulates backend responses, one at a time, into a merged response.
 #[derive(Default)]
 pub struct ResponseMerger {
     response: Option<ProxyResponse>,
@@ -80,12 +81,12 @@ impl ResponseMerger {
             true => members = added,
             false => members.extend(added),
         }
-        // Headers are of one backend: several have none in common.
+        // This drops the headers: they belong to a single backend, so a merged response has none.
         *merged = ProxyResponse::from_data(LazyJson::JsonObject(members));
         merged.is_complete = is_complete && have_data;
     }
 
-    /// What there is so far.
+    /// The members that have been merged so far.
     pub fn members(&self) -> Option<&JsonObject> {
         match &self.response.as_ref()?.data {
             LazyJson::JsonObject(members) => Some(members),
@@ -93,7 +94,7 @@ impl ResponseMerger {
         }
     }
 
-    /// The answer, which is whole when all of `wanted` parts came.
+    /// Returns the merged response. It is complete only if all `expected_count` responses arrived without errors.
     pub fn finish(self, expected_count: usize) -> Result<ProxyResponse, BackendCallError> {
         let Some(mut response) = self.response else {
             return Err(BackendCallError::Multiple(self.errors));

@@ -1,4 +1,4 @@
-//! The engine: a configuration's routes, swapped atomically, and what answers requests.
+//! The engine handles requests with the routes of the current configuration, which can be swapped atomically.
 
 mod backend;
 mod body;
@@ -69,29 +69,29 @@ use crate::server::IncomingBody;
 use crate::statistics::{GatewayStatistics, NO_ROUTE, RequestRecorder};
 use gateway::Gateway;
 
-/// Why a configuration was not taken. The engine goes on with what it had.
+/// The reason why a configuration was not applied. The engine keeps serving the previous one.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The document was parsed leniently and holds what only a real KrakenD can do.
+    /// The document was parsed leniently and uses features that only a real KrakenD has.
     #[error("the embedded gateway cannot run this configuration: {}; remove this, or run the fleet on KrakenD", .0.join("; "))]
     Unsupported(Vec<String>),
-    /// Two endpoints cannot be told apart.
+    /// Two endpoints match the same requests.
     #[error("the endpoint {0} collides with another one; change its path")]
     RouteCollision(String),
-    /// A backend cannot be called, or a layer of the endpoint cannot be had.
+    /// A backend of the endpoint is unusable, or one of the endpoint's layers cannot be built.
     #[error("the endpoint {endpoint} cannot be served: {reason}")]
     Backend {
-        /// Method and pattern.
+        /// The endpoint's method and path pattern.
         endpoint: String,
-        /// What is wrong with the backend.
+        /// A description of the problem with the backend or layer.
         reason: String,
     },
-    /// A layer of the service cannot be had.
+    /// A service-level layer cannot be built.
     #[error("the service cannot be served: {0}; correct its extra_config")]
     Service(String),
 }
 
-/// The embedded gateway. Clones share everything.
+/// The embedded gateway. Clones share the same state.
 #[derive(Clone)]
 pub struct Engine {
     state: Arc<EngineState>,
@@ -104,17 +104,18 @@ struct EngineState {
     gateway: RwLock<Option<Arc<Gateway>>>,
     draining: Arc<AtomicBool>,
     telemetry_listeners: TelemetryListeners,
-    /// Another gateway serves, and tells of it.
+    /// Whether logs, telemetry and health checks are off, because another gateway serves the real traffic and reports on it.
     is_silent: bool,
 }
 
 impl Engine {
-    /// An engine without a configuration: it answers every request with 503 and is not ready.
+    /// Creates an engine without a configuration. It is not ready, and responds to every request with 503.
     pub fn new(statistics: Arc<GatewayStatistics>) -> Self {
         Self::build(statistics, false)
     }
 
-    /// The same for answers that are compared with those of a gateway that serves: it writes no log and opens no port of telemetry.
+    /// Like [`Engine::new`], but the engine writes no log and opens no telemetry port. It can thus run next to the serving
+    /// gateway, for example to compare their responses.
     pub fn without_telemetry(statistics: Arc<GatewayStatistics>) -> Self {
         Self::build(statistics, true)
     }
@@ -134,14 +135,17 @@ impl Engine {
         }
     }
 
-    /// Serves new requests by this configuration; requests in flight end on the one they began with. On an error nothing changes.
+    /// Serves new requests with this configuration; requests in flight finish with the one they began with. On an error nothing
+    /// changes.
     ///
-    /// Limits, breakers and caches with unchanged settings keep their state, unless this is the very `Arc` that serves: that is a restart.
+    /// Rate limits, circuit breakers and caches with unchanged settings keep their state. Passing the same `Arc` that is already
+    /// being served counts as a restart, and resets them.
     pub fn apply(&self, config: Arc<ServiceConfig>) -> Result<(), ApplyError> {
         self.apply_with(config, || ())
     }
 
-    /// As [`Engine::apply`]. `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    /// Like [`Engine::apply`], but calls `before_swap` once nothing can fail any more, before the new configuration receives its
+    /// first request.
     pub fn apply_with(
         &self,
         config: Arc<ServiceConfig>,
@@ -167,7 +171,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Serves nothing any more, and gives collectors of telemetry a few seconds to take what they do not have yet.
+    /// Stops serving, and waits up to a few seconds for pending telemetry to be flushed to the collectors.
     pub async fn close(&self) {
         let gateway = self.state.gateway.write();
         let gateway = gateway.unwrap_or_else(PoisonError::into_inner).take();
@@ -183,13 +187,13 @@ impl Engine {
         self.gateway().is_some()
     }
 
-    /// A draining gateway answers its health path with 503 and ends connections with their next answer, so that traffic
-    /// goes elsewhere. Whatever comes all the same is served.
+    /// A draining gateway responds to its health path with 503 and closes each connection after its next response, so that
+    /// traffic moves elsewhere. Requests that still arrive are served.
     pub fn set_draining(&self, draining: bool) {
         self.state.draining.store(draining, Ordering::Relaxed);
     }
 
-    /// Whether traffic is being sent elsewhere.
+    /// Whether the gateway is draining: see [`Engine::set_draining`].
     pub fn is_draining(&self) -> bool {
         self.state.draining.load(Ordering::Relaxed)
     }
@@ -215,47 +219,47 @@ impl Engine {
         hosts
     }
 
-    /// Keeps what is revoked in a file of this engine's own, from which the configurations and processes to come know it. Call it
-    /// before the first configuration is applied: without it a restart forgets all. The file is made when a configuration has
-    /// `auth/revoker`; where it cannot be, the log says so, and all is forgotten with the process.
+    /// Persists revocations in a file that only this engine uses, so that later configurations and processes know them. Call it
+    /// before the first configuration is applied; without it, a restart loses all revocations. The file is created when a
+    /// configuration has `auth/revoker`. If that fails, the failure is logged, and revocations last only as long as the process.
     pub fn persist_revocations(&self, file: impl Into<PathBuf>) {
         self.state.revocations.persist_to(file.into());
     }
 
-    /// Refuses all tokens with one of these claims from now on, such as `jti-` and its value, for as long as the `auth/revoker` of
-    /// the configuration says. Waits for the disk, so not for a thread that has other things to do.
+    /// From now on rejects all tokens that have one of these claims, such as `jti-` followed by its value, for the time that the
+    /// configuration's `auth/revoker` sets. Blocks on disk I/O, so do not call it on an async runtime's thread.
     ///
     /// # Errors
-    /// They are not revoked, or not for longer than this process lives.
+    /// The claims were not revoked, or could not be persisted and are revoked only until the process exits.
     pub fn revoke_all(&self, claims: &[&[u8]]) -> Result<(), RevokeError> {
         self.state.revocations.add(claims)
     }
 
-    /// As [`Engine::revoke_all`], for everything that a filter revokes. It is one of KrakenD's `bloomfilter` package, marshaled, and
-    /// of the size that the configuration says. Gives how full the engine's own one is then, from 0 to 1.
+    /// Like [`Engine::revoke_all`], for all claims in a Bloom filter. The filter must be marshaled by KrakenD's `bloomfilter`
+    /// package, and have the configured size. Returns the resulting fill ratio of the engine's own filter, from 0 to 1.
     ///
     /// # Errors
-    /// As [`Engine::revoke_all`], and for a filter of another size.
+    /// Fails like [`Engine::revoke_all`], and also if the filter has a different size.
     pub fn revoke_filter(&self, marshaled: &[u8]) -> Result<f64, RevokeError> {
         self.state.revocations.merge(marshaled)
     }
 
-    /// One claim, and whether it is revoked: see [`Engine::revoke_all`].
+    /// Revokes one claim, and returns whether that succeeded. See [`Engine::revoke_all`].
     pub fn revoke(&self, claim: &[u8]) -> bool {
         self.revoke_all(&[claim]).is_ok()
     }
 
-    /// Whether tokens with this claim are refused.
+    /// Whether tokens with this claim are rejected.
     pub fn is_revoked(&self, claim: &[u8]) -> bool {
         self.state.revocations.is_revoked(claim)
     }
 
-    /// What this engine counts into.
+    /// The statistics in which this engine records its requests.
     pub fn statistics(&self) -> &Arc<GatewayStatistics> {
         &self.state.statistics
     }
 
-    /// Answers one request. The request is counted when the answer's body has been sent or dropped.
+    /// Handles one request. The request is recorded in the statistics when the response body has been sent or dropped.
     pub fn handle(
         &self,
         request: http::Request<IncomingBody>,
@@ -265,7 +269,7 @@ impl Engine {
         self.dispatch(ClientRequest::new(parts, body.into(), peer), peer)
     }
 
-    /// The same for a request without a body.
+    /// Like [`Engine::handle`], for a request without a body.
     pub async fn handle_without_body(
         &self,
         parts: http::request::Parts,
@@ -312,7 +316,7 @@ impl std::fmt::Debug for Engine {
     }
 }
 
-/// Counts the request when the answer has been sent.
+/// Attaches `recorder` to the response, so that the request is recorded once the body has been sent.
 fn with_recorder(
     response: Response<GatewayBody>,
     mut recorder: RequestRecorder,

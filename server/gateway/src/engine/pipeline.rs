@@ -1,4 +1,4 @@
-//! Puts an endpoint together from the inside out, in KrakenD's order.
+//! Assembles the layers of an endpoint from the innermost to the outermost, in KrakenD's order.
 
 use http::StatusCode;
 
@@ -15,7 +15,7 @@ use crate::layers::{
     proxy_sequential, proxy_shadow, qos_http_cache,
 };
 
-/// An endpoint with all its layers; fails with the reason when it cannot be served.
+/// Builds an endpoint with all its layers. Fails with the reason if it cannot be served.
 pub fn endpoint(
     endpoint: &EndpointConfig,
     context: &BuildContext<'_>,
@@ -66,7 +66,7 @@ fn backends(endpoint: &EndpointConfig, context: &BuildContext<'_>) -> Result<Nex
     Ok(proxy_shadow::wrap(primary, shadows, timeout, log))
 }
 
-/// Backends whose answers become one.
+/// Builds the proxy that calls these backends and merges their responses.
 fn merge_backends(
     backends: &[&config::BackendConfig],
     endpoint: &EndpointConfig,

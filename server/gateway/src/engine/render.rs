@@ -1,4 +1,4 @@
-//! Answers that the gateway writes itself.
+//! Renders the responses that the gateway generates itself, as opposed to those that it passes through.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
@@ -28,7 +28,7 @@ const NEGOTIABLE_TYPES: [(&str, OutputEncoding); 4] = [
 ];
 const TEXT_WITHOUT_CHARSET: HeaderValue = HeaderValue::from_static("text/plain");
 
-/// As [`data`] for XML and YAML, which are written from a tree.
+/// Like [`data`], for XML and YAML. They are rendered from a tree, so its memory and depth are checked first.
 pub async fn markup(
     encoding: OutputEncoding,
     value: LazyJson,
@@ -44,7 +44,8 @@ pub async fn markup(
         .map_err(BackendCallError::from_response_budget)?
 }
 
-/// Merged data in the endpoint's output encoding, with status 200. `raw` is a text that is no UTF-8, as the backend sent it.
+/// Renders merged data in the endpoint's output encoding, with status 200. `raw` has the backend's original bytes if its text is
+/// not valid UTF-8.
 pub fn data(encoding: OutputEncoding, data: LazyJson, raw: Option<Bytes>) -> Response<GatewayBody> {
     let member = |name: &str| data.get_path([name]);
     match encoding {
@@ -71,7 +72,8 @@ pub fn data(encoding: OutputEncoding, data: LazyJson, raw: Option<Bytes>) -> Res
     }
 }
 
-/// What a client takes, by the first of its `Accept` that can be written. KrakenD knows neither weights nor `application/yaml`.
+/// Chooses the output encoding by the first supported media type in the client's `Accept`. As in KrakenD, weights are ignored and
+/// `application/yaml` is not recognised.
 pub fn negotiate_encoding(headers: &HeaderMap) -> OutputEncoding {
     let accepted = header_values::first_text(headers, ACCEPT);
     let accepted = accepted.split(',');
@@ -117,22 +119,22 @@ pub fn redirect(
     response
 }
 
-/// A JSON answer.
+/// A response with a JSON body.
 pub fn json(status: StatusCode, value: &LazyJson) -> Response<GatewayBody> {
     with_content_type(status, JSON, value.to_bytes())
 }
 
-/// The router's own short texts.
+/// A plain-text response with one of the router's own messages, as for 404 and 405.
 pub fn text(status: StatusCode, message: &'static str) -> Response<GatewayBody> {
     with_content_type(status, TEXT_WITHOUT_CHARSET, message)
 }
 
-/// A refusal of the request as such, which KrakenD's own headers do not adorn.
+/// A plain-text response that rejects the request outright. It has no `X-Krakend` headers.
 pub fn rejection(status: StatusCode, message: impl Into<bytes::Bytes>) -> Response<GatewayBody> {
     with_content_type(status, TEXT, message)
 }
 
-/// A status and nothing else.
+/// A response with only a status, and no body.
 pub fn empty(status: StatusCode) -> Response<GatewayBody> {
     let mut response = Response::new(GatewayBody::full(""));
     *response.status_mut() = status;

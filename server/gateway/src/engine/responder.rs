@@ -1,4 +1,4 @@
-//! An endpoint: the client's request goes to its backends, and what they gave is written for the client.
+//! The core of an endpoint: passes the client's request to the backends, and renders their data as the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct EndpointResponder {
     version: VersionHeaders,
     returns_error_messages: bool,
     websocket: Option<WebSocketOptions>,
-    /// Begins what the log has of this endpoint.
+    /// The prefix of this endpoint's log lines.
     log_prefix: String,
     log: Arc<GatewayLog>,
 }
@@ -161,7 +161,7 @@ impl EndpointResponder {
             headers::prepend(&mut headers, CACHE_CONTROL, value.clone());
         }
         if response.status() == StatusCode::NOT_MODIFIED {
-            // As Go's server: the client knows the type of its own copy.
+            // Like Go's server, omit `Content-Type` from a 304: the client knows the type of its cached copy.
             headers.remove(CONTENT_TYPE);
         }
         for (name, value) in response.headers() {
@@ -175,7 +175,7 @@ impl EndpointResponder {
         response
     }
 
-    /// Writes what several backends did wrong, and gives it for the access log.
+    /// Logs the errors of several backends, and returns them for the access log.
     fn log_errors(&self, errors: &[BackendCallError]) -> AccessLogErrors {
         let errors: Vec<_> = errors.iter().map(error_message).collect();
         for (number, message) in errors.iter().enumerate() {
@@ -242,7 +242,7 @@ impl EndpointResponder {
     }
 }
 
-/// An error in the words that KrakenD's clients know.
+/// Formats an error with the wording that clients know from KrakenD.
 pub fn error_message(error: &BackendCallError) -> String {
     match error {
         BackendCallError::Timeout => "context deadline exceeded".to_owned(),

@@ -1,4 +1,4 @@
-//! Which endpoint a request belongs to.
+//! The route table, which maps a request to its endpoint.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -14,19 +14,19 @@ use crate::config::{
     MAX_PARAMETERS, OutputEncoding, RouterOptions, ServiceConfig, parameter_count,
 };
 
-/// Endpoints of former configurations that are remembered. The newest stay.
+/// The maximum number of endpoints of earlier configurations that are remembered. The most recently removed ones are retained.
 const MAX_REMOVED_ENDPOINTS: usize = 10_000;
 
 /// Maps requests to the endpoints of a configuration. Static segments win over parameters, as in KrakenD's router.
 pub struct RouteTable {
-    /// One tree for each method, as KrakenD's router has them, and in its order.
+    /// One tree for each method, as in KrakenD's router and in the same order.
     methods: Vec<(String, RouteTree)>,
     /// `None` if no endpoint has a wildcard.
     wildcards: Option<WildcardRoutes>,
-    /// The endpoints in the configuration's order, then what the router answers by itself.
+    /// The endpoints in the configuration's order, followed by the built-in routes.
     routes: Vec<RouteEntry>,
     endpoint_count: usize,
-    /// By endpoint: see [`RouteTable::stream_timeout`].
+    /// The stream timeout of each endpoint, by index: see [`RouteTable::stream_timeout`].
     stream_timeouts: Vec<Option<Duration>>,
     /// The index of the first endpoint that could not be added.
     first_rejected: Option<usize>,
@@ -48,35 +48,35 @@ struct RouteEntry {
 #[derive(Default)]
 struct RouteTree {
     exact: Router<usize>,
-    /// The same in lower case, where a path in another case is to be corrected.
+    /// The same routes in lower case. Filled only if paths in the wrong case are redirected.
     lowercase: Router<usize>,
 }
 
-/// What the table knows about a request.
+/// The result of looking a request up in the route table.
 #[derive(Debug, PartialEq)]
 pub(crate) enum RouteLookup {
     /// Index of the route, and its parameters in the path's order, decoded.
     Found(usize, PathParams),
     Wildcard(WildcardMatch),
-    /// A wildcard would take the path, but it has `.` or `..`.
+    /// A wildcard would match the path, but the path has a `.` or `..` segment.
     DotSegment,
-    /// Only the path with (or without) the trailing slash is a route.
+    /// The path matches a route only after a trailing slash is added or removed.
     TrailingSlash,
-    /// This path is one, and nearly what was asked for.
+    /// The requested path nearly matches a route. This is the corrected path to redirect to.
     CorrectedPath(String),
-    /// The methods that the path has.
+    /// The path has routes only for these other methods.
     MethodNotAllowed(Vec<String>),
     NotFound,
 }
 
 impl RouteTable {
-    /// The routes of a configuration. An endpoint that cannot be routed (a lenient parse lets them pass) is left out.
+    /// Builds the route table of a configuration. An endpoint that cannot be routed, which a lenient parse allows, is left out.
     pub fn new(config: &ServiceConfig) -> Self {
         let (before_endpoints, after_endpoints) = builtin_routes::from_config(config);
         Self::with_builtins(config, &before_endpoints, &after_endpoints)
     }
 
-    /// As [`RouteTable::new`], with the router's own routes.
+    /// Like [`RouteTable::new`], but the caller provides the built-in routes.
     pub(crate) fn with_builtins(
         config: &ServiceConfig,
         before_endpoints: &[BuiltinRoute],
@@ -169,7 +169,7 @@ impl RouteTable {
         let tree = &mut self.methods[method_index].1;
         for route in to_routes(path) {
             if self.redirects_fixed_path {
-                // Of two that differ in their case the first one is what others are corrected to.
+                // If two routes differ only in case, paths are corrected to the first one.
                 let _ = tree.lowercase.insert(route.to_lowercase(), index);
             }
             if let Err(error) = tree.exact.insert(route, index) {
@@ -181,7 +181,8 @@ impl RouteTable {
         }
     }
 
-    /// The endpoints that this table and `former` have and `next` has not. Of two that take the same requests this table's counts.
+    /// Builds a table of the endpoints that are in this table or in `removed_earlier`, but not in `next`. If two of them match
+    /// the same requests, the one from this table wins.
     pub(crate) fn removed_endpoints(
         &self,
         next: &Self,
@@ -199,7 +200,7 @@ impl RouteTable {
         (!removed.is_empty()).then(|| Self::from_entries(removed, &RouterOptions::default(), &[]))
     }
 
-    /// The configured pattern that answers a request, such as `/users/{id}`. `path` is the path as sent, without the query.
+    /// The configured pattern that matches a request, such as `/users/{id}`. `path` is the path as sent, without the query.
     pub fn endpoint_of(&self, method: &str, path: &str) -> Option<&str> {
         let index = self.index_of(method, path)?;
         self.routes.get(index).map(|entry| entry.pattern.as_str())
@@ -247,14 +248,15 @@ impl RouteTable {
         }
     }
 
-    /// Looks a path up, as the client sent it.
+    /// Routes a request. `raw_path` is the path as the client sent it, still percent-encoded.
     pub(crate) fn lookup(&self, method: &str, raw_path: &str) -> RouteLookup {
         let decoded = decode(raw_path).unwrap_or(Cow::Borrowed(raw_path));
         let path = match self.removes_extra_slash {
             true => clean_path(&decoded),
             false => Cow::Borrowed(&*decoded),
         };
-        // A parameter may be empty where something follows it (`/users//orders`), which the trees do not take.
+        // A parameter may be empty if another segment follows it (`/users//orders`). The trees do not match empty segments, so
+        // fill in a placeholder.
         let filled = path.contains("//").then(|| fill_empty_segments(&path));
         let match_in = |tree: &RouteTree| {
             let found = match_route(tree, &path);
@@ -295,7 +297,7 @@ impl RouteTable {
         RouteLookup::NotFound
     }
 
-    /// The path of a route that differs from this one in its case, in superfluous parts or in the slash at its end.
+    /// Corrects a path that differs from a route only in case, in redundant segments or in the trailing slash.
     fn corrected_path(&self, tree: &RouteTree, path: &str) -> Option<String> {
         if !self.redirects_fixed_path {
             return None;
@@ -334,7 +336,8 @@ impl std::fmt::Debug for RouteTable {
     }
 }
 
-/// KrakenD's wildcard `/*` is the router's `/{*rest}`, which takes something only; parameters are written alike.
+/// Translates a path to the router's syntax, in which parameters are the same. KrakenD's wildcard `/*` needs two routes, because
+/// `/{*rest}` does not match an empty rest.
 fn to_routes(path: &str) -> impl Iterator<Item = String> {
     let wildcard = path.strip_suffix('*').filter(|it| it.ends_with('/'));
     let routes = match wildcard {
@@ -344,7 +347,7 @@ fn to_routes(path: &str) -> impl Iterator<Item = String> {
     routes.into_iter().flatten()
 }
 
-/// The route that takes a path, with its parameters.
+/// Returns the index of the route that matches a path, and its parameters.
 fn match_route(tree: &RouteTree, path: &str) -> Option<(usize, PathParams)> {
     let found = tree.exact.at(path).ok()?;
     let params = found.params.iter().map(|(name, value)| {
@@ -354,7 +357,7 @@ fn match_route(tree: &RouteTree, path: &str) -> Option<(usize, PathParams)> {
     Some((*found.value, params.collect()))
 }
 
-/// The path with something in its empty parts. Slashes at both ends stay.
+/// Replaces the empty segments inside a path with a placeholder. The leading and trailing slashes are unchanged.
 fn fill_empty_segments(path: &str) -> String {
     let last_index = path.matches('/').count();
     let parts = path.split('/').enumerate().map(|(index, part)| {
@@ -368,7 +371,7 @@ fn fill_empty_segments(path: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// The path with a slash at its end where it has none, and without it where it has one.
+/// Adds a trailing slash if the path has none, and removes it otherwise.
 fn toggle_trailing_slash(path: &str) -> String {
     match path.strip_suffix('/') {
         Some(shorter) => shorter.to_owned(),
@@ -376,7 +379,7 @@ fn toggle_trailing_slash(path: &str) -> String {
     }
 }
 
-/// A pattern with a path's own values in the place of its parameters.
+/// Replaces the parameters of `pattern` with the corresponding values from `path`.
 fn fill_pattern(pattern: &str, path: &str) -> String {
     let mut rest = path.split('/');
     let mut segments: Vec<Cow<'_, str>> = Vec::new();
@@ -387,7 +390,7 @@ fn fill_pattern(pattern: &str, path: &str) -> String {
             continue;
         }
         segments.push(match segment.split_once('{') {
-            // Before a parameter there may be text.
+            // A segment may have literal text before its parameter.
             Some((before, _)) => {
                 let value = actual.chars().skip(before.chars().count());
                 Cow::Owned(before.chars().chain(value).collect())

@@ -1,4 +1,4 @@
-//! The parts that need no socket.
+//! Tests response manipulation and routing, which need no socket.
 
 use serde_json::json;
 

@@ -1,8 +1,8 @@
 //! Routes that end in `/*`, and the catch-all.
 //!
-//! The longest prefix wins. A backend may read a path more loosely than the router: without regard to case, decoded twice, or
-//! with `\` for `/`. So a wildcard takes a request only if it would also win for the path as such a backend reads it. Otherwise
-//! `/v1/Admin` would get around the token check of `/v1/admin`.
+//! The longest prefix wins. A backend may interpret a path more loosely than the router: without regard to case, decoded twice,
+//! or with `\` for `/`. Normalising a path in these ways is called folding here. A wildcard matches a request only if it would
+//! also win for the folded path. Otherwise `/v1/Admin` would bypass the token check of `/v1/admin`.
 
 use std::borrow::Cow;
 
@@ -15,53 +15,54 @@ use crate::config::{CATCH_ALL, METHODS};
 
 /// The parameter that holds the rest of the path, as the client encoded it.
 pub const REST_PARAM: &str = "*";
-/// Stands for a segment that folds to nothing.
+/// A placeholder for a segment that is empty after normalisation.
 const BLANK_SEGMENT: &str = " ";
-/// More layers of percent-encoding than a chain of proxies would remove.
+/// The maximum number of percent-decoding passes. It is more than a chain of proxies would apply.
 const MAX_DECODINGS: usize = 4;
 
-/// The wildcards of a route table, and the loose spellings of all its routes.
+/// The wildcards of a route table, and the folded (normalised) forms of all its routes.
 #[derive(Default)]
 pub(super) struct WildcardRoutes {
     methods: Vec<(String, MethodRoutes)>,
     catch_all: Option<usize>,
-    /// The slashes in the longest prefix.
+    /// The number of slashes in the longest prefix.
     max_depth: usize,
 }
 
 #[derive(Default)]
 struct MethodRoutes {
-    /// The index of each prefix's route, and the prefix folded.
+    /// Maps each wildcard prefix to the index of its route and to its folded form.
     prefixes: Router<(usize, String)>,
     folded_prefixes: Router<String>,
     folded_exact: Router<()>,
 }
 
-/// A wildcard that takes a request.
+/// A wildcard route that matches a request.
 #[derive(Debug, PartialEq)]
 pub(crate) struct WildcardMatch {
     pub index: usize,
-    /// Decoded, without [`REST`].
+    /// The decoded path parameters, without [`REST_PARAM`].
     pub params: PathParams,
     pub rest: String,
 }
 
-/// Why no wildcard takes a request.
+/// The reason why no wildcard matches a request.
 #[derive(Debug, PartialEq)]
 pub(super) enum WildcardMiss {
-    /// None has its prefix, or the path is another spelling of a more specific route.
+    /// No wildcard prefix matches, or the path is another spelling of a more specific route.
     NoRoute,
-    /// The path has `.` or `..` in some spelling.
+    /// The path has a `.` or `..` segment, possibly encoded or otherwise disguised.
     DotSegment,
 }
 
-/// Whether a route belongs here. The router's own `/__debug/*` and `/__echo/*` follow gin instead.
+/// Whether a route is a wildcard or the catch-all. The built-in `/__debug/*` and `/__echo/*` are excluded, because they follow
+/// gin's rules.
 pub(super) fn is_wildcard(route: &str) -> bool {
     route == CATCH_ALL || (route.ends_with("/*") && !matches!(route, "/__debug/*" | "/__echo/*"))
 }
 
 impl WildcardRoutes {
-    /// Returns false if another wildcard takes the same requests.
+    /// Adds a wildcard route. Returns false if another wildcard matches the same requests.
     pub fn insert(&mut self, method: &str, route: &str, index: usize) -> bool {
         let Some(prefix) = route.strip_suffix('*') else {
             return *self.catch_all.get_or_insert(index) == index;
@@ -69,14 +70,14 @@ impl WildcardRoutes {
         let folded = fold_route(prefix);
         self.max_depth = self.max_depth.max(prefix.matches('/').count());
         let routes = self.routes_mut(method);
-        // Of two prefixes that fold alike, one entry stands for both.
+        // Two prefixes with the same folded form share one entry, so a conflict is not an error.
         let _ = routes
             .folded_prefixes
             .insert(folded.clone(), folded.clone());
         routes.prefixes.insert(prefix, (index, folded)).is_ok()
     }
 
-    /// Keeps every spelling of an exact route from the wildcards.
+    /// Registers an exact route, so that no wildcard matches any other spelling of it.
     pub fn reserve(&mut self, method: &str, route: &str) {
         let _ = self
             .routes_mut(method)
@@ -101,13 +102,13 @@ impl WildcardRoutes {
             .map(|it| &it.1)
     }
 
-    /// Whether `path`, which is decoded, is a prefix without its last slash.
+    /// Whether the decoded `path` equals a wildcard prefix except for the prefix's trailing slash.
     pub fn lacks_only_slash(&self, method: &str, path: &str) -> bool {
         self.routes(method)
             .is_some_and(|it| it.prefixes.at(&format!("{path}/")).is_ok())
     }
 
-    /// `path` is as the client sent it.
+    /// Finds the wildcard that matches a request. `path` is as the client sent it, still percent-encoded.
     pub fn find(&self, method: &str, path: &str) -> Result<WildcardMatch, WildcardMiss> {
         let (found, folded_prefix) = self
             .literal_match(method, path)
@@ -131,11 +132,12 @@ impl WildcardRoutes {
         Ok(found)
     }
 
-    /// The longest prefix that the path has as it is spelt, and that prefix folded. The catch-all has none.
+    /// Finds the longest wildcard prefix that matches the path without folding. Also returns the prefix's folded form, which is
+    /// `None` for the catch-all.
     fn literal_match(&self, method: &str, path: &str) -> Option<(WildcardMatch, Option<&str>)> {
         let with_prefix = |end: usize| {
             let prefix = decode(&path[..end])?;
-            // An encoded slash separates nothing.
+            // An encoded slash is not a segment separator.
             if prefix.matches('/').count() != path[..end].matches('/').count() {
                 return None;
             }
@@ -180,12 +182,13 @@ fn may_run_handler(sent: &str, routed: &str) -> bool {
     match sent {
         "HEAD" => routed == "GET",
         _ if sent == "OPTIONS" || METHODS.contains(&sent) => sent == routed,
-        // No endpoint could protect `delete` or `FOO`, but frameworks fold the case of a method, or ignore it.
+        // No endpoint can be configured for a method like `delete` or `FOO`, but frameworks may ignore the method or its case,
+        // and so run any handler.
         _ => true,
     }
 }
 
-/// The positions behind the first slashes of a path, the last one first.
+/// The offsets just after the first `max_depth` slashes of a path, longest prefix first.
 fn prefix_ends(path: &str, max_depth: usize) -> Vec<usize> {
     let mut ends: Vec<_> = path
         .match_indices('/')
@@ -196,7 +199,7 @@ fn prefix_ends(path: &str, max_depth: usize) -> Vec<usize> {
     ends
 }
 
-/// A route in the spelling of [`fold_path`].
+/// Normalises a route in the same way as [`fold_path`] normalises a path.
 fn fold_route(route: &str) -> String {
     let segments = route.split('/').map(|segment| {
         if segment.contains('{') {
@@ -208,7 +211,8 @@ fn fold_route(route: &str) -> String {
     join_segments(segments)
 }
 
-/// A path as loose backends read it: with encoded slashes as separators, and as parts of their segment. Each ends in a slash.
+/// Returns the ways in which a lenient backend may interpret a path: with encoded slashes as separators, and as parts of their
+/// segment. Each result ends in a slash.
 fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
     let decoded = fully_decoded(path);
     let segments = || decoded.split(['/', '\\']);
@@ -234,7 +238,8 @@ fn fold_path(path: &str) -> Result<Vec<String>, WildcardMiss> {
     Ok(interpretations)
 }
 
-/// A segment of blanks or parameters alone is nothing to some backends, and a parameter's value to others.
+/// Folds a segment, and marks it if it has only whitespace or `;` parameters. Some backends ignore such a segment, and others
+/// take it as a parameter's value.
 fn fold_marking_blank(segment: &str) -> String {
     let folded = fold_segment(segment);
     if folded.is_empty() && !segment.is_empty() {
@@ -265,7 +270,8 @@ fn without_parameters(segment: &str) -> &str {
     segment.split([';', '\0']).next().unwrap_or_default()
 }
 
-/// Windows also drops dots and blanks at the end of a name.
+/// Normalises a segment's case, and removes its parameters and surrounding whitespace. Trailing dots are removed too, because
+/// Windows ignores them, like trailing spaces.
 fn fold_segment(segment: &str) -> String {
     let name = without_parameters(segment).trim_start();
     let name = name.trim_end_matches(|c: char| c == '.' || c.is_whitespace());

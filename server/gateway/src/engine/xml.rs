@@ -1,5 +1,5 @@
-//! XML from backends and for clients. As with KrakenD an attribute is a member that begins with `-`, and text beside other
-//! members is `#text`; an element that comes several times is a list.
+//! Converts XML from backends to JSON, and JSON to XML for clients. As in KrakenD, an attribute is a member whose name begins
+//! with `-`, text next to other members is `#text`, and a repeated element is a list.
 
 use compact_str::CompactString;
 
@@ -9,10 +9,10 @@ use super::xml_tree::{self, XmlElement, XmlNode};
 use crate::json::{JsonObject, LazyJson};
 
 const TEXT_KEY: &str = "#text";
-/// Of a document that would have no element, or several, at its top.
+/// The name of the root element for data that would otherwise have no top-level element, or several.
 const DEFAULT_ROOT: &str = "doc";
 
-/// The first element of a document, under its name.
+/// Parses a document into an object with one member: its first element, keyed by the element's name.
 pub fn read(document: &[u8]) -> Result<LazyJson, BackendCallError> {
     let root = xml_tree::parse(document)?;
     Ok(JsonObject::from([(root.name.clone(), element_to_json(root))]).into())
@@ -23,7 +23,8 @@ fn element_to_json(element: XmlElement) -> LazyJson {
     let attributes =
         attributes.map(|(name, it)| (format!("-{name}").into(), LazyJson::string(&it)));
     let mut members: JsonObject = attributes.collect();
-    // Text that comes before any member is the whole value, or wins over what comes later.
+    // Text that precedes all members becomes the whole value if no member follows. Otherwise it becomes `#text`, and wins over
+    // later text.
     let mut leading_text = None;
     for node in element.nodes {
         match node {
@@ -57,9 +58,10 @@ fn add_member(members: &mut JsonObject, name: CompactString, value: LazyJson) {
     }
 }
 
-/// The document for a client. Empty where KrakenD writes nothing: an attribute cannot hold an object.
+/// Renders data as an XML document. As in KrakenD, the result is empty if XML cannot represent the data, such as an object in an
+/// attribute.
 ///
-/// Recurses: the caller bounds the depth.
+/// This function is recursive, so the caller must bound the depth.
 pub fn write(data: LazyJson) -> String {
     let mut members = data.into_object().unwrap_or_default();
     for (name, value) in &mut members {
@@ -87,7 +89,7 @@ pub fn write(data: LazyJson) -> String {
     }
 }
 
-/// Writes an element; `None` for what XML cannot say.
+/// Writes an element. Returns `None` if XML cannot represent the value.
 fn push_element(out: &mut String, name: &str, value: LazyJson) -> Option<()> {
     if value.is_array() {
         let items = value.into_array()?;
@@ -141,7 +143,7 @@ fn push_parts(out: &mut String, parts: &[&str]) {
     parts.iter().for_each(|part| out.push_str(part));
 }
 
-/// A value without parts, escaped.
+/// Formats a scalar as escaped XML text. Returns `None` for an object or an array.
 fn escaped_scalar(value: &LazyJson) -> Option<String> {
     if value.is_null() {
         return Some(String::new());

@@ -10,10 +10,10 @@ use quick_xml::{Reader, XmlVersion};
 
 use super::client::BackendCallError;
 
-/// Elements within each other. Each costs stack, and no document of any use comes near.
+/// The maximum nesting depth of elements. Each level uses stack space, and no real document comes near this limit.
 const MAX_DEPTH: usize = 500;
 
-/// An element without the prefix of its name, which stands beside it.
+/// An XML element. Its namespace prefix is stored separately from its local name.
 #[derive(Debug)]
 pub struct XmlElement {
     pub prefix: CompactString,
@@ -24,12 +24,12 @@ pub struct XmlElement {
 
 #[derive(Debug)]
 pub enum XmlNode {
-    /// Without the blanks around it, and never empty.
+    /// Text with the surrounding whitespace trimmed. It is never empty.
     Text(String),
     Element(XmlElement),
 }
 
-/// The first element of a document; what follows is ignored, as KrakenD does.
+/// Parses the first element of a document. As in KrakenD, anything after it is ignored.
 pub fn parse(document: &[u8]) -> Result<XmlElement, BackendCallError> {
     let invalid = |reason: String| BackendCallError::Decode(format!("invalid XML: {reason}"));
     let document = decode_charset(document).map_err(invalid)?;
@@ -88,7 +88,7 @@ pub fn parse(document: &[u8]) -> Result<XmlElement, BackendCallError> {
     }
 }
 
-/// The text, by the encoding that its first line names.
+/// Decodes the document with the character encoding that its XML declaration names, by default UTF-8.
 fn decode_charset(document: &[u8]) -> Result<Cow<'_, str>, String> {
     let head = document.get(..256).unwrap_or(document);
     let head = String::from_utf8_lossy(head);
@@ -147,7 +147,7 @@ impl XmlElement {
         })
     }
 
-    /// Its own text, without that of its children.
+    /// The element's own text, without that of its children.
     pub fn text(&self) -> String {
         let texts = self.nodes.iter().filter_map(|node| match node {
             XmlNode::Text(text) => Some(text.as_str()),

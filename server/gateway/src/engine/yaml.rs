@@ -1,17 +1,17 @@
-//! YAML for clients, as KrakenD writes it: its numbers are quoted.
+//! Renders YAML for clients as KrakenD does, which includes quoting the numbers from backends.
 
 use std::fmt::Write as _;
 
 use super::error_details::BackendErrorDetails;
 use crate::json::LazyJson;
 
-/// What other readers of YAML would take for something else than text.
+/// Strings that must be quoted, because YAML parsers would read them as null or as a boolean.
 const RESERVED_WORDS: [&str; 26] = [
     "null", "Null", "NULL", "~", "true", "True", "TRUE", "false", "False", "FALSE", "y", "Y",
     "yes", "Yes", "YES", "n", "N", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF",
 ];
 
-/// Recurses: the caller bounds the depth.
+/// Renders data as YAML. This function is recursive, so the caller must bound the depth.
 pub fn write(data: LazyJson) -> String {
     if data.is_null() {
         return "{}\n".to_owned();
@@ -23,7 +23,7 @@ pub fn write(data: LazyJson) -> String {
     }
 }
 
-/// Writes a value where the line stands, and ends the line.
+/// Writes a value from the current position in the line, and ends the line.
 fn push_value(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
     let mut is_first = true;
     let mut start_line = |out: &mut String| {
@@ -68,7 +68,8 @@ fn push_member(out: &mut String, value: LazyJson, indent: usize) -> Option<()> {
     push_value(out, value, inner_indent)
 }
 
-/// Go's structure lies within another one.
+/// Writes a backend's error details. They are nested under `httpresponseerror`, because KrakenD's Go struct is embedded in
+/// another.
 fn push_details(out: &mut String, details: &BackendErrorDetails, indent: usize) {
     let start_line = |out: &mut String, indent| {
         out.push('\n');
@@ -81,7 +82,7 @@ fn push_details(out: &mut String, details: &BackendErrorDetails, indent: usize) 
         out.push_str(name);
         out.push_str(": ");
         match index {
-            // The status is a number.
+            // The first member is the status, which is written as a number without quotes.
             0 => out.push_str(value),
             _ => push_text(out, value, indent + 4),
         }
@@ -100,7 +101,7 @@ fn has_items(value: &LazyJson) -> bool {
 fn push_scalar(out: &mut String, value: &LazyJson, indent: usize) {
     if let Some(number) = value.format_float() {
         out.push_str(&number);
-        // It looks like a floating one.
+        // Add a fraction to a whole number, so that it still reads as a float.
         if !number.contains(['.', 'e']) {
             out.push_str(".0");
         }
@@ -109,7 +110,7 @@ fn push_scalar(out: &mut String, value: &LazyJson, indent: usize) {
     } else if let Some(number) = value.as_number() {
         push_text(out, number, indent);
     } else {
-        // `null`, a word, or an empty list or object.
+        // The value is `null`, a boolean, or an empty list or object, which YAML writes like JSON.
         out.push_str(&String::from_utf8_lossy(&value.to_bytes()));
     }
 }
@@ -121,7 +122,7 @@ fn push_text(out: &mut String, text: &str, indent: usize) {
     let Some(last) = text.split('\n').next_back().filter(|_| text.contains('\n')) else {
         return out.push_str(text);
     };
-    // Several lines stand below each other.
+    // Text with several lines is written as a literal block scalar.
     out.push_str(match (last, text.ends_with("\n\n")) {
         (_, true) => "|+",
         ("", _) => "|",
@@ -149,7 +150,7 @@ fn needs_quotes(text: &str) -> bool {
         || is_time(text)
 }
 
-/// In any notation of YAML.
+/// Whether the text is a number in any of YAML's notations.
 fn is_number(text: &str) -> bool {
     if text.starts_with('_') {
         return false;
@@ -174,7 +175,7 @@ fn is_number(text: &str) -> bool {
     }
 }
 
-/// A date, a time of a day, or both.
+/// Whether the text looks like a date, a time of day, or both.
 fn is_time(text: &str) -> bool {
     let shape: String = text
         .chars()

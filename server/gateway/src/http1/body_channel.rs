@@ -1,4 +1,4 @@
-//! A client's body on its way from its connection to whoever reads it, perhaps on another thread.
+//! A channel that carries a client's request body from the connection to its reader, which may be on another thread.
 
 use std::io;
 use std::pin::Pin;
@@ -8,17 +8,17 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
-/// The reader's end.
+/// The reader's end of the body channel.
 #[derive(Debug)]
 pub struct BodyReceiver(Arc<BodyChannel>);
 
-/// The connection's end. Without it the body ends with an error, unless it is over.
+/// The connection's end of the body channel. Dropping it before the body is complete ends the body with an error.
 #[derive(Debug)]
 pub struct BodySender(Arc<BodyChannel>);
 
 #[derive(Debug)]
 struct BodyChannel {
-    /// As the client said.
+    /// The body's length, if the client declared one.
     length: Option<u64>,
     state: Mutex<BodyChannelState>,
 }
@@ -33,7 +33,7 @@ struct BodyChannelState {
     connection_waker: Option<Waker>,
 }
 
-/// Both ends for a body of this length, if it is known.
+/// Creates both ends of a channel for one body. `length` is the body's length, if it is known.
 pub fn body_channel(length: Option<u64>) -> (BodySender, BodyReceiver) {
     let channel = Arc::new(BodyChannel {
         length,
@@ -49,7 +49,7 @@ impl BodyChannel {
 }
 
 impl BodySender {
-    /// Whether more is wanted. If not, the task is woken once it is.
+    /// Whether the reader is waiting for more data. If not, the task is woken once it is.
     pub fn wants_data(&self, cx: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         if !state.wants_data {
@@ -64,12 +64,12 @@ impl BodySender {
         state.wants_data
     }
 
-    /// Whether the reader has gone.
+    /// Whether the reader has dropped its end of the channel.
     pub fn is_receiver_dropped(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Hands over what was wanted.
+    /// Passes the next chunk to the waiting reader.
     pub fn send(&self, chunk: Bytes) {
         self.update_and_wake(|state| state.chunk = Some(chunk));
     }

@@ -1,4 +1,4 @@
-//! Where a message's body ends (RFC 9112, section 6).
+//! Decodes the framing of a message body, to find its data and its end (RFC 9112, section 6).
 
 use std::io;
 
@@ -8,21 +8,21 @@ use memchr::memchr;
 
 use super::{HEAD_BUFFER_BYTES, MAX_READ_BUFFER_BYTES};
 
-/// Of a chunk's first line, or of a trailer. As in Go.
+/// The maximum length of a chunk-size line or a trailer line, as in Go.
 const MAX_LINE_BYTES: usize = 4 * 1024;
-/// What chunks may bring that is no data, beyond a little for each of them. As in Go.
+/// The maximum framing overhead of a chunked body, beyond a small allowance for each chunk, as in Go.
 const MAX_OVERHEAD_BYTES: u64 = 16 * 1024;
 
-/// What is left of a body.
+/// Decodes a body, and tracks how much of it remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyDecoder {
     Length(u64),
     Chunked(ChunkedDecoder),
-    /// Until the connection ends.
+    /// The body lasts until the connection closes.
     UntilClose,
 }
 
-/// Where in a chunked body.
+/// The state of decoding a chunked body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkedDecoder {
     state: ChunkedState,
@@ -47,7 +47,7 @@ impl BodyDecoder {
         overhead: 0,
     });
 
-    /// Whether all of it has been taken.
+    /// Whether the whole body has been decoded.
     pub fn is_done(&self) -> bool {
         match self {
             BodyDecoder::Length(remaining) => *remaining == 0,
@@ -56,7 +56,7 @@ impl BodyDecoder {
         }
     }
 
-    /// The bytes that are left, where that is known.
+    /// The number of body bytes that remain, if it is known.
     pub fn remaining(&self) -> Option<u64> {
         match self {
             BodyDecoder::Length(remaining) => Some(*remaining),
@@ -65,7 +65,7 @@ impl BodyDecoder {
         }
     }
 
-    /// How much is worth reading at a time.
+    /// A suitable buffer size for the next read from the connection.
     pub fn read_size(&self) -> usize {
         let remaining = self
             .remaining()
@@ -75,7 +75,7 @@ impl BodyDecoder {
             .clamp(HEAD_BUFFER_BYTES, MAX_READ_BUFFER_BYTES)
     }
 
-    /// Takes the next piece out of what was read; `None` while there is none.
+    /// Takes the next body data out of `buffer`. Returns `None` if no data is available.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
         match self {
             BodyDecoder::Length(remaining) => Ok(take_up_to(remaining, buffer)),
@@ -98,7 +98,8 @@ impl ChunkedDecoder {
         loop {
             let can_continue = match &mut self.state {
                 ChunkedState::Done => false,
-                // What follows data is passed at once, so that the end is seen with the last of it.
+                // Stop only at the next chunk's data. The framing before it is consumed at once, so that the end of the body is
+                // detected together with its last data.
                 ChunkedState::Data(_) if data.is_some() => false,
                 ChunkedState::Data(remaining) => {
                     data = take_up_to(remaining, buffer);
@@ -117,7 +118,7 @@ impl ChunkedDecoder {
         }
     }
 
-    /// False when more must be read.
+    /// Consumes the line break after a chunk's data. Returns false if more input is needed.
     fn consume_crlf(&mut self, buffer: &mut BytesMut) -> io::Result<bool> {
         let found = &buffer[..buffer.len().min(2)];
         if found == b"\r\n" {
@@ -131,7 +132,7 @@ impl ChunkedDecoder {
         }
     }
 
-    /// False when more must be read.
+    /// Consumes a chunk-size line or a trailer line. Returns false if more input is needed.
     fn consume_line(&mut self, buffer: &mut BytesMut) -> io::Result<bool> {
         let Some(end) = memchr(b'\n', buffer) else {
             return match buffer.len() > MAX_LINE_BYTES {
@@ -159,7 +160,7 @@ impl ChunkedDecoder {
             _ => match parse_chunk_size(line)? {
                 0 => ChunkedState::Trailer,
                 size => {
-                    // As much as a usual line, and as the data is worth.
+                    // Each chunk may have an overhead of 16 bytes for an ordinary size line, plus twice the size of its data.
                     let allowance = size.saturating_mul(2).saturating_add(16);
                     self.overhead = self.overhead.saturating_sub(allowance);
                     ChunkedState::Data(size)
@@ -178,12 +179,12 @@ fn is_field(line: &[u8]) -> bool {
     memchr(b':', line).is_some_and(|colon| HeaderName::from_bytes(&line[..colon]).is_ok())
 }
 
-/// The number before a chunk's extensions.
+/// Parses the hexadecimal size that precedes a chunk's extensions.
 fn parse_chunk_size(line: &[u8]) -> io::Result<u64> {
     let number = line.split(|byte| *byte == b';').next().unwrap_or_default();
     let number = number.trim_ascii_end();
     let digits = std::str::from_utf8(number).ok();
-    // Else a sign would pass.
+    // Check the digits first, because `from_str_radix` would accept a leading `+`.
     let digits = digits.filter(|it| it.len() <= 16 && it.bytes().all(|b| b.is_ascii_hexdigit()));
     let size = digits.and_then(|it| u64::from_str_radix(it, 16).ok());
     size.ok_or_else(|| invalid_data("a chunk does not begin with its size"))
@@ -197,7 +198,7 @@ fn invalid_data(message: &'static str) -> io::Error {
 mod tests {
     use super::*;
 
-    /// The body in `bytes`, which come in pieces of this size, and what is left after it.
+    /// Feeds `bytes` to the decoder, `read_size` bytes at a time. Returns the decoded body and the bytes that follow it.
     fn body(
         mut decoder: BodyDecoder,
         bytes: &[u8],

@@ -1,4 +1,4 @@
-//! A message's body on its way out.
+//! Writes the body of a message to a connection.
 
 use std::io;
 use std::pin::Pin;
@@ -12,21 +12,22 @@ use super::{BodyFraming, WriteBuffer};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A body, as far as it has not been sent.
+/// Writes a body, and holds the part that has not been sent yet.
 #[derive(Debug)]
 pub struct BodyWriter<B> {
-    /// Dropped as soon as it has given everything: whoever waits for that hears of it before the other end sees the last byte.
+    /// The body is dropped as soon as it has yielded all its data, so that code that waits for the drop is notified before the
+    /// peer sees the last byte.
     body: Option<B>,
     framing: Option<BodyFraming>,
     is_blocked: bool,
 }
 
-/// How far a body got into what goes out.
+/// The result of moving body data into the write buffer.
 enum BufferFillStatus {
     Complete,
-    /// There is no room for more.
+    /// The write buffer has no room for more data.
     BufferFull,
-    /// The body does not go on yet.
+    /// The body has no more data available yet.
     BodyPending,
 }
 
@@ -35,7 +36,7 @@ where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,
 {
-    /// Without a sizing nothing of the body is sent.
+    /// Creates a writer. If `framing` is `None`, no part of the body is sent.
     pub fn new(body: B, framing: Option<BodyFraming>) -> Self {
         let has_more = framing.is_some() && !body.is_end_stream();
         Self {
@@ -45,7 +46,7 @@ where
         }
     }
 
-    /// Of an empty body.
+    /// Creates a writer for an empty body.
     pub fn empty(framing: Option<BodyFraming>) -> Self {
         Self {
             body: None,
@@ -59,7 +60,7 @@ where
         self.is_blocked
     }
 
-    /// The body, unless it has given everything.
+    /// The body, or `None` once it has yielded all its data.
     pub fn body(&self) -> Option<&B> {
         self.body.as_ref()
     }
@@ -69,7 +70,7 @@ where
         self.body = None;
     }
 
-    /// Sends what there is. Ready once all of it is out.
+    /// Writes the available data. Ready once the whole body has been written and flushed.
     pub fn poll<S: AsyncWrite + Unpin>(
         &mut self,
         out: &mut WriteBuffer,
@@ -79,7 +80,7 @@ where
         self.is_blocked = true;
         loop {
             let status = self.fill_buffer(out, cx);
-            // Also before an error: the other end sees how far it came.
+            // Write even if the body has failed, so that the peer receives the data up to the error.
             let written = out.poll_write(stream, cx);
             let status = status?;
             ready!(written)?;

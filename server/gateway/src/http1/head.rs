@@ -1,4 +1,4 @@
-//! Heads of messages, read as Go's server and client read them.
+//! Parses request and response heads by the same rules as Go's server and client.
 
 use std::borrow::Cow;
 use std::io;
@@ -12,12 +12,13 @@ use memchr::memchr;
 use super::BodyDecoder;
 use crate::MAX_HEADERS;
 
-/// Nearly all heads have fewer, and room for more costs each of them time.
+/// The number of header slots on the stack. Nearly all heads have fewer headers, and initialising more slots would slow down
+/// every message.
 const INLINE_HEADERS: usize = 32;
-/// The most that [`Uri`] holds.
+/// The maximum length of a [`Uri`].
 const MAX_TARGET_BYTES: usize = 65_534;
 
-/// Why a request is not taken. In the words of Go's server.
+/// The reason why a request head is rejected. The messages match those of Go's server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestParseError {
     #[error("400 Bad Request")]
@@ -45,29 +46,30 @@ pub enum RequestParseError {
 pub struct RequestHead {
     pub parts: request::Parts,
     pub body_decoder: BodyDecoder,
-    /// The connection may have another one after it.
+    /// Whether the connection may carry another request after this one.
     pub keep_alive: bool,
-    /// The client sends the body once it is told to.
+    /// Whether the client waits for `100 Continue` before it sends the body.
     pub expects_continue: bool,
 }
 
-/// An answer without its body.
+/// A response without its body.
 #[derive(Debug)]
 pub struct ResponseHead {
     pub parts: response::Parts,
     pub body_decoder: BodyDecoder,
-    /// The connection may have another one after it.
+    /// Whether the connection may be reused after this response.
     pub keep_alive: bool,
 }
 
-/// Where a head ends in what was read: after its empty line. `seen` is how far an earlier look got.
+/// Returns the offset just after the empty line that ends a head, if that has arrived. `scanned` records how far earlier calls
+/// have searched.
 pub fn end_of_head(buffer: &[u8], scanned: &mut usize) -> Option<usize> {
     while let Some(offset) = memchr(b'\n', &buffer[*scanned..]) {
         let next = *scanned + offset + 1;
         match &buffer[next..] {
             [b'\n', ..] => return Some(next + 1),
             [b'\r', b'\n', ..] => return Some(next + 2),
-            // The line break is found again with what follows it.
+            // Do not advance `scanned`, so that this line break is examined again when more bytes have arrived.
             [] | [b'\r'] => return None,
             _ => *scanned = next,
         }
@@ -76,7 +78,7 @@ pub fn end_of_head(buffer: &[u8], scanned: &mut usize) -> Option<usize> {
     None
 }
 
-/// What the headers say of the body and of the connection.
+/// The values of `Content-Length`, `Transfer-Encoding` and `Connection`, which determine the body's framing and keep-alive.
 struct FramingHeaders {
     content_length: Option<u64>,
     is_chunked: bool,
@@ -84,13 +86,14 @@ struct FramingHeaders {
     has_keep_alive: bool,
 }
 
-/// Why headers cannot be taken.
+/// The reason why the headers of a message are rejected.
 enum HeaderParseError {
     Malformed,
     UnsupportedEncoding,
 }
 
-/// Takes parsed headers over. Those of the transfer end here, as in Go.
+/// Converts parsed headers to a `HeaderMap`, and extracts the framing. As in Go, `Transfer-Encoding` is consumed here, and is not
+/// in the map.
 fn convert_headers(
     head: &Bytes,
     parsed: &[Header<'_>],
@@ -120,11 +123,13 @@ fn convert_headers(
             }
         } else if name == header::TRANSFER_ENCODING {
             if version == Version::HTTP_10 {
-                // Its sender may have meant a body, which must not be read as the next message (RFC 9112, 6.1).
+                // HTTP/1.0 has no `Transfer-Encoding`, but the sender may still send a body. Close the connection, so that the
+                // body is not read as the next message (RFC 9112, 6.1).
                 framing.has_close = true;
                 continue;
             }
-            // One alone, and this: whoever reads more into it may see other requests than the next server.
+            // Accept only a single `chunked`. A more lenient parser could see other request boundaries than the next server
+            // (request smuggling).
             if framing.is_chunked || !value.as_bytes().eq_ignore_ascii_case(b"chunked") {
                 return Err(HeaderParseError::UnsupportedEncoding);
             }
@@ -140,7 +145,7 @@ fn convert_headers(
         headers.append(name, value);
     }
     if framing.is_chunked && framing.content_length.take().is_some() {
-        // The other end may be of another mind about its length.
+        // With both headers, the peer may disagree about the body's length, so the connection is not reused.
         headers.remove(header::CONTENT_LENGTH);
         framing.has_close = true;
     }
@@ -155,19 +160,19 @@ impl FramingHeaders {
 
 fn parse_content_length(value: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(value).ok()?;
-    // Else a sign would pass.
+    // Check the digits first, because `parse` would accept a leading `+`.
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
     let length = digits.parse().ok().filter(|_| is_number)?;
     i64::try_from(length).is_ok().then_some(length)
 }
 
-/// A value that goes on in the next lines.
+/// Joins the lines of a folded header value (obs-fold) with spaces.
 fn unfold(value: &[u8]) -> Vec<u8> {
     let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     lines.collect::<Vec<_>>().join(&b' ')
 }
 
-/// Reads a whole head.
+/// Parses a complete request head.
 pub fn parse_request(head: &Bytes) -> Result<RequestHead, RequestParseError> {
     let line = memchr(b'\n', head).ok_or(RequestParseError::Malformed)?;
     let (line, rest) = (&head[..line], &head[line + 1..]);
@@ -180,7 +185,7 @@ pub fn parse_request(head: &Bytes) -> Result<RequestHead, RequestParseError> {
     let method = Method::from_bytes(method).map_err(|_| RequestParseError::Malformed)?;
     let version = match version {
         b"HTTP/1.0" => Version::HTTP_10,
-        // Later ones would be understood, too.
+        // Later minor versions are treated as HTTP/1.1.
         [b'H', b'T', b'T', b'P', b'/', b'1', b'.', b'1'..=b'9'] => Version::HTTP_11,
         [b'H', b'T', b'T', b'P', b'/', major, b'.', minor]
             if major.is_ascii_digit() && minor.is_ascii_digit() =>
@@ -224,7 +229,7 @@ pub fn parse_request(head: &Bytes) -> Result<RequestHead, RequestParseError> {
         headers.insert(header::HOST, host);
     }
     let (mut parts, ()) = Request::new(()).into_parts();
-    // What follows a CONNECT need not be HTTP.
+    // The bytes that follow a CONNECT need not be HTTP, so the connection is not reused.
     let keep_alive = framing.keep_alive(version) && method != Method::CONNECT;
     parts.method = method;
     parts.uri = uri;
@@ -269,7 +274,8 @@ fn check_host(
     }
 }
 
-/// A request's target. Go's server takes characters in it that [`Uri`] does not (`?q="a"`, `?filter=price>10`): they are escaped.
+/// Parses a request target. Go's server accepts characters that [`Uri`] rejects (`?q="a"`, `?filter=price>10`), so these are
+/// percent-encoded first.
 fn parse_target(head: &Bytes, target: &[u8]) -> Result<Uri, RequestParseError> {
     let parse = |target: Bytes| {
         if target.len() > MAX_TARGET_BYTES {
@@ -296,7 +302,7 @@ fn parse_target(head: &Bytes, target: &[u8]) -> Result<Uri, RequestParseError> {
     parse(Bytes::from(escaped))
 }
 
-/// Reads a whole head. `None` for one that another follows (100 to 199).
+/// Parses a complete response head. Returns `None` for an interim response (1xx other than 101), which another head follows.
 pub fn parse_response(head: &Bytes, method: &Method) -> io::Result<Option<ResponseHead>> {
     let mut config = ParserConfig::default();
     config

@@ -1,7 +1,8 @@
-//! HTTP/1 for the way that each request takes: a client's connection and those to backends.
+//! The HTTP/1 implementation on the hot path of every request, for both client and backend connections.
 //!
-//! Written for the gateway, because a general server and client parse and copy for everybody's needs;
-//! `server/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`; HTTP/2, which few clients of a gateway speak, stays hyper's.
+//! It is written for the gateway, because a general-purpose server and client parse and copy more than the gateway needs;
+//! `server/bench/FIGURES.md` compares the two. Heads are parsed by `httparse`. HTTP/2, which few clients of a gateway use, is
+//! left to hyper.
 
 mod body_channel;
 mod body_decoder;
@@ -27,19 +28,21 @@ use bytes::BytesMut;
 use tokio::io::AsyncRead;
 use tokio_util::io::poll_read_buf;
 
-/// A connection that waits for its next message has this much room, and most heads need no more.
+/// The size of the read buffer while a connection waits for its next message. Most heads fit into it.
 pub const HEAD_BUFFER_BYTES: usize = 4 * 1024;
-/// For bodies.
+/// The maximum size of the read buffer while a body is being read.
 const MAX_READ_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Frees an idle connection's buffer if a large message has grown it. Its `capacity` only shows the part behind that message.
+/// Frees an idle connection's buffer if a large message has grown it. `capacity` cannot detect that, because it only counts the
+/// space after that message.
 pub fn release_if_large(buffer: &mut BytesMut) {
     if buffer.is_empty() && buffer.try_reclaim(4 * HEAD_BUFFER_BYTES) {
         *buffer = BytesMut::new();
     }
 }
 
-/// Reads what is there; 0 is the end. `room` is made where there is none.
+/// Reads the available bytes into `buffer`, and returns their number; 0 means end of stream. A full buffer first grows by
+/// `reserve_bytes`.
 pub fn poll_fill<S: AsyncRead + Unpin>(
     stream: &mut S,
     buffer: &mut BytesMut,
@@ -47,7 +50,7 @@ pub fn poll_fill<S: AsyncRead + Unpin>(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     if buffer.is_empty() && buffer.capacity() > MAX_READ_BUFFER_BYTES {
-        // Idle connections are many, and keep what they have.
+        // Free an oversized buffer: there can be many idle connections, and each would retain its allocation.
         *buffer = BytesMut::new();
     }
     if buffer.capacity() == buffer.len() {

@@ -1,4 +1,4 @@
-//! How heads and bodies are written.
+//! Serialises HTTP/1 heads, and frames bodies.
 
 use std::cell::Cell;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,18 +9,18 @@ use http::{Method, StatusCode, Version, response};
 
 use super::WriteBuffer;
 
-/// How a body shows where it ends.
+/// The way in which the end of an outgoing body is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyFraming {
-    /// By its length, of which so much is missing.
+    /// The body has a `Content-Length`, of which this many bytes remain to be written.
     Length(u64),
     Chunked,
-    /// The connection ends with it.
+    /// Closing the connection marks the end of the body.
     UntilClose,
 }
 
 impl BodyFraming {
-    /// Adds data, as much as belongs to the body.
+    /// Frames and queues body data. Bytes beyond the declared length are dropped.
     pub fn push(&mut self, mut data: Bytes, out: &mut WriteBuffer) {
         match self {
             _ if data.is_empty() => {}
@@ -39,7 +39,8 @@ impl BodyFraming {
         }
     }
 
-    /// Ends the body. False when some of it is missing: the other end would take the next message for it.
+    /// Ends the body. Returns false if it is shorter than declared: the peer would then read the next message as the rest of this
+    /// body.
     #[must_use]
     pub fn end(&self, out: &mut WriteBuffer) -> bool {
         match self {
@@ -59,8 +60,8 @@ fn write_hex(number: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes an answer's head. `size` is that of its body, if it is known. Says how the body goes, or `None` where the client expects
-/// none.
+/// Writes a response head. `size` is the size of the body, if it is known. Returns the body's framing, or `None` if the client
+/// expects no body.
 pub fn write_response_head(
     parts: &mut response::Parts,
     size: Option<u64>,
@@ -96,7 +97,7 @@ pub fn write_response_head(
     let framing = match (declared_length, size) {
         _ if forbids_body || status == StatusCode::NOT_MODIFIED => None,
         (Some(length), _) => Some(BodyFraming::Length(length)),
-        // A HEAD has no length of its own where there is nothing to tell.
+        // The empty body of a response to HEAD says nothing about the resource's length, so write no `Content-Length`.
         (None, Some(0)) if method == Method::HEAD => None,
         (None, Some(length)) => {
             write_content_length(length, out);
@@ -129,7 +130,7 @@ pub fn write_response_head(
     framing.filter(|_| method != Method::HEAD)
 }
 
-/// Writes the header with a body's length.
+/// Writes the `Content-Length` header.
 pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"Content-Length: ");
     let mut digits = [0; 20];
@@ -146,7 +147,7 @@ pub fn write_content_length(length: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes headers, with names as Go writes them (`X-Request-Id`), which some scripts look for.
+/// Writes headers with their names capitalised as in Go (`X-Request-Id`), because some scripts depend on that spelling.
 pub fn write_headers(headers: &HeaderMap, out: &mut Vec<u8>) {
     for (name, value) in headers {
         let (start, name) = (out.len(), name.as_str().as_bytes());
@@ -170,7 +171,7 @@ const DATE_LENGTH: usize = 29;
 
 thread_local!(static CACHED_DATE: Cell<(u64, [u8; DATE_LENGTH])> = const { Cell::new((0, [0; DATE_LENGTH])) });
 
-/// Writes the header with the time, unless there is one.
+/// Writes the `Date` header, unless `headers` already has one.
 fn write_date(headers: &HeaderMap, out: &mut Vec<u8>) {
     if headers.contains_key(header::DATE) {
         return;

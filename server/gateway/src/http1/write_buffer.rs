@@ -1,4 +1,4 @@
-//! What is on its way to the other end.
+//! Buffers the bytes that are waiting to be written to a connection.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,27 +7,28 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 
-/// Data up to this size is copied behind a head, so that one call to the system sends both.
+/// Data up to this size is copied into the buffer after the head, so that one system call sends both.
 const MAX_COPIED_BYTES: usize = 8 * 1024;
-/// Room that stays for the next message.
+/// The buffer capacity that is retained for the next message.
 const RETAINED_CAPACITY: usize = 4 * 1024;
-/// More than this goes out before there is room for the next piece.
+/// Once this many bytes are buffered, they must be written before more data is accepted.
 const FLUSH_THRESHOLD_BYTES: usize = 32 * 1024;
 
-/// Bytes in their order: heads and small data, then perhaps one large piece with what ends it.
+/// The pending output, in order: heads and small data in `inline`, then optionally one large chunk, which is not copied, and its
+/// suffix.
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
     inline: Vec<u8>,
-    /// Of the small ones.
+    /// The number of bytes of `inline` that have been written.
     inline_written: usize,
     large: Bytes,
     suffix: &'static [u8],
-    /// Changes whenever the peer takes data.
+    /// A wrapping count of all bytes written. A change shows that the peer is reading.
     total_written: usize,
 }
 
 impl WriteBuffer {
-    /// Where heads are written. Only while there [is room](Self::has_room).
+    /// The buffer to which heads are appended. Use it only while there [is room](Self::has_room).
     pub fn inline_mut(&mut self) -> &mut Vec<u8> {
         &mut self.inline
     }
@@ -44,7 +45,7 @@ impl WriteBuffer {
         self.total_written
     }
 
-    /// Adds data, and what ends it. Only while there [is room](Self::has_room).
+    /// Queues `data`, followed by `suffix`. Call it only while there [is room](Self::has_room).
     pub fn push(&mut self, data: Bytes, suffix: &'static [u8]) {
         if data.len() <= MAX_COPIED_BYTES {
             self.inline.extend_from_slice(&data);
@@ -54,7 +55,7 @@ impl WriteBuffer {
         }
     }
 
-    /// Writes everything.
+    /// Writes all pending bytes to `stream`.
     pub fn poll_write<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
@@ -84,7 +85,7 @@ impl WriteBuffer {
         written -= inline;
         if self.inline_written == self.inline.len() {
             self.inline.clear();
-            // Idle connections are many, and keep what they have.
+            // Shrink the buffer: there can be many idle connections, and each would retain its allocation.
             self.inline.shrink_to(RETAINED_CAPACITY);
             self.inline_written = 0;
         }
@@ -102,7 +103,7 @@ impl WriteBuffer {
 mod tests {
     use super::*;
 
-    /// Takes so many bytes at a time.
+    /// A writer that accepts at most the given number of bytes per write.
     struct SlowWriter(usize, Vec<u8>);
 
     impl AsyncWrite for SlowWriter {

@@ -1,6 +1,6 @@
-//! JSON on its way through the gateway. A backend's answer is read once, and what comes out is the text that Go's encoder writes
-//! for it: keys sorted, of equal keys the last, no blanks, `<`, `>` and `&` escaped, numbers digit by digit as they came. Whoever
-//! changes a value opens it level by level; the rest is never looked at again.
+//! Lazily parsed JSON for bodies that pass through the gateway. A backend's response is scanned once and normalised to the text
+//! that Go's encoder would write: keys sorted, the last of duplicate keys kept, no whitespace, `<`, `>` and `&` escaped, and
+//! numbers copied verbatim. Code that changes a value expands it one level at a time; the rest is never parsed again.
 
 mod normalize;
 mod shape;
@@ -20,19 +20,20 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 pub use normalize::JsonError;
 pub use shape::JsonShape;
 
-/// The members of an object, in the order in which they are written.
+/// The members of an object, sorted by name, which is also their output order.
 pub type JsonObject = BTreeMap<CompactString, LazyJson>;
 
-/// A value.
+/// A JSON value that stays in serialised form until it has to be expanded.
 #[derive(Clone, Debug)]
 pub enum LazyJson {
-    /// Any value as Go writes it.
+    /// Any value, serialised as Go's encoder would write it.
     Raw(Bytes),
-    /// One that was opened.
+    /// An object that has been expanded into its members.
     JsonObject(JsonObject),
-    /// One that was opened.
+    /// An array that has been expanded into its items.
     Array(Vec<LazyJson>),
-    /// A number of a script or of the configuration, as JSON has it. KrakenD knows these as numbers, and those of backends as digits.
+    /// A number from a script or the configuration, as JSON text. KrakenD holds these as floats, whereas it keeps numbers from
+    /// backends as strings of digits.
     Float(Bytes),
 }
 
@@ -51,10 +52,10 @@ pub fn decode_lossy<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
 }
 
 impl LazyJson {
-    /// The first value of a text; what follows is ignored, as Go's decoder does.
+    /// Parses the first value in `text` and ignores the rest, as Go's decoder does.
     ///
     /// # Errors
-    /// The text does not begin with a value.
+    /// The text does not begin with a valid value.
     pub fn parse(text: &Bytes) -> Result<Self, JsonError> {
         normalize::normalize(text).map(LazyJson::Raw)
     }
@@ -71,14 +72,14 @@ impl LazyJson {
         Self::string_from_bytes(content.as_bytes())
     }
 
-    /// A string of anybody's bytes: what is no UTF-8 is replaced, and written as Go does it.
+    /// Builds a string from arbitrary bytes. Invalid UTF-8 is replaced and escaped as Go does it.
     pub fn string_from_bytes(content: &[u8]) -> Self {
         let mut out = Vec::with_capacity(content.len() + 2);
         text::push_quoted(&mut out, content);
         LazyJson::Raw(out.into())
     }
 
-    /// Whatever serde can write.
+    /// Converts any serialisable value. Yields `null` if serialisation fails.
     pub fn from_serializable(value: &impl Serialize) -> Self {
         let text = serde_json::to_vec(value).unwrap_or_default();
         Self::parse(&text.into()).unwrap_or(NULL)
@@ -100,7 +101,7 @@ impl LazyJson {
         matches!(self, LazyJson::Array(_)) || self.begins_with(b'[')
     }
 
-    /// Whether it is an object with members.
+    /// Whether the value is a non-empty object.
     pub fn has_members(&self) -> bool {
         match self {
             LazyJson::Raw(text) => text.first() == Some(&b'{') && text.len() > 2,
@@ -117,7 +118,7 @@ impl LazyJson {
         }
     }
 
-    /// The digits of a number, as they came.
+    /// The text of a number, exactly as it was received.
     pub fn as_number(&self) -> Option<&str> {
         let (LazyJson::Raw(text) | LazyJson::Float(text)) = self else {
             return None;
@@ -127,7 +128,7 @@ impl LazyJson {
         std::str::from_utf8(text).ok().filter(|_| digits)
     }
 
-    /// A number of the gateway's own as Go prints one: with an exponent from a million on.
+    /// Formats a [`LazyJson::Float`] as Go prints a float, with an exponent from one million upwards.
     pub fn format_float(&self) -> Option<String> {
         let LazyJson::Float(text) = self else {
             return None;
@@ -151,7 +152,7 @@ impl LazyJson {
         }
     }
 
-    /// Opens an object; `None` for anything else.
+    /// Expands an object into its members; `None` for any other value.
     pub fn into_object(self) -> Option<JsonObject> {
         match self {
             LazyJson::JsonObject(members) => Some(members),
@@ -160,7 +161,7 @@ impl LazyJson {
         }
     }
 
-    /// Opens an array; `None` for anything else.
+    /// Expands an array into its items; `None` for any other value.
     pub fn into_array(self) -> Option<Vec<LazyJson>> {
         match self {
             LazyJson::Array(items) => Some(items),
@@ -169,7 +170,7 @@ impl LazyJson {
         }
     }
 
-    /// Opens an object in its place; `None` for anything else.
+    /// Expands an object in place and returns its members; `None` for any other value.
     pub fn object_mut(&mut self) -> Option<&mut JsonObject> {
         if self.begins_with(b'{') {
             let members = std::mem::replace(self, NULL).into_object();
@@ -190,13 +191,13 @@ impl LazyJson {
         Some(value)
     }
 
-    /// As a tree of serde_json, whose numbers are not exact.
+    /// Converts to a `serde_json` value, which may lose numeric precision.
     #[cfg(test)]
     pub fn to_value(&self) -> serde_json::Value {
         serde_json::from_slice(&self.to_bytes()).unwrap_or_default()
     }
 
-    /// The text to send.
+    /// Serialises the value as JSON text.
     pub fn to_bytes(&self) -> Bytes {
         match self {
             LazyJson::Raw(text) | LazyJson::Float(text) => text.clone(),

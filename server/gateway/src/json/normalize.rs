@@ -1,4 +1,4 @@
-//! The one pass over a text.
+//! Validates JSON text and normalises it to the output of Go's encoder, in a single pass.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::text::{plain_length, push_normalized_string, unquote};
 
-/// As deep as Go's decoder goes.
+/// The nesting limit of Go's decoder.
 const MAX_DEPTH: usize = 10_000;
 
-/// Why a text holds no value.
+/// The reason why a text is not valid JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     #[error("the text ends in the middle of a value")]
@@ -23,28 +23,29 @@ pub enum JsonError {
 
 struct ContainerFrame {
     is_object: bool,
-    /// Where the contents begin, in the output.
+    /// The output offset at which the container's contents start.
     start: usize,
-    /// The first of its members in the common list.
+    /// The index of this container's first member in the shared `members` list.
     first_member: usize,
     is_sorted: bool,
 }
 
 struct MemberSpan {
-    /// In the text, without its quotes.
+    /// The range of the name in the input, without its quotes.
     name: Range<usize>,
-    /// The name in the output, where it does not stand in the text as it is meant.
+    /// The range of the name in the output, if the input bytes cannot be compared directly, for example because of escapes.
     escaped: Option<Range<usize>>,
-    /// In the output, with its name.
+    /// The output offset at which the member starts, including its name.
     start: usize,
     end: usize,
 }
 
-/// What stays as it is, is copied in one piece once something else comes: mostly that is all of an object, or of the whole text.
+/// The state of one normalisation pass. Unchanged input is copied lazily, in one piece, when the next change occurs. Usually such
+/// a run is a whole object, or the whole text.
 struct JsonNormalizer<'t> {
     text: &'t [u8],
     offset: usize,
-    /// The text before this place is in the output, or left out.
+    /// The input before this offset has been written to the output or skipped.
     copied: usize,
     out: Vec<u8>,
     frames: Vec<ContainerFrame>,
@@ -52,7 +53,7 @@ struct JsonNormalizer<'t> {
     sorted: Vec<u8>,
 }
 
-/// The first value of a text as Go's encoder writes it.
+/// Returns the first value in `text` as Go's encoder would write it.
 pub fn normalize(text: &Bytes) -> Result<Bytes, JsonError> {
     let mut normalizer = JsonNormalizer {
         text,
@@ -72,7 +73,7 @@ pub fn normalize(text: &Bytes) -> Result<Bytes, JsonError> {
 }
 
 impl JsonNormalizer<'_> {
-    /// Brings the output up to here.
+    /// Copies the pending input, up to the current offset, to the output.
     fn flush(&mut self) {
         if self.out.capacity() == 0 {
             self.out.reserve(self.text.len() + 16);
@@ -82,12 +83,12 @@ impl JsonNormalizer<'_> {
         self.copied = self.offset;
     }
 
-    /// This place, in the output.
+    /// The output offset that corresponds to the current input offset.
     fn output_offset(&self) -> usize {
         self.out.len() + self.offset - self.copied
     }
 
-    /// The next byte that is no blank.
+    /// Returns the next byte that is not whitespace, without consuming it.
     #[inline(always)]
     fn peek(&mut self) -> Result<u8, JsonError> {
         match self.text.get(self.offset) {
@@ -99,7 +100,7 @@ impl JsonNormalizer<'_> {
 
     #[cold]
     fn peek_after_whitespace(&mut self) -> Result<u8, JsonError> {
-        // Nothing has come before those at the beginning.
+        // There is nothing to flush before leading whitespace.
         if self.offset > self.copied {
             self.flush();
         }
@@ -132,7 +133,7 @@ impl JsonNormalizer<'_> {
         }
     }
 
-    /// Begins an object or an array; whether a value follows.
+    /// Opens an object or an array. Returns whether a value follows, which means that the container is not empty.
     #[inline]
     fn open_container(&mut self, opening: u8) -> Result<bool, JsonError> {
         if self.frames.len() == MAX_DEPTH {
@@ -157,7 +158,7 @@ impl JsonNormalizer<'_> {
         Ok(true)
     }
 
-    /// Ends what ends with a value; whether that was all.
+    /// Closes the containers that end after the value just read. Returns whether the top-level value is complete.
     #[inline]
     fn finish_value(&mut self) -> Result<bool, JsonError> {
         while let Some(frame) = self.frames.last() {
@@ -225,7 +226,7 @@ impl JsonNormalizer<'_> {
         self.flush();
         let (text, out, sorted) = (self.text, &mut self.out, &mut self.sorted);
         let members = &mut self.members[frame.first_member..];
-        // Stable, so that the last of equal names stays the last.
+        // The sort is stable, so the last of several duplicate names stays last.
         members.sort_by(|a, b| compare_names((text, out), a, b));
         sorted.clear();
         for (index, member) in members.iter().enumerate() {
@@ -243,7 +244,7 @@ impl JsonNormalizer<'_> {
         self.members.truncate(frame.first_member);
     }
 
-    /// Whether it is written as it came, and that is what it means.
+    /// Consumes a string. Returns whether it is copied unchanged and has no escapes, so that its bytes are its content.
     #[inline(always)]
     fn string(&mut self) -> Result<bool, JsonError> {
         let content = &self.text[self.offset + 1..];
@@ -315,7 +316,7 @@ fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\n' | b'\r' | b'\t')
 }
 
-/// How two members follow each other in Go's order, which is that of their names.
+/// Compares two members by their unescaped names, which is the order in which Go writes them.
 #[inline]
 fn compare_names((text, out): (&[u8], &[u8]), a: &MemberSpan, b: &MemberSpan) -> Ordering {
     if a.escaped.is_none() && b.escaped.is_none() {

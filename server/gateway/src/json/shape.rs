@@ -1,4 +1,4 @@
-//! Measures a JSON text without parsing it, to know beforehand what its tree would cost.
+//! Measures a JSON text without parsing it, to estimate in advance how much memory its tree would need.
 
 /// The allocations of `serde_json::Value`, rounded up. Maps and lists begin with room for four entries, and double it.
 const OBJECT_BYTES: usize = 300;
@@ -6,7 +6,7 @@ const MEMBER_BYTES: usize = 100;
 const ARRAY_BYTES: usize = 300;
 const FURTHER_ENTRY_BYTES: usize = 150;
 
-/// The structure of a text. The text need not be valid.
+/// The nesting depth and element counts of a JSON text. The text need not be valid.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct JsonShape {
     /// The deepest nesting of objects and arrays.

@@ -1,3 +1,5 @@
+//! Tests of JSON normalisation and lazy expansion against the behaviour of Go and serde_json.
+
 use bytes::Bytes;
 
 use super::{JsonError, LazyJson};
@@ -99,7 +101,7 @@ fn a_value_opens_level_by_level_and_closes_again() {
     assert_eq!(normalized(json.to_bytes()), text);
 }
 
-/// Trees that serde_json reads as well come out equal, whatever they hold.
+/// Random trees survive a round trip through the normaliser unchanged, as judged by serde_json.
 #[test]
 fn it_agrees_with_serde_json_about_any_tree() {
     use rand::{Rng, SeedableRng, rngs::StdRng};

@@ -1,4 +1,4 @@
-//! Strings, and the levels of a text that was written here.
+//! Escapes and unescapes JSON strings, and splits normalised JSON into members or items.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use compact_str::CompactString;
 
 use super::{JsonObject, LazyJson};
 
-/// Bytes of a string that are not copied as they are.
+/// Marks the bytes of a string that cannot be copied verbatim.
 const IS_SPECIAL_BYTE: [bool; 256] = {
     let mut special = [false; 256];
     let mut byte = 0;
@@ -20,10 +20,10 @@ const IS_SPECIAL_BYTE: [bool; 256] = {
 };
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
-/// The same, as Go writes it where it was read from JSON.
+/// The replacement character as unescaped UTF-8, which is how Go writes it in a string that was decoded from JSON.
 const REPLACEMENT_UTF8: &[u8] = "\u{fffd}".as_bytes();
 
-/// How much of a string's content may be copied as it is.
+/// The length of the prefix of a string's content that can be copied verbatim.
 #[inline(always)]
 pub fn plain_length(text: &[u8]) -> usize {
     let special = text
@@ -32,8 +32,8 @@ pub fn plain_length(text: &[u8]) -> usize {
     special.unwrap_or(text.len())
 }
 
-/// Writes a string with its quotes; `text` begins after the opening one. How long the content was, or where the text is wrong;
-/// `None` where it ends too early.
+/// Writes a normalised string with its quotes; `text` begins after the opening quote. Returns the length of the content in the
+/// input. The error is the offset of the invalid byte, or `None` if the input ends too early.
 pub fn push_normalized_string(out: &mut Vec<u8>, text: &[u8]) -> Result<usize, Option<usize>> {
     out.push(b'"');
     let mut offset = 0;
@@ -68,12 +68,12 @@ pub fn push_normalized_string(out: &mut Vec<u8>, text: &[u8]) -> Result<usize, O
     }
 }
 
-/// An escape that is broken off is no wrong one.
+/// The error offset for a bad escape, or `None` if the escape may just be truncated by the end of the input.
 fn escape_error_offset(text: &[u8], offset: usize) -> Option<usize> {
     Some(offset).filter(|_| text.len() > offset + 6)
 }
 
-/// Writes what an escape means; its length.
+/// Writes the character that an escape sequence encodes, and returns the length of the sequence.
 fn push_escaped(out: &mut Vec<u8>, text: &[u8]) -> Option<usize> {
     let plain = match text.get(1)? {
         b'u' => {
@@ -99,7 +99,8 @@ fn decode_short_escape(escape: u8) -> Option<char> {
     })
 }
 
-/// What `\uXXXX` means, with its second half where it has one: half a pair alone is replaced.
+/// Decodes a `\uXXXX` escape or a surrogate pair, and returns the character and the length consumed. A lone surrogate becomes
+/// U+FFFD.
 fn decode_unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let unit = |text: &[u8]| {
         let digits = std::str::from_utf8(text.get(2..6)?).ok()?;
@@ -119,7 +120,7 @@ fn decode_unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     Some((REPLACEMENT, 6))
 }
 
-/// `lost` stands for each byte that is no UTF-8.
+/// Writes a run of non-ASCII bytes, with `replacement` for each byte that is not valid UTF-8.
 fn push_utf8(out: &mut Vec<u8>, run: &[u8], replacement: &[u8]) {
     for chunk in run.utf8_chunks() {
         match chunk.valid().contains(['\u{2028}', '\u{2029}']) {
@@ -132,7 +133,7 @@ fn push_utf8(out: &mut Vec<u8>, run: &[u8], replacement: &[u8]) {
     }
 }
 
-/// A character as Go's encoder writes it within a string.
+/// Writes a character as Go's encoder does within a string.
 fn push_char(out: &mut Vec<u8>, char: char) {
     let short = match char {
         '"' | '\\' => char as u8,
@@ -153,7 +154,7 @@ fn push_char(out: &mut Vec<u8>, char: char) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-/// Writes any content as a string.
+/// Writes arbitrary bytes as a quoted and escaped JSON string.
 pub fn push_quoted(out: &mut Vec<u8>, content: &[u8]) {
     out.push(b'"');
     let mut offset = 0;
@@ -181,7 +182,7 @@ pub fn push_quoted(out: &mut Vec<u8>, content: &[u8]) {
     out.push(b'"');
 }
 
-/// The content of a string that was written here, quotes included.
+/// Returns the unescaped content of a normalised string. `text` includes the quotes.
 pub fn unquote(text: &[u8]) -> Cow<'_, str> {
     let content = text.get(1..text.len() - 1).unwrap_or_default();
     if !content.contains(&b'\\') {
@@ -204,7 +205,7 @@ pub fn unquote(text: &[u8]) -> Cow<'_, str> {
     Cow::Owned(plain)
 }
 
-/// Where a value ends that was written here.
+/// The offset at which the first value in normalised JSON ends.
 fn end_of_value(text: &[u8]) -> usize {
     let mut depth = 0_usize;
     let mut offset = 0;
@@ -227,7 +228,7 @@ fn end_of_value(text: &[u8]) -> usize {
     offset
 }
 
-/// The members of an object that was written here.
+/// Splits a normalised object into its members.
 pub fn members(text: &Bytes) -> JsonObject {
     let mut members = JsonObject::new();
     let mut offset = 1;
@@ -242,7 +243,7 @@ pub fn members(text: &Bytes) -> JsonObject {
     members
 }
 
-/// The items of an array that was written here.
+/// Splits a normalised array into its items.
 pub fn items(text: &Bytes) -> Vec<LazyJson> {
     let mut items = Vec::new();
     let mut offset = 1;

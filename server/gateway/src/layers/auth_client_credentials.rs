@@ -1,4 +1,5 @@
-//! `auth/client-credentials`: the gateway brings the backend a token of its own (RFC 6749, section 4.4).
+//! `auth/client-credentials`: the gateway obtains its own OAuth 2.0 access token and sends it to the backend (RFC 6749, section
+//! 4.4).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -24,9 +25,9 @@ use crate::engine::{
 };
 use crate::header_values;
 
-/// A token ends so much earlier for us: it has to get to the backend.
+/// A token is treated as expired this much earlier, because it must still be valid when it reaches the backend.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
-/// Largest answer with a token.
+/// Maximum size of a token response.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
 const OPTION_NAMES: [&str; 6] = [
@@ -49,7 +50,7 @@ struct ClientCredentialsOptions {
     endpoint_params: BTreeMap<String, Vec<String>>,
 }
 
-/// Gives the backend's requests their token.
+/// Adds the access token to each backend request.
 struct ClientCredentialsLayer {
     token_client: Arc<TokenClient>,
     token: Arc<RefreshableValue<AccessToken>>,
@@ -59,18 +60,19 @@ struct ClientCredentialsLayer {
 
 struct AccessToken {
     header: HeaderValue,
-    /// `None` for one that never ends.
+    /// `None` if the token never expires.
     lifetime: Option<Duration>,
 }
 
-/// What a server is asked for a token.
+/// Requests access tokens from the token server with the client credentials grant.
 struct TokenClient {
     client: HttpClient,
     uri: Uri,
     id: String,
     secret: String,
     parameters: BTreeMap<String, Vec<String>>,
-    /// Whether id and secret go into the body; known once the server has taken them.
+    /// Whether the client ID and secret are sent in the body instead of the `Authorization` header. Set once the server has
+    /// accepted one of the two forms.
     credentials_in_body: OnceLock<bool>,
 }
 
@@ -78,7 +80,7 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     parse_options(options, diagnostics);
 }
 
-/// `None` if the grant is disabled. The URI is `None` if no token can be had.
+/// Returns `None` if the grant is disabled. The URI is `None` if no token can be requested with these options.
 fn parse_options(
     options: &Value,
     diagnostics: &mut Diagnostics,
@@ -143,7 +145,7 @@ pub fn wrap(
         parameters,
         credentials_in_body: OnceLock::new(),
     };
-    // A new version must not depend on the token server being up.
+    // Retain the token across configurations, so that a new version does not depend on the token server being up.
     let token = (context.states).reuse_or_create(context.endpoint, || {
         RefreshableValue::<AccessToken>::new(Duration::ZERO)
     });
@@ -169,7 +171,7 @@ impl ClientCredentialsLayer {
         if header.is_none() {
             let token_client = self.token_client.clone();
             let fetch = async move { token_client.token().await };
-            // It failed only when the gateway ends.
+            // Joining the fetch task fails only when the gateway shuts down.
             let _ = self.token.fetch(requested_at, fetch, &self.log).await;
             header = self.cached_header(requested_at);
         }
@@ -182,7 +184,8 @@ impl ClientCredentialsLayer {
         self.next.call(request).await
     }
 
-    /// A token that was good when the request came, or is younger than that, however short it lives.
+    /// Returns the header of the cached token if the token was still valid at `requested_at`. A token fetched after that time is
+    /// always used, however short its lifetime.
     fn cached_header(&self, requested_at: Instant) -> Option<HeaderValue> {
         let current = self.token.current();
         let fetched = current.as_ref()?;
@@ -217,7 +220,7 @@ impl TokenClient {
                 .await
                 .map_err(add_url);
         }
-        // Servers differ in where they want the secret, and few say so.
+        // Servers differ in where they expect the secret and rarely advertise it, so try the header first and then the body.
         let (token, credentials_in_body) = match self.request_token(false).await {
             Ok(token) => (token, false),
             Err(_) => (self.request_token(true).await.map_err(add_url)?, true),
@@ -266,7 +269,7 @@ impl TokenClient {
     }
 }
 
-/// Servers that do not unescape the secret must see what KrakenD sends.
+/// Percent-encodes exactly as KrakenD does, because some servers compare the secret without decoding it.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     escape::push_query(&mut escaped, text);
@@ -311,7 +314,8 @@ fn parse_token_response(kind: &str, text: &[u8]) -> Result<AccessToken, String> 
     })
 }
 
-/// `None` for a token that does not expire. One whose lifetime is negative or unreadable serves a single request.
+/// Parses `expires_in`. Returns `None` for a token that does not expire. A token whose lifetime is negative or invalid is used
+/// for a single request.
 fn lifetime(expires_in: &Value) -> Option<Duration> {
     let seconds = match expires_in {
         Value::Null => return None,

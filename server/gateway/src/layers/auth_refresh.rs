@@ -1,6 +1,7 @@
-//! A value that somebody else's server gives out for a time: keys, or a token.
+//! Caches an expiring value from an external server, such as a key set or an access token.
 //!
-//! One fetch at a time, shared by all who wait for it, and a task of its own: it ends although its client may be gone.
+//! Only one fetch runs at a time, and all waiting callers share it. It runs in its own task, so it completes even if the client
+//! that triggered it disconnects.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,20 +14,20 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::PrefixedLog;
 
-/// For a whole fetch.
+/// Timeout for a whole fetch, including the response body.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct RefreshableValue<T> {
     current: ArcSwapOption<FetchedValue<T>>,
-    /// When the last fetch began. Who holds it may fetch.
+    /// When the last fetch started. Only the holder of this lock may fetch.
     last_fetch: tokio::sync::Mutex<Option<Instant>>,
-    /// Whether somebody fetches beside the requests.
+    /// Whether a background refresh is in progress.
     is_refreshing: AtomicBool,
-    /// Between the beginnings of two fetches.
+    /// Minimum time between the starts of two fetches.
     min_interval: Duration,
 }
 
-/// The value, and when it was asked for.
+/// A value, and the time at which its fetch started.
 pub struct FetchedValue<T> {
     pub value: T,
     pub fetched_at: Instant,
@@ -42,12 +43,12 @@ impl<T: Send + Sync + 'static> RefreshableValue<T> {
         })
     }
 
-    /// Whatever was fetched last; never waits.
+    /// Returns the most recently fetched value without waiting.
     pub fn current(&self) -> Guard<Option<Arc<FetchedValue<T>>>> {
         self.current.load()
     }
 
-    /// Fetches beside the requests, unless that is being done.
+    /// Starts a background fetch, unless one is already in progress.
     pub fn refresh_in_background(
         self: &Arc<Self>,
         fetch: impl Future<Output = Result<T, String>> + Send + 'static,
@@ -58,12 +59,12 @@ impl<T: Send + Sync + 'static> RefreshableValue<T> {
         }
     }
 
-    /// Waits for a fetch that is under way, if one is.
+    /// Waits for the fetch in progress, if there is one.
     pub async fn wait_for_fetch(&self) {
         drop(self.last_fetch.lock().await);
     }
 
-    /// Ends when a fetch has that began after `asked`, whoever made it.
+    /// Returns a task that completes when a fetch that started after `requested_at` has finished, whichever caller started it.
     pub fn fetch(
         self: &Arc<Self>,
         requested_at: Instant,

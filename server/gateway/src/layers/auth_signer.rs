@@ -1,4 +1,4 @@
-//! `auth/signer`: objects in the backends' answer become tokens.
+//! `auth/signer`: replaces objects in the backends' response with signed tokens.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ struct JwtSigner {
     options: SignerOptions,
     algorithm: JwsAlgorithm,
     source: KeySource,
-    /// Once it is there it stays, as with KrakenD.
+    /// The key is loaded once and never refreshed, as in KrakenD.
     key: OnceCell<SigningKey>,
     next: NextProxy,
 }
@@ -123,10 +123,11 @@ pub fn wrap(
     }))
 }
 
-/// Takes off what KrakenD's router puts on other answers: its signer writes by itself.
+/// Removes the headers and error bodies that the router adds to other responses, because KrakenD's signer writes its response
+/// itself.
 struct SignerResponseLayer(NextResponder);
 
-/// [`wrap`] has the options.
+/// Checks nothing, because the options are validated with the layer that [`wrap`] builds.
 pub fn skip_check(_: &Value, _: &mut Diagnostics) {}
 
 pub fn wrap_responder(
@@ -164,11 +165,11 @@ impl JwtSigner {
             BackendCallError::Rejected(Box::new(RejectionError::new(status, reason)))
         };
         let key = self.source.signing_key(&self.options.kid, self.algorithm);
-        // Before anything is asked of a backend, whose answer nobody could have.
+        // Load the key before calling any backend: without a key, the backend's response could not be delivered.
         let key = self.key.get_or_try_init(|| key).await;
         let key = key.map_err(|reason| reject(StatusCode::UNAUTHORIZED, reason))?;
         let response = self.next.call(request).await;
-        // KrakenD blames the client for whatever goes wrong behind a signer.
+        // KrakenD responds with 400 to any failure behind a signer.
         let bad_request = |reason: String| reject(StatusCode::BAD_REQUEST, reason);
         let mut response = response.map_err(|error| bad_request(error.to_string()))?;
         if let Some(members) = response.data.object_mut() {

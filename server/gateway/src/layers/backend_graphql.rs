@@ -90,7 +90,7 @@ pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<Ne
 }
 
 impl GraphQlOperation {
-    /// `None` where KrakenD ignores the namespace.
+    /// Parses the options. Returns `None` if KrakenD would ignore the namespace.
     fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
         const IGNORED: &str = "so KrakenD forwards the client's request unchanged, and clients can send any operation";
         if !options.is_object() {

@@ -1,4 +1,4 @@
-//! `backend/http`: what becomes of a backend's answer that is neither 200 nor 201.
+//! `backend/http`: the handling of backend responses whose status is neither 200 nor 201.
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
@@ -12,14 +12,14 @@ const NAMESPACE: &str = "backend/http";
 const RETURN_ERROR_DETAILS: &str = "return_error_details";
 const RETURN_ERROR_CODE: &str = "return_error_code";
 
-/// What is told of a backend's error.
+/// How much of a backend's error response is exposed to the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum BackendErrorPolicy {
-    /// Nothing but that there was one.
+    /// The client learns only that the backend failed.
     Hide,
-    /// The client gets the backend's status, and its text where the router returns errors.
+    /// The client gets the backend's status, and also its body if the router is configured to return error messages.
     Code,
-    /// A member of the answer that is named after the backend holds status and text.
+    /// The status and body are added to the response, in a member that is named after the backend.
     Details(String),
 }
 
@@ -51,7 +51,8 @@ impl BackendErrorPolicy {
         }
     }
 
-    /// What the endpoint gets. `asked` says which request it was.
+    /// Converts a backend's error response into the result for the endpoint. `describe_request` identifies the request in the
+    /// error message.
     pub fn error_response(
         &self,
         (status, headers): (StatusCode, &HeaderMap),

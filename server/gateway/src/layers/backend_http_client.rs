@@ -1,4 +1,5 @@
-//! `backend/http/client`: how a backend is asked. KrakenD's community edition reads only `send_body_on_redirect`.
+//! `backend/http/client`: the options of the HTTP client that calls a backend. KrakenD's community edition reads only
+//! `send_body_on_redirect`.
 
 use serde_json::Value;
 
@@ -25,7 +26,7 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     options.finish();
 }
 
-/// Whether a redirect that keeps the method gets the client's body as well.
+/// Whether the request body is resent after a redirect that preserves the method.
 pub fn sends_body_on_redirect(backend: &BackendConfig) -> bool {
     is_set(backend, SEND_BODY_ON_REDIRECT)
 }

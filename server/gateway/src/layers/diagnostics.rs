@@ -1,4 +1,4 @@
-//! What a reader of options finds.
+//! Collects the errors and warnings that are found while a namespace's options are parsed.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::config::{did_you_mean, is_zero_value};
 
-/// Reads a file by its path as the document has it.
+/// Reads a file, given its path as written in the configuration.
 pub type ReadFileFn<'r> = &'r dyn Fn(&str) -> io::Result<Vec<u8>>;
 
 /// Options in KrakenD's schema that only the Enterprise edition reads.
@@ -36,19 +36,19 @@ pub fn ignored_by_community_edition(name: &str) -> String {
 /// The option names of a namespace.
 pub struct OptionNames<'n> {
     pub known: &'n [&'n str],
-    /// The known options without which more gets through.
+    /// The known options that restrict access: omitting one lets more requests through.
     pub restricting: &'n [&'n str],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiagnosticSeverity {
-    /// An error for every gateway.
+    /// An error for both KrakenD and the embedded gateway.
     Fatal,
-    /// A mistake that KrakenD starts with, and that the embedded gateway serves in the same way.
+    /// A mistake that does not stop KrakenD from starting. The embedded gateway behaves the same way.
     Ignored,
     MissingFile,
     Error,
-    /// An error where the embedded gateway serves; a real KrakenD does it.
+    /// A feature that only a real KrakenD supports, so it is an error for the embedded gateway.
     Unsupported,
     Suspicious,
     Warning,
@@ -69,7 +69,7 @@ pub struct Diagnostics {
 #[derive(Debug)]
 pub(crate) struct Diagnostic {
     pub severity: DiagnosticSeverity,
-    /// JSON pointer within the options; empty for all of them.
+    /// A JSON pointer relative to the options. Empty if the diagnostic concerns the options as a whole.
     pub pointer: String,
     pub message: String,
     pub drops_protection: bool,
@@ -83,30 +83,30 @@ impl Diagnostics {
         }
     }
 
-    /// No gateway can use it, though KrakenD's check accepts it.
+    /// Reports an option that no gateway can use, although KrakenD's check accepts it.
     pub fn fatal(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(DiagnosticSeverity::Fatal, pointer.into(), message.into());
     }
 
-    /// KrakenD starts in spite of this mistake, and the embedded gateway serves in the same way.
+    /// Reports a mistake that does not stop KrakenD from starting. The embedded gateway behaves the same way.
     pub fn ignored(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(DiagnosticSeverity::Ignored, pointer.into(), message.into());
     }
 
-    /// As [`Notes::ignored`], for a mistake that disables or weakens a protection.
+    /// Like [`Diagnostics::ignored`], for a mistake that disables or weakens a protection.
     pub fn unprotected(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.ignored(pointer, message);
         self.mark_last_as_unprotected();
     }
 
-    /// Says that the latest note is about a protection without effect.
+    /// Marks the latest diagnostic as a mistake that disables or weakens a protection.
     pub fn mark_last_as_unprotected(&mut self) {
         if let Some(diagnostic) = self.entries.last_mut() {
             diagnostic.drops_protection = true;
         }
     }
 
-    /// Notes every option that is neither known nor a comment.
+    /// Reports every option that is neither known nor a comment.
     pub fn unknown_options(&mut self, options: &Value, names: &OptionNames<'_>) {
         for (name, value) in options.as_object().into_iter().flatten() {
             if name.starts_with(['@', '$', '_', '#']) || names.known.contains(&name.as_str()) {
@@ -144,7 +144,7 @@ impl Diagnostics {
         }
     }
 
-    /// Reads the file that the option at `pointer` names, or notes that it is missing.
+    /// Reads the file that the option at `pointer` names, or reports that it is missing.
     pub fn read_file(
         &mut self,
         pointer: &str,
@@ -159,12 +159,13 @@ impl Diagnostics {
         read(path).map_err(missing).ok()
     }
 
-    /// The embedded gateway refuses it: KrakenD crashes on it, or would serve without a whole check. `pointer` is within the options, such as `/alg`.
+    /// Reports an option that the embedded gateway rejects, because KrakenD would crash on it or skip an entire check. `pointer`
+    /// is relative to the options, such as `/alg`.
     pub fn error(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(DiagnosticSeverity::Error, pointer.into(), message.into());
     }
 
-    /// It does something else than was meant, with KrakenD as well.
+    /// Reports an option that does not do what its author intended, in KrakenD as well.
     pub fn suspicious(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(
             DiagnosticSeverity::Suspicious,
@@ -173,12 +174,12 @@ impl Diagnostics {
         );
     }
 
-    /// What only who runs the embedded gateway should know.
+    /// Reports a warning that is shown only to users of the embedded gateway.
     pub fn warn(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(DiagnosticSeverity::Warning, pointer.into(), message.into());
     }
 
-    /// A real KrakenD does it, and the embedded gateway cannot.
+    /// Reports a feature that a real KrakenD supports and the embedded gateway does not.
     pub fn unsupported(&mut self, pointer: impl Into<String>, message: impl Into<String>) {
         self.push(
             DiagnosticSeverity::Unsupported,
@@ -187,7 +188,7 @@ impl Diagnostics {
         );
     }
 
-    /// Notes the option `name` if it is in use, for fleets whose KrakenD CE would ignore it.
+    /// Reports the option `name` if it is in use, for fleets whose KrakenD CE would ignore it.
     pub fn needs_embedded(&mut self, options: &Value, name: &str) {
         if !is_zero_value(&options[name]) {
             let message = ignored_by_community_edition(name);
@@ -199,7 +200,7 @@ impl Diagnostics {
         }
     }
 
-    /// The first error, for a layer that cannot be had with such options.
+    /// Fails with the message of the first error, if there is one. A layer cannot be built from options with errors.
     pub fn ensure_no_errors(&self) -> Result<(), String> {
         match self.entries.iter().find(|diagnostic| diagnostic.is_error()) {
             Some(diagnostic) => Err(diagnostic.message.clone()),

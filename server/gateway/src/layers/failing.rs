@@ -1,4 +1,4 @@
-//! Stands in for a part of a configuration that KrakenD starts with, but that fails on every request.
+//! A placeholder for a part of a configuration that KrakenD accepts at startup but that fails on every request.
 
 use std::sync::Arc;
 

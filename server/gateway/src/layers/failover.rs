@@ -1,6 +1,6 @@
-//! `krakend-node/failover`: the options for ejecting failing hosts, checking their health, and retrying on another one.
+//! `krakend-node/failover`: the options for ejecting failing hosts, checking their health, and retrying on another host.
 //!
-//! The service's options hold for every backend, and a backend's own replace them one by one. `engine/failover` acts on them.
+//! The service's options apply to every backend, and a backend can override each of them. `engine/failover` implements them.
 
 use std::time::Duration;
 
@@ -18,16 +18,16 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
 pub struct FailoverOptions {
-    /// Failures in a row that eject a host; 0 for never.
+    /// The number of consecutive failures that ejects a host; 0 disables ejection.
     pub max_failures: u64,
-    /// Of a host's first ejection.
+    /// The duration of a host's first ejection.
     pub ejection_time: Duration,
     pub retries: usize,
     pub retry_budget_percent: u64,
-    /// For an attempt that a retry may follow.
+    /// The timeout for an attempt that can still be retried.
     pub attempt_timeout: Option<Duration>,
     pub failure_statuses: Vec<u16>,
-    /// `None` for no active checks.
+    /// The path for active health checks; `None` disables them.
     pub health_path: Option<String>,
     pub health_interval: Duration,
     pub health_timeout: Duration,
@@ -42,7 +42,7 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
 }
 
 impl FailoverOptions {
-    /// `None` if neither level asks for failover.
+    /// Merges the service's and the backend's options. Returns `None` if neither configures failover.
     pub fn for_backend(service: &ServiceConfig, backend: &BackendConfig) -> Option<Self> {
         let levels = [service.extra.get(NAMESPACE), backend.extra.get(NAMESPACE)];
         let mut levels = levels

@@ -1,8 +1,8 @@
-//! Names as Go spells them, which scripts and expressions of KrakenD's users rely on.
+//! Capitalizes header and parameter names as Go does, because users' Lua scripts and CEL expressions rely on that spelling.
 
 use http::HeaderName;
 
-/// A header's name: `x-a` is `X-A`. What is no header's name stays as it is.
+/// Canonicalizes a header name: `x-a` becomes `X-A`. An invalid header name is returned unchanged.
 pub fn header(name: &str) -> String {
     if HeaderName::from_bytes(name.as_bytes()).is_err() {
         return name.to_owned();
@@ -19,7 +19,7 @@ pub fn header(name: &str) -> String {
     letters.collect()
 }
 
-/// A parameter on its way to the backends: `id` is `Id`.
+/// Capitalizes a parameter name as KrakenD does for backend requests: `id` becomes `Id`.
 pub fn param(name: &str) -> String {
     let mut letters = name.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());

@@ -1,7 +1,8 @@
 //! The features of `extra_config`, one file each, named after its namespace.
 //!
-//! A file has a reader of its options, which is all that a check of a configuration calls, and a layer that holds the next one. To
-//! add a feature, copy the smallest file and put a line into the table of its level. The tables are in KrakenD's order.
+//! Each file has a parser for its options, which is the only part that configuration validation calls, and a layer that wraps the
+//! next one. To add a feature, copy the smallest file and add an entry to the table for its level. The tables are in KrakenD's
+//! order.
 
 mod auth_client_credentials;
 mod auth_keys;
@@ -74,7 +75,7 @@ use crate::config::{BackendConfig, EndpointConfig, ServiceConfig};
 use crate::engine::{HttpClient, NextProxy, NextResponder};
 use crate::statistics::GatewayStatistics;
 
-/// Where a layer is being built, and what it may use.
+/// The service, endpoint and backend that a layer is being built for, and the shared resources that it may use.
 #[derive(Clone, Copy)]
 pub struct BuildContext<'p> {
     pub service: &'p ServiceConfig,
@@ -84,7 +85,7 @@ pub struct BuildContext<'p> {
     pub statistics: &'p Arc<GatewayStatistics>,
     pub key_sets: &'p RemoteKeySets,
     pub revocations: &'p RevocationStore,
-    /// KrakenD's own log.
+    /// The KrakenD-compatible log, configured by `telemetry/logging`.
     pub log: &'p Arc<GatewayLog>,
     pub meters: &'p ServiceTelemetry,
     pub states: &'p RetainedLayerStates,
@@ -98,7 +99,7 @@ impl BuildContext<'_> {
             .map(|it| (it.method.as_str(), it.endpoint.as_str()))
     }
 
-    /// KrakenD's log for a layer that is being built here, by the name that KrakenD gives it.
+    /// Returns the log for a layer built in this context, with the line prefix that KrakenD uses for that layer.
     pub fn layer_log(&self, layer: &str) -> PrefixedLog {
         let prefix = match (self.endpoint, self.backend) {
             (Some(endpoint), Some(backend)) if endpoint.syntax == SyntaxVersion::V4 => format!(
@@ -115,7 +116,7 @@ impl BuildContext<'_> {
     }
 }
 
-/// The beginning of an endpoint's log lines. KrakenD 3.0 includes the method.
+/// The prefix of an endpoint's log lines. KrakenD 3.0 includes the method.
 pub fn log_prefix(endpoint: &EndpointConfig) -> String {
     let path = gin_route(&endpoint.endpoint);
     match endpoint.syntax {
@@ -124,11 +125,12 @@ pub fn log_prefix(endpoint: &EndpointConfig) -> String {
     }
 }
 
-/// One feature at one level. `W` puts its layer around the next one, or says why it cannot.
+/// One feature at one configuration level. `W` is the function that wraps the next layer in this feature's layer, or returns an
+/// error.
 pub struct LayerFeature<W: 'static> {
-    /// The short name of its namespace.
+    /// The short name of the feature's namespace.
     pub namespace: &'static str,
-    /// Notes whatever is wrong with the options.
+    /// Validates the options and reports any problems.
     pub check: CheckFn,
     pub wrap: W,
 }
@@ -136,7 +138,7 @@ pub struct LayerFeature<W: 'static> {
 type CheckFn = fn(&Value, &mut Diagnostics);
 type WrapFn<N> = fn(&Value, N, &BuildContext<'_>) -> Result<N, String>;
 
-/// In front of the router, innermost first.
+/// The layers in front of the router, innermost first.
 pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     // The access log, which every service has.
     LayerFeature {
@@ -159,7 +161,7 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
         check: modifier_response_headers::check,
         wrap: modifier_response_headers::wrap,
     },
-    // What follows has its place elsewhere, and its options here.
+    // The remaining features add no layer here. They are listed so that their options are validated.
     LayerFeature {
         namespace: failover::NAMESPACE,
         check: failover::check,
@@ -177,9 +179,10 @@ pub static ENTRY: &[LayerFeature<WrapFn<NextResponder>>] = &[
     },
 ];
 
-/// Behind the router, around all that the service answers but redirects and its health; innermost first.
+/// The layers behind the router, innermost first. They wrap all of the service's responses except redirects and the health
+/// endpoint.
 pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
-    // Innermost, so that bots use up nobody's tokens and its refusals get the security headers.
+    // Innermost, so that bots do not consume rate limit tokens and so that its rejections get the security headers.
     LayerFeature {
         namespace: "qos/ratelimit/service",
         check: qos_ratelimit_service::check,
@@ -212,7 +215,7 @@ pub static SERVICE: &[LayerFeature<WrapFn<NextResponder>>] = &[
     },
 ];
 
-/// Around an endpoint, innermost first.
+/// The layers around an endpoint, innermost first.
 pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
     LayerFeature {
         namespace: websocket::NAMESPACE,
@@ -251,7 +254,7 @@ pub static ENDPOINT: &[LayerFeature<WrapFn<NextResponder>>] = &[
     },
 ];
 
-/// Around the backends of an endpoint together, innermost first.
+/// The layers around an endpoint's pipe (all of its backends together), innermost first.
 pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
     LayerFeature {
         namespace: proxy::NAMESPACE,
@@ -280,7 +283,7 @@ pub static PIPE: &[LayerFeature<WrapFn<NextProxy>>] = &[
     },
 ];
 
-/// Around one backend, innermost first.
+/// The layers around a single backend, innermost first.
 pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
     LayerFeature {
         namespace: "auth/client-credentials",
@@ -349,7 +352,7 @@ pub static BACKEND: &[LayerFeature<WrapFn<NextProxy>>] = &[
     },
 ];
 
-/// Whether a level asks for any of these.
+/// Whether `extra` configures any of these features.
 pub fn is_any_configured<W>(
     features: &[LayerFeature<W>],
     extra: &crate::config::ExtraConfig,
@@ -357,12 +360,12 @@ pub fn is_any_configured<W>(
     features.iter().any(|it| extra.get(it.namespace).is_some())
 }
 
-/// For features that have their place elsewhere.
+/// The `wrap` function of features that are implemented elsewhere and add no layer.
 fn no_layer<N>(_: &Value, next: N, _: &BuildContext<'_>) -> Result<N, String> {
     Ok(next)
 }
 
-/// Puts the layers that a level asks for around what it has.
+/// Wraps `inner` in the layer of each feature that `extra` configures.
 pub fn wrap<N>(
     features: &[LayerFeature<WrapFn<N>>],
     extra: &crate::config::ExtraConfig,
@@ -378,7 +381,8 @@ pub fn wrap<N>(
     Ok(inner)
 }
 
-/// The readers of a namespace's options at a level, with its name; `None` where the engine does not have it.
+/// Returns a namespace's name and the functions that validate its options at `level`, or `None` if the engine does not support it
+/// at that level.
 pub fn find_checks(level: ConfigLevel, namespace: &str) -> Option<(&'static str, Vec<CheckFn>)> {
     fn checks_of<W>(features: &'static [LayerFeature<W>]) -> Vec<(&'static str, CheckFn)> {
         let all = features.iter();
@@ -397,7 +401,7 @@ pub fn find_checks(level: ConfigLevel, namespace: &str) -> Option<(&'static str,
     Some((name, found.into_iter().map(|(_, check)| check).collect()))
 }
 
-/// Notes the missing and broken files that the options of a namespace name.
+/// Reports missing and invalid files that a namespace's options refer to.
 pub fn check_files(
     namespace: &str,
     options: &Value,
@@ -415,7 +419,7 @@ pub fn check_files(
     }
 }
 
-/// Where an `extra_config` stands.
+/// The level of the configuration at which an `extra_config` appears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigLevel {
     Service,
@@ -424,7 +428,7 @@ pub enum ConfigLevel {
 }
 
 impl ConfigLevel {
-    /// How messages name the level.
+    /// The name of the level in messages.
     pub fn name(self) -> &'static str {
         match self {
             ConfigLevel::Service => "the service",

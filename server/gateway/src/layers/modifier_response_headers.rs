@@ -107,7 +107,7 @@ fn parse_name(options: &mut OptionReader<'_>, key: &str, text: &str) -> Option<H
     None
 }
 
-/// An object of names with a list of values each. A single string counts as a list of one.
+/// Parses an object that maps header names to lists of values. A single string counts as a list of one.
 fn parse_values(options: &mut OptionReader<'_>, key: &'static str, raw: &Value) -> HeaderValues {
     options.mark_known(key);
     if !raw.is_object() && !raw.is_null() {

@@ -1,4 +1,4 @@
-//! Reads the options of a namespace whose reader in KrakenD skips what has another type than it expects.
+//! Reads the options of namespaces in which KrakenD silently ignores values of an unexpected type.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::config::parse_duration;
 
 const MAX_DURATION: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// The options, with what is wrong with them.
+/// Reads typed options and reports invalid or unknown ones.
 pub struct OptionReader<'o> {
     options: &'o Value,
     diagnostics: &'o mut Diagnostics,
@@ -52,13 +52,13 @@ impl<'o> OptionReader<'o> {
         flag.unwrap_or_default()
     }
 
-    /// Empty where it is not set.
+    /// Reads a string option, which is empty if it is not set.
     pub fn string(&mut self, key: &'static str) -> &'o str {
         let string = self.read(key, "a string", Value::as_str);
         string.unwrap_or_default()
     }
 
-    /// Without its decimals.
+    /// Reads a number and truncates it to an integer. Returns 0 if it is not set.
     pub fn integer(&mut self, key: &'static str) -> i64 {
         let truncate = |value: &Value| {
             value
@@ -94,7 +94,7 @@ impl<'o> OptionReader<'o> {
             .collect()
     }
 
-    /// A duration above zero. Anything else is an error, for features that KrakenD CE does not have.
+    /// Reads a positive duration, for features that KrakenD CE does not have. Any other value is an error.
     pub fn duration(&mut self, key: &'static str) -> Option<Duration> {
         let expected = r#"a duration above zero and up to 30 days, such as "10s""#;
         self.read_strictly(key, expected, |value| {
@@ -103,7 +103,7 @@ impl<'o> OptionReader<'o> {
         })
     }
 
-    /// A whole number up to `max`, also as text. Anything else is an error.
+    /// Reads a whole number up to `max`, which may be written as a string. Any other value is an error.
     pub fn count(&mut self, key: &'static str, max: u64) -> Option<u64> {
         self.read_strictly(key, &format!("a whole number from 0 to {max}"), |value| {
             let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
@@ -111,7 +111,7 @@ impl<'o> OptionReader<'o> {
         })
     }
 
-    /// Notes an error if the option is set and `read` does not take it.
+    /// Reports an error if the option is set and `read` rejects its value.
     pub fn read_strictly<T>(
         &mut self,
         key: &'static str,
@@ -126,7 +126,7 @@ impl<'o> OptionReader<'o> {
         read
     }
 
-    /// One that is read elsewhere.
+    /// Marks an option that is read elsewhere, so that it is not reported as unknown.
     pub fn mark_known(&mut self, key: &'static str) {
         self.known.push(key);
     }
@@ -152,7 +152,7 @@ impl<'o> OptionReader<'o> {
         self.finish_with_restricting(&[]);
     }
 
-    /// As [`Options::end`]; a misspelling of one of the `restricting` options is a lost protection.
+    /// Like [`OptionReader::finish`], but reports a misspelling of one of the `restricting` options as a disabled protection.
     pub fn finish_with_restricting(self, restricting: &[&str]) {
         let names = OptionNames {
             known: &self.known,

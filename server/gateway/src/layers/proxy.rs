@@ -1,4 +1,4 @@
-//! `proxy`: how an endpoint's backends work together. These are its options; each way has a file of its own.
+//! `proxy`: the options for how an endpoint calls and combines its backends. Each mode is implemented in its own file.
 
 use krakend_document::SyntaxVersion;
 use serde_json::Value;
@@ -19,16 +19,16 @@ const MAX_PAYLOAD: &str = "max_payload";
 const SHADOW: &str = "shadow";
 const SHADOW_TIMEOUT: &str = "shadow_timeout";
 
-/// What an endpoint asks for.
+/// The `proxy` options of an endpoint.
 #[derive(Debug, Default)]
 pub struct ProxyOptions {
-    /// One backend after the other, in the configuration's order.
+    /// Whether the backends are called one after another, in the configuration's order.
     pub is_sequential: bool,
     /// Whether every backend gets its own copy of the request body, whatever its method.
     pub is_sandboxed: bool,
-    /// Parts of earlier answers that every later backend gets, such as `resp0_token`.
+    /// Parameters from earlier responses that every later backend gets, such as `resp0_token`.
     pub propagated: Vec<String>,
-    /// Works on the merged answer.
+    /// The filter that is applied to the merged response.
     pub flatmap: Option<FlatmapFilter>,
     /// The largest request body in bytes, in place of the router's; 0 for no limit.
     pub max_payload: Option<u64>,
@@ -55,7 +55,8 @@ impl ProxyOptions {
     }
 }
 
-/// Whether a backend gets copies of the requests, and nobody its answers; with its own timeout.
+/// Returns `Some` for a shadow backend, which gets copies of requests and whose responses are discarded. The inner value is its
+/// `shadow_timeout`.
 pub fn shadow(backend: &crate::config::BackendConfig) -> Option<Option<std::time::Duration>> {
     let options = backend.extra.get(NAMESPACE)?;
     let timeout = options.get(SHADOW_TIMEOUT).and_then(Value::as_str);
@@ -63,7 +64,7 @@ pub fn shadow(backend: &crate::config::BackendConfig) -> Option<Option<std::time
     (options.get(SHADOW) == Some(&Value::Bool(true))).then_some(timeout)
 }
 
-/// At an endpoint.
+/// Validates the `proxy` options of an endpoint.
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     check_version_4_options(options, diagnostics);
     proxy_static::check(options, diagnostics);
@@ -111,7 +112,7 @@ fn check_version_4_options(options: &Value, diagnostics: &mut Diagnostics) {
     diagnostics.suspicious(format!("/{STRATEGY}"), message);
 }
 
-/// At a backend.
+/// Validates the `proxy` options of a backend.
 pub fn check_backend(options: &Value, diagnostics: &mut Diagnostics) {
     proxy_flatmap::check(options, diagnostics);
     let mut options = Reader::new(options, diagnostics);

@@ -1,4 +1,4 @@
-//! `concurrent_calls`: the same request several times at once, and the first good answer counts.
+//! `concurrent_calls`: sends the same request several times at once, and uses the first complete response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ struct ConcurrentCallsLayer {
     timeout: Duration,
 }
 
-/// `next` chooses a host for each call.
+/// Builds the layer. `next` must include the load balancer, so that it chooses a host for each call.
 pub fn wrap(next: NextProxy, calls: usize, endpoint_timeout: Duration) -> NextProxy {
     Arc::new(ConcurrentCallsLayer {
         next,
@@ -34,7 +34,7 @@ impl ConcurrentCallsLayer {
         let mut best = Err(BackendCallError::Timeout);
         while let Some(result) = calls.next().await {
             match result {
-                // The others are given up.
+                // Returning cancels the other calls.
                 Ok(response) if response.is_complete => return Ok(response),
                 Ok(response) => best = Ok(response),
                 Err(error) if best.is_err() => best = Err(error),

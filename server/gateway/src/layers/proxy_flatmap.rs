@@ -1,4 +1,4 @@
-//! `flatmap_filter` of `proxy`: moves, appends and removes parts of an answer. Paths may hold `*` for every child.
+//! `flatmap_filter` of `proxy`: moves, appends and removes parts of a response. A `*` in a path matches every child.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ fn check_operation(operation: &Value, pointer: String, diagnostics: &mut Diagnos
     let two_paths = "\"args\" must be two paths: source and destination";
     let unknown = "KrakenD skips this operation: its \"type\" must be move, append or del";
     match operation["type"].as_str().unwrap_or_default() {
-        // KrakenD panics on every response.
+        // With such arguments, KrakenD panics on every response.
         "move" | "append" if count < 2 || !are_strings => diagnostics.error(pointer, two_paths),
         "move" | "append" if count > 2 => diagnostics.ignored(pointer, two_paths),
         "del" if args.is_none() => diagnostics.unprotected(
@@ -70,7 +70,7 @@ fn check_operation(operation: &Value, pointer: String, diagnostics: &mut Diagnos
 }
 
 impl FlatmapFilter {
-    /// `None` where the options have no filter.
+    /// Returns `None` if the options contain no filter.
     pub fn from_options(options: &Value) -> Option<Self> {
         let operations = options.get(NAME)?.as_array()?;
         let parsed = operations.iter().filter_map(|operation| {
@@ -90,7 +90,7 @@ impl FlatmapFilter {
         has_operation.then(|| FlatmapFilter(parsed.collect()))
     }
 
-    /// An object or `null` in, an object or `null` out.
+    /// Applies the operations. Both the input and the result are an object or `null`.
     pub fn apply(&self, data: LazyJson) -> LazyJson {
         let mut root = LazyJsonNode::from(data);
         for operation in &self.0 {
@@ -109,7 +109,7 @@ struct FlatmapLayer {
     next: NextProxy,
 }
 
-/// Around several backends: their merged answer is worked on, unless a part of it is missing.
+/// Builds the layer that filters the merged response of several backends. A partial response is not filtered.
 pub fn wrap(flatmap: FlatmapFilter, next: NextProxy) -> NextProxy {
     let flatmap = Arc::new(flatmap);
     Arc::new(FlatmapLayer { flatmap, next })
@@ -142,10 +142,10 @@ fn parse_path(text: &str) -> FieldPath {
     text.split('.').map(CompactString::from).collect()
 }
 
-/// A value, opened only where an operation looks into it.
+/// A JSON value that is expanded into child nodes only where an operation descends into it.
 #[derive(Clone, Debug)]
 struct LazyJsonNode {
-    /// What it is as long as it has no children. One that lost them all is `null`.
+    /// The node's value while it has no children. A node whose children were all removed is `null`.
     value: LazyJson,
     children: Vec<(CompactString, LazyJsonNode)>,
     is_list: bool,
@@ -211,7 +211,7 @@ impl LazyJsonNode {
         Some(children.remove(index).1)
     }
 
-    /// Adds a child in place of one with its name. Lists have no names: it becomes their last.
+    /// Adds a child, replacing one with the same name. In a list, the child is always appended.
     fn insert(&mut self, name: &CompactString, child: LazyJsonNode) {
         if !self.is_list {
             self.expand().retain(|(it, _)| it != name);
@@ -219,7 +219,7 @@ impl LazyJsonNode {
         self.expand().push((name.clone(), child));
     }
 
-    /// Adds something at a path from here; what is missing on the way is made.
+    /// Inserts a child at a path relative to this node, creating any missing intermediate nodes.
     fn insert_at(&mut self, path: &[CompactString], child: LazyJsonNode) {
         match path {
             [] => *self = child,
@@ -235,7 +235,7 @@ impl LazyJsonNode {
         }
     }
 
-    /// Everything that a path leads to, with the names on the way.
+    /// Calls `action` for each node that `path` matches, with the concrete path to that node.
     fn for_each_match(
         &mut self,
         path: &[CompactString],
@@ -258,8 +258,8 @@ impl LazyJsonNode {
         }
     }
 
-    /// Only the difference in length counts of the path that it leads to: as long means another name, shorter a place further
-    /// up, longer one further down.
+    /// Implements `move`. The kind of move depends only on the lengths of the paths: a destination of equal length renames the
+    /// field, a shorter one moves it up, and a longer one moves it down.
     fn relocate(&mut self, from: &[CompactString], to: &[CompactString]) {
         let (Some((name, parents)), Some((new_name, new_parents))) =
             (from.split_last(), to.split_last())
@@ -305,7 +305,7 @@ impl LazyJsonNode {
         }
     }
 
-    /// The value at a path; with `*` in it the list of all.
+    /// Returns the value at a path, or the list of all matches if the path contains `*`.
     fn get(&mut self, path: &[CompactString]) -> Option<LazyJson> {
         let Some((step, rest)) = path.split_first() else {
             return Some(self.clone().into_json());

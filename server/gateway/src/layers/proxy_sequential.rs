@@ -1,4 +1,4 @@
-//! `sequential` of `proxy`: one backend after the other, each with parts of what the earlier ones answered.
+//! `sequential` of `proxy`: calls the backends one after another, so that each can use values from earlier responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,30 +18,30 @@ use crate::json::{JsonObject, LazyJson};
 struct SequentialProxy {
     steps: Vec<SequentialStep>,
     timeout: Duration,
-    /// Whether every backend gets the client's body: with reading methods alone only the first does.
+    /// Whether every backend gets the client's body. If all backends use GET or HEAD, by default only the first does.
     repeats_body: bool,
 }
 
 struct SequentialStep {
     next: NextProxy,
-    /// Parameters for this one, from earlier answers.
+    /// This backend's parameters that are filled from earlier responses.
     params: Vec<ResponseParam>,
-    /// Whether a later one needs something of this one's answer.
+    /// Whether a later backend uses a value from this backend's response.
     is_referenced: bool,
-    /// Whether that is its whole text.
+    /// Whether a later backend uses this backend's entire response body.
     is_body_referenced: bool,
 }
 
-/// A parameter such as `resp0_user.id`.
+/// A parameter that refers to an earlier response, such as `resp0_user.id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ResponseParam {
     name: String,
     backend_index: usize,
-    /// Empty for the whole answer of a backend that is passed through.
+    /// The path within the response. Empty for the entire body of a pass-through backend.
     path: Vec<String>,
 }
 
-/// What is kept of an answer.
+/// The parts of a response that are retained for later backends.
 struct EarlierResponse {
     data: LazyJson,
     text: Option<String>,
@@ -89,7 +89,7 @@ pub fn wrap(
     })
 }
 
-/// Whether an endpoint, as far as it was read, fills a parameter for the backend that follows.
+/// Whether the backends that have been parsed so far provide the parameter `name` to the endpoint's next backend.
 pub fn provides_param(endpoint: &EndpointConfig, name: &str) -> bool {
     let regular_backends = endpoint.backends.iter().filter(|it| shadow(it).is_none());
     let earlier = ResponseParam::parse(name)
@@ -98,7 +98,7 @@ pub fn provides_param(endpoint: &EndpointConfig, name: &str) -> bool {
 }
 
 impl ResponseParam {
-    /// From a name such as `resp0_user.id`, or `resp0` for everything.
+    /// Parses a name such as `resp0_user.id`, or `resp0` for the entire body.
     fn parse(name: &str) -> Option<Self> {
         let rest = name.strip_prefix("resp").or(name.strip_prefix("Resp"))?;
         let digits = rest
@@ -116,13 +116,14 @@ impl ResponseParam {
         })
     }
 
-    /// `None` where the answers do not have it: the parameter then stays as it was written, and no shorter address is asked.
+    /// Returns `None` if the earlier responses lack the value. The placeholder then stays in the URL, so that no shortened URL is
+    /// requested.
     fn value(&self, responses: &[EarlierResponse], merged: &ResponseMerger) -> Option<String> {
         let response = responses.get(self.backend_index)?;
         if self.path.is_empty() {
             return response.text.clone();
         }
-        // What was merged into the first answer counts as its own, as with KrakenD.
+        // As in KrakenD, `resp0` also includes the members that were merged in from later responses.
         let own_members = response.data.clone().into_object()?;
         let members = merged.members().filter(|_| self.backend_index == 0);
         let found = lookup(members.unwrap_or(&own_members), &self.path);
@@ -130,7 +131,8 @@ impl ResponseParam {
     }
 }
 
-/// The value at a path. Where the way ends early, KrakenD looks for the last name at that place.
+/// Returns the value at a path. If an intermediate object is missing, KrakenD looks up the last name in the deepest object that
+/// it reached.
 fn lookup(members: &JsonObject, path: &[String]) -> Option<LazyJson> {
     let (last, parents) = path.split_last()?;
     let mut current: Option<JsonObject> = None;
@@ -148,7 +150,7 @@ fn lookup(members: &JsonObject, path: &[String]) -> Option<LazyJson> {
         .cloned()
 }
 
-/// A value as KrakenD writes it into an address.
+/// Formats a value as KrakenD does for a URL.
 fn format_param(value: &LazyJson) -> String {
     match value.clone().into_array() {
         Some(items) => items
@@ -160,7 +162,7 @@ fn format_param(value: &LazyJson) -> String {
     }
 }
 
-/// A value as Go prints one.
+/// Formats a value like Go's `%v`.
 fn format_like_go(value: &LazyJson) -> String {
     if let Some(text) = value.as_str() {
         return text.into_owned();
@@ -205,7 +207,7 @@ impl SequentialProxy {
             }
             let mut response = match step.next.call(copy).await {
                 Ok(response) => response,
-                // Nothing was merged yet, and the reason is the client's answer.
+                // Nothing has been merged yet, so the client gets this error.
                 Err(error) if responses.is_empty() => return Err(error),
                 Err(error) => {
                     merged.add(Err(error));
@@ -236,7 +238,7 @@ fn set_param(request: &mut ProxyRequest, name: &str, value: String) {
     request.params.push((name.to_owned(), value));
 }
 
-/// The text of an answer that is passed through.
+/// Takes the body of a pass-through response and returns it as text.
 async fn take_body_text(response: &mut ProxyResponse) -> Option<String> {
     let bytes = read_body(response.body.take()?).await.ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())

@@ -1,4 +1,4 @@
-//! `shadow` of `proxy`: backends that get a copy of every request, and whose answers nobody reads.
+//! `shadow` of `proxy`: backends that get a copy of every request, and whose responses are discarded.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::PrefixedLog;
 use crate::engine::{BackendCallError, ClientBody, NextProxy, Proxy, ProxyRequest, ProxyResponse};
 use crate::memory_budget::MemoryReservation;
 
-/// Copies of one endpoint that may be on their way. A shadow that hangs costs memory, never the clients.
+/// Maximum number of shadow requests in flight for one endpoint. A shadow backend that hangs costs memory, but never delays
+/// clients.
 const MAX_IN_FLIGHT_COPIES: usize = 10_000;
 
 struct ShadowLayer {
@@ -50,14 +51,15 @@ impl ShadowLayer {
                 }
                 drop(permit);
             };
-            // In the same trace.
+            // Keep the shadow call in the trace of the client's request.
             tokio::spawn(call.with_current_context());
         }
         self.next.call(request).await
     }
 }
 
-/// A copy outlives its client's request, and must not make the gateway reject that one or any other.
+/// Whether the memory budget has room to spare for a copy of the body. The copy outlives the client's request, and must not cause
+/// that request or any other to be rejected.
 fn has_memory_for(body: &ClientBody) -> bool {
     let bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let budget = MemoryReservation::default();

@@ -1,4 +1,4 @@
-//! `static` of `proxy`: members that an endpoint adds to its answers.
+//! `static` of `proxy`: fixed data that an endpoint adds to its responses.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const STRATEGIES: [(&str, StaticDataStrategy); 5] = [
     ("incomplete", StaticDataStrategy::Incomplete),
 ];
 
-/// Which answers get them.
+/// Selects the responses to which the static data is added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StaticDataStrategy {
     Always,
@@ -95,7 +95,7 @@ impl StaticDataLayer {
         &self,
         result: Result<ProxyResponse, BackendCallError>,
     ) -> Result<ProxyResponse, BackendCallError> {
-        // A client must learn that its body was rejected.
+        // Static data must not hide from a client that its request body was rejected.
         let status = result
             .as_ref()
             .err()
@@ -129,7 +129,7 @@ impl Proxy for StaticDataLayer {
     }
 }
 
-/// A value of the configuration: all numbers in it are floating to KrakenD, and `1.0` comes out as `1`.
+/// Converts a configuration value as KrakenD does: every number is a float64, so `1.0` is serialized as `1`.
 pub fn with_go_floats(value: &Value) -> LazyJson {
     match value {
         Value::Number(number) => {

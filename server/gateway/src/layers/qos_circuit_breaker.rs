@@ -1,7 +1,7 @@
-//! `qos/circuit-breaker`: a backend that fails is left alone for a while.
+//! `qos/circuit-breaker`: stops calling a failing backend for a while.
 //!
-//! The states are those of sony/gobreaker. Closed: everything passes, and failures in a row are counted. Open: nothing passes until
-//! the timeout is over. Half-open: one request passes, and its end decides.
+//! The states are those of sony/gobreaker. Closed: all requests pass, and consecutive failures are counted. Open: no request
+//! passes until the timeout has elapsed. Half-open: one probe request passes, and its outcome decides the next state.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,11 +21,11 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq)]
 struct CircuitBreakerOptions {
-    /// How often failures are forgotten while it is closed; `None` for never.
+    /// How often the failure count is reset while the breaker is closed; `None` for never.
     interval: Option<Duration>,
     timeout: Duration,
     max_errors: u64,
-    /// Where its changes are told.
+    /// The name under which state changes are logged, or `None` if they are not logged.
     name: Option<String>,
 }
 
@@ -36,24 +36,25 @@ enum CircuitState {
     HalfOpen,
 }
 
-/// What one request did to it.
+/// How one request counts for the breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CallOutcome {
     Success,
     Failure,
-    /// The client went away or stalled, the gateway's own limits rejected the request, or another host gets it: that says nothing about the backend.
+    /// The client disconnected or stalled, the gateway's own limits rejected the request, or it will be retried on another host.
+    /// None of these reflects the backend's health.
     Abandoned,
 }
 
-/// Decides, and knows no clock.
+/// The breaker's state machine. It reads no clock: callers pass in the time.
 #[derive(Debug)]
 struct CircuitBreaker {
     state: CircuitState,
-    /// Results of requests that began before the last change count no more.
+    /// Incremented on each transition, so that the outcomes of requests that began earlier are ignored.
     generation: u64,
     since: Instant,
     failures: u64,
-    /// The one request of the half-open state is on its way.
+    /// Whether the single probe request of the half-open state is in flight.
     is_probing: bool,
 }
 
@@ -79,7 +80,7 @@ pub fn wrap(
     let Some(options) = options else {
         return Ok(next);
     };
-    // Any change of the endpoint may be the fix, which must not find the breaker open.
+    // Any change to the endpoint resets the breaker, because that change may be the fix for the failures.
     let settings = (context.endpoint, &context.service.transport);
     let breaker = (context.states)
         .reuse_or_create(settings, || Mutex::new(CircuitBreaker::new(Instant::now())));
@@ -91,7 +92,7 @@ pub fn wrap(
     }))
 }
 
-/// `None` where KrakenD has no breaker either.
+/// Returns `None` if KrakenD has no effective breaker with these options either.
 fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<CircuitBreakerOptions> {
     let names = OptionNames {
         known: &[
@@ -121,7 +122,7 @@ fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<Circu
         .as_f64()
         .is_some_and(|errors| errors <= -1.0)
     {
-        // KrakenD makes an unsigned number of it, which no backend reaches.
+        // KrakenD casts the negative value to an unsigned one, which is too large ever to be reached.
         diagnostics.mark_last_as_unprotected();
         return None;
     }
@@ -165,7 +166,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Lets a request pass, with the generation that its end belongs to, or says why not.
+    /// Admits a request and returns the generation under which to record its outcome, or returns the reason for rejecting it.
     fn begin(
         &mut self,
         options: &CircuitBreakerOptions,
@@ -233,7 +234,7 @@ impl CircuitBreaker {
 }
 
 impl CircuitBreakerLayer {
-    /// Asks the breaker something, and tells how that changed it.
+    /// Runs a closure on the locked breaker, and logs any resulting state change.
     fn update<T>(
         &self,
         update: impl FnOnce(&mut CircuitBreaker, &CircuitBreakerOptions, Instant) -> T,
@@ -294,7 +295,7 @@ impl Proxy for CircuitBreakerLayer {
     }
 }
 
-/// A request on its way, which may be dropped there.
+/// Records the outcome of an in-flight request when dropped, so that cancelled requests are handled too.
 struct BreakerCallGuard<'l> {
     layer: &'l CircuitBreakerLayer,
     generation: u64,
@@ -358,7 +359,7 @@ mod tests {
         };
         let open = Err("circuit breaker is open");
         assert_eq!(call_at(1, Failure), Ok(CircuitState::Closed));
-        // One good answer forgives all failures, and so does the interval; who goes away is no failure.
+        // One success resets the failure count, and so does the interval. An abandoned request is not a failure.
         assert_eq!(call_at(2, Success), Ok(CircuitState::Closed));
         assert_eq!(call_at(3, Failure), Ok(CircuitState::Closed));
         assert_eq!(call_at(4, Abandoned), Ok(CircuitState::Closed));

@@ -1,6 +1,6 @@
 //! `qos/http-cache`: stores a backend's responses by the rules of RFC 9111 for a shared cache.
 //!
-//! The cache stands between the calls and the network, where an answer still has its headers: see `engine::client`.
+//! The cache sits in the HTTP client, just above the network, where a response still has its headers: see `engine::client`.
 
 mod cache_control;
 mod response;
@@ -22,17 +22,18 @@ use crate::config::{BackendConfig, ServiceConfig};
 
 pub const NAMESPACE: &str = "qos/http-cache";
 
-/// Of a cache without a size of its own, which KrakenD lets grow until memory ends.
+/// The capacity of a cache without a configured size. KrakenD lets such a cache grow until memory runs out.
 const DEFAULT_MAX_BYTES: u64 = 256 * 1024 * 1024;
 /// URLs share these counters by their hash. A collision only keeps one response from being stored.
 const INVALIDATION_COUNTERS: usize = 1_024;
-/// These can give a backend's requests credentials of their own, so only backends with the same ones share responses.
+/// These namespaces can add credentials to a backend's requests, so backends share responses only if they configure them
+/// identically.
 const MODIFIERS: [&str; 3] = [
     "modifier/martian",
     "modifier/lua-backend",
     "auth/client-credentials",
 ];
-/// Clients identify themselves with these on any endpoint.
+/// The headers that can identify a client on any endpoint.
 const CREDENTIAL_HEADERS: [&str; 3] = ["authorization", "cookie", "x-api-key"];
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
@@ -60,7 +61,7 @@ pub struct SharedCaches {
 }
 
 impl SharedCaches {
-    /// They last for as long as all endpoints that use them stay the same.
+    /// Returns the shared caches, which are retained across configurations while all endpoints that use them are unchanged.
     pub fn for_config(config: &ServiceConfig, states: &RetainedLayerStates) -> Arc<Self> {
         let shares = |it: &BackendConfig| it.extra.get(NAMESPACE).is_some_and(is_shared);
         let users = config.endpoints.iter();
@@ -73,7 +74,8 @@ fn is_shared(options: &Value) -> bool {
     options.get("shared").and_then(Value::as_bool) == Some(true)
 }
 
-/// The cache of the backend that is being built, if it has one. Its own lasts for as long as the endpoint stays the same.
+/// Returns the cache of the backend that is being built, if it has one. An unshared cache is retained while the endpoint is
+/// unchanged.
 pub fn backend_cache(context: &BuildContext<'_>) -> Option<BackendCache> {
     let credentials = match context.backend?.extra.get("auth/client-credentials") {
         Some(_) => CredentialSource::Gateway,
@@ -98,7 +100,7 @@ fn store(context: &BuildContext<'_>) -> Option<Arc<HttpCache>> {
     let options = context.backend?.extra.get(NAMESPACE)?;
     let number = |name: &str| options.get(name).and_then(Value::as_u64).unwrap_or(0);
     let size = Some((number("max_size"), number("max_items")));
-    // As with KrakenD, one of them alone is no bound.
+    // As in KrakenD, the limits apply only if both `max_size` and `max_items` are set.
     let size = size.filter(|(bytes, items)| *bytes > 0 && *items > 0);
     if !is_shared(options) {
         let settings = (context.endpoint, &context.service.transport);
@@ -125,13 +127,14 @@ fn store(context: &BuildContext<'_>) -> Option<Arc<HttpCache>> {
 pub struct BackendCache {
     pub store: Arc<HttpCache>,
     pub credentials: CredentialSource,
-    /// Describes its [`MODIFIERS`] and `identity_headers`. A backend gets only the responses of its own scope.
+    /// Identifies the backend's [`MODIFIERS`] and `identity_headers`. A backend gets only the responses that were stored with the
+    /// same scope.
     pub scope: Arc<str>,
-    /// The request headers that can tell its backend who the client is.
+    /// The request headers that can identify the client to the backend.
     pub identity_headers: Arc<[HeaderName]>,
 }
 
-/// Responses by method and URL.
+/// Cached responses, keyed by method and URL.
 pub struct HttpCache {
     responses: Cache<String, Arc<CachedResponse>, CacheEntryWeighter>,
     max_bytes: u64,
@@ -204,7 +207,7 @@ impl HttpCache {
         }
     }
 
-    /// Stores a response, unless a write has overtaken its request.
+    /// Stores a response, unless a write invalidated its key after the request was sent.
     pub fn insert(&self, key: CacheKey, response: Arc<CachedResponse>) {
         let is_current = || self.invalidations(&key.text).load(SeqCst) == key.invalidations;
         if is_current() {

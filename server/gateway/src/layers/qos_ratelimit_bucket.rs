@@ -1,4 +1,4 @@
-//! KrakenD's token bucket, and how its options are read.
+//! KrakenD's token bucket, and the parsing of its options.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +7,17 @@ use serde_json::{Map, Value};
 use super::Diagnostics;
 use crate::config::parse_duration;
 
-/// The text of KrakenD's error, misspelt as there: clients may look for it.
+/// KrakenD's error message, including its misspelling, because clients may match on it.
 pub const RATE_LIMIT_MESSAGE: &str = "rate limit exceded";
 
-/// How fast a bucket fills, and how much it holds.
+/// A token bucket's refill interval and capacity.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BucketRate {
     interval: Duration,
     capacity: u64,
 }
 
-/// What somebody may still send at once.
+/// The remaining tokens, which is the number of requests that may still be sent in a burst.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
     tokens: u64,
@@ -25,7 +25,8 @@ pub struct TokenBucket {
 }
 
 impl BucketRate {
-    /// `None` where nothing is limited. Nobody is let through once in 32 years only.
+    /// Returns `None` if the rate is not positive, which means no limit. The rate is raised to at least one request in about 32
+    /// years.
     pub fn new(per_second: f64, capacity: u64) -> Option<Self> {
         let interval = 1e9 / per_second.max(1e-9);
         (per_second > 0.0).then(|| BucketRate {
@@ -34,7 +35,7 @@ impl BucketRate {
         })
     }
 
-    /// A full bucket.
+    /// Creates a bucket that is filled to capacity.
     pub fn full_bucket(&self, now: Instant) -> TokenBucket {
         TokenBucket {
             tokens: self.capacity,
@@ -44,8 +45,9 @@ impl BucketRate {
 }
 
 impl TokenBucket {
-    /// Whether one more may pass. As in KrakenD a bucket is filled only when it is empty, and then for all the time since it last
-    /// was: who was quiet for long may send twice the capacity at once, and one more.
+    /// Takes a token and returns whether the request may pass. As in KrakenD, a bucket is refilled only when it is empty, and
+    /// then for all the time since the last refill. A client that was idle for long can therefore send a burst of twice the
+    /// capacity plus one.
     pub fn try_take(&mut self, rate: &BucketRate, now: Instant) -> bool {
         if self.tokens > 0 {
             self.tokens -= 1;
@@ -69,7 +71,8 @@ impl TokenBucket {
     }
 }
 
-/// Reads options as KrakenD does: what it would take for no limit at all is a dropped protection.
+/// Reads rate limit options as KrakenD does. An invalid value that KrakenD would treat as no limit is reported as a disabled
+/// protection.
 pub struct RateLimitOptionReader<'o> {
     map: Option<&'o Map<String, Value>>,
     pub diagnostics: &'o mut Diagnostics,
@@ -87,7 +90,7 @@ impl<'o> RateLimitOptionReader<'o> {
         RateLimitOptionReader { map, diagnostics }
     }
 
-    /// Said of limits that are not there though nothing is wrong.
+    /// Warns that no limit is configured, unless an invalid option has already been reported as the cause.
     pub fn warn_no_limit(&mut self, missing: &str) {
         if !self
             .diagnostics
@@ -104,7 +107,7 @@ impl<'o> RateLimitOptionReader<'o> {
         self.map?.get(name)
     }
 
-    /// Zero where there is none.
+    /// Reads a non-negative number. Returns zero if the option is missing or invalid.
     pub fn number(&mut self, name: &str) -> f64 {
         let Some(value) = self.get(name).filter(|value| !value.is_null()) else {
             return 0.0;
@@ -127,7 +130,7 @@ impl<'o> RateLimitOptionReader<'o> {
         number.unwrap_or_default().max(0.0)
     }
 
-    /// The time that rates are for; a second unless it says otherwise.
+    /// The period that the rates refer to: the `every` option, or one second by default.
     pub fn period(&mut self) -> Duration {
         const SECOND: Duration = Duration::from_secs(1);
         let Some(value) = self.get("every") else {
@@ -148,7 +151,7 @@ impl<'o> RateLimitOptionReader<'o> {
         }
     }
 
-    /// The words of an option, whatever it was written as.
+    /// Returns an option's value as a string, whatever its JSON type.
     pub fn text(&self, name: &str) -> String {
         match self.get(name) {
             None => String::new(),
@@ -174,14 +177,14 @@ mod tests {
                 .filter(|_| bucket.try_take(&rate, at(seconds)))
                 .count()
         };
-        // The capacity, and what came since the start.
+        // The bucket admits its capacity, and then the tokens gained since the start.
         assert_eq!(passed(0.0), 3);
         assert_eq!(passed(0.4), 0);
         assert_eq!(passed(0.6), 1);
         assert_eq!(passed(0.9), 0);
-        // The half of a token that was left over counts.
+        // The fraction of a token that was left over is carried forward.
         assert_eq!(passed(1.0), 1);
-        // Long quiet: one that is not counted, and the capacity.
+        // After a long idle time, the bucket admits one uncounted request plus its capacity.
         assert_eq!(passed(60.0), 4);
         assert_eq!(passed(60.4), 0);
     }

@@ -1,4 +1,4 @@
-//! `qos/ratelimit/proxy`: how often a backend is asked.
+//! `qos/ratelimit/proxy`: limits the rate of requests to a backend.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -64,7 +64,7 @@ fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<Bucke
     BucketRate::new(per_second, capacity_or_default(capacity, per_second))
 }
 
-/// What KrakenD takes where no capacity is written: what comes in a second.
+/// If no capacity is configured, KrakenD uses the number of tokens gained in one second.
 pub fn capacity_or_default(capacity: u64, per_second: f64) -> u64 {
     match capacity {
         0 => (per_second as u64).max(1),

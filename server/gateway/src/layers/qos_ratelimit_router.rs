@@ -1,4 +1,4 @@
-//! `qos/ratelimit/router`: how often an endpoint is called, by all clients together and by each.
+//! `qos/ratelimit/router`: limits the rate of requests to an endpoint, both overall and per client.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,9 +18,9 @@ use super::{AccessLogErrors, BuildContext, Diagnostics, OptionNames};
 use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder};
 use crate::header_values;
 
-/// Clients that one limit remembers. Beyond that those go first who came only once.
+/// Maximum number of clients that one limit tracks. Beyond that, clients that were seen only once are evicted first.
 const MAX_CLIENTS: usize = 200_000;
-/// KrakenD forgets clients that were quiet for so long.
+/// KrakenD drops the bucket of a client that has been idle for this long.
 const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 const OPTION_NAMES: OptionNames<'_> = OptionNames {
@@ -47,26 +47,26 @@ const OPTION_NAMES: OptionNames<'_> = OptionNames {
     ],
 };
 
-/// What the options ask for.
+/// The configured overall and per-client limits.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct RateLimits {
     global: Option<BucketRate>,
     per_client: Option<(BucketRate, ClientKeyStrategy, Duration)>,
 }
 
-/// What a client's bucket holds where `client_capacity` is not set.
+/// The capacity of a client's bucket if `client_capacity` is not set.
 #[derive(Clone, Copy)]
 pub(super) enum DefaultClientCapacity {
     /// The client's rate for one second, and at least 1.
     Documented,
-    /// The same, but 1 where `max_rate` is below one a second: KrakenD looks at the wrong one of the two rates.
+    /// Like `Documented`, but 1 if `max_rate` is below one per second, because KrakenD checks the wrong one of the two rates.
     AsInKrakendCe,
 }
 
-/// What tells clients apart.
+/// The part of a request that identifies its client.
 #[derive(Clone, Debug, PartialEq)]
 enum ClientKeyStrategy {
-    /// The address: the first one in this header, else the connection's.
+    /// The client's IP address: the first one in this header, or else the connection's.
     Ip(Option<HeaderName>),
     Header(HeaderName),
     Param(String),
@@ -86,7 +86,8 @@ struct PerClientLimiter {
     key: ClientKeyStrategy,
     rate: BucketRate,
     idle_timeout: Duration,
-    /// By a hash with a secret: keys of any length take the same room, and nobody can choose to be somebody else.
+    /// Indexed by a hash with a secret seed, so that keys of any length take the same memory and a client cannot craft a
+    /// collision with another client.
     buckets: Cache<u64, Arc<Mutex<ClientBucket>>>,
     hasher: RandomState,
 }
@@ -155,7 +156,8 @@ impl RateLimits {
         matches!(self.per_client, Some((_, ClientKeyStrategy::Param(_), _)))
     }
 
-    /// The layer, or `next` itself where nothing is limited. Its buckets last for as long as route and limits stay the same.
+    /// Wraps `next` in the layer, or returns it unchanged if nothing is limited. The buckets are retained while the route and
+    /// limits are unchanged.
     pub(super) fn wrap(self, next: NextResponder, context: &BuildContext<'_>) -> NextResponder {
         if self == Self::default() {
             return next;
@@ -217,12 +219,12 @@ fn parse_key_strategy(options: &mut RateLimitOptionReader<'_>) -> Option<ClientK
         "key must name the {identifier} that identifies clients; otherwise every request is refused"
     );
     options.diagnostics.ignored("/key", message);
-    // No request has a parameter without a name.
+    // No request has a parameter with an empty name, so this rejects every request.
     Some(ClientKeyStrategy::Param(String::new()))
 }
 
 impl RateLimitBuckets {
-    /// The status for who may not pass.
+    /// Takes the request's tokens, and returns the error status if a limit is exceeded.
     fn rejection_status(&self, request: &ClientRequest, now: Instant) -> Option<StatusCode> {
         if let Some(clients) = &self.per_client
             && !clients.try_admit(request, now)
@@ -240,7 +242,7 @@ impl Responder for RateLimitLayer {
         let Some(status) = self.buckets.rejection_status(&request, Instant::now()) else {
             return self.next.respond(request);
         };
-        // KrakenD marks only what its endpoints answer.
+        // KrakenD adds its own headers only to responses from its endpoints, so this one has none.
         let mut response = Response::new(GatewayBody::full(""));
         *response.status_mut() = status;
         AccessLogErrors::new([RATE_LIMIT_MESSAGE]).attach_to(&mut response);
@@ -250,7 +252,7 @@ impl Responder for RateLimitLayer {
 
 impl PerClientLimiter {
     fn try_admit(&self, request: &ClientRequest, now: Instant) -> bool {
-        // Whoever cannot be told apart is nobody's client.
+        // A request whose client cannot be identified is rejected.
         let Some(client) = self.key.client_hash(request, &self.hasher) else {
             return false;
         };

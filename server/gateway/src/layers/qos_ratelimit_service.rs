@@ -1,7 +1,7 @@
-//! `qos/ratelimit/service`: how often the whole service is called, by all clients together and by each.
+//! `qos/ratelimit/service`: limits the rate of requests to the whole service, both overall and per client.
 //!
-//! Only KrakenD's Enterprise edition has it, so it follows the documentation: the options and statuses of `qos/ratelimit/router`,
-//! with buckets that all endpoints share.
+//! Only KrakenD's Enterprise edition has this feature, so the implementation follows the documentation: the options and statuses
+//! of `qos/ratelimit/router`, with buckets that all endpoints share.
 
 use serde_json::Value;
 

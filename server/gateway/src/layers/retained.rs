@@ -1,5 +1,6 @@
-//! The state of rate limits, circuit breakers, caches and tokens, which outlives a configuration as far as their settings stay the same.
-//! Otherwise every publication would refill all quotas, close all breakers, and send the cached traffic to the backends.
+//! Retains the state of rate limits, circuit breakers, caches and tokens across configurations while their settings are
+//! unchanged. Otherwise every publication would refill all quotas, close all breakers, and send the cached traffic to the
+//! backends.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -8,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 type LayerStateMap = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
-/// The states of one configuration's layers, by a description of the settings that they depend on.
+/// The states of one configuration's layers, keyed by a description of the settings that they depend on.
 #[derive(Default)]
 pub struct RetainedLayerStates {
     current: Mutex<LayerStateMap>,
-    /// Empty once the configuration is built, so that unused states are freed.
+    /// The previous configuration's states. Emptied once this configuration is built, so that unused states are freed.
     previous: LayerStateMap,
 }
 
@@ -48,7 +49,7 @@ impl RetainedLayerStates {
         state
     }
 
-    /// As [`RetainedStates::take`], but layers with equal settings share one state.
+    /// Like [`RetainedLayerStates::reuse_or_create`], but layers with equal settings share one state.
     pub fn share<T: Any + Send + Sync>(
         &self,
         settings: impl Debug,
@@ -65,7 +66,7 @@ impl RetainedLayerStates {
         current.unwrap_or_else(|| self.reuse_or_create(settings, new))
     }
 
-    /// Every state of one type.
+    /// Returns all states of type `T`.
     pub fn all<T: Any + Send + Sync>(&self) -> Vec<Arc<T>> {
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current

@@ -1,7 +1,7 @@
-//! `security/bot-detector`: programs that name themselves in `User-Agent` are turned away.
+//! `security/bot-detector`: rejects bots by their `User-Agent`.
 //!
-//! All patterns are looked for in one pass over the name. That takes less than a look into a cache that all requests share, so
-//! `cache_size` needs none here: it never changes an answer.
+//! All patterns are matched in one pass over the header. That is cheaper than a lookup in a cache shared by all requests, so
+//! `cache_size` creates no cache here. A cache would never change the result.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub fn wrap(
 }
 
 impl BotRules {
-    /// `None` where the options cannot be read: KrakenD then lets every bot in.
+    /// Returns `None` if the options are invalid, in which case KrakenD admits every bot.
     fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
         let options = lowercased(options);
         diagnostics.unknown_options(&options, &OPTION_NAMES);

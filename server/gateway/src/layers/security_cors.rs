@@ -1,6 +1,6 @@
-//! `security/cors`: which pages of other origins may read the answers.
+//! `security/cors`: controls which other origins may read the responses.
 //!
-//! It stands in front of the router, so that everything has its headers, and answers browsers that ask before they send.
+//! The layer sits in front of the router, so that every response gets its headers. It also responds to preflight requests.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const REQUEST_PRIVATE_NETWORK: HeaderName =
 const ALLOW_PRIVATE_NETWORK: HeaderName =
     HeaderName::from_static("access-control-allow-private-network");
 const TRUE: HeaderValue = HeaderValue::from_static("true");
-/// As many empty elements a list may have (RFC 9110, 5.6.1.2, asks for a reasonable number).
+/// Maximum number of empty elements in a header list (RFC 9110, 5.6.1.2, requires accepting a reasonable number).
 const MAX_EMPTY_LIST_ELEMENTS: usize = 16;
 
 struct CorsLayer {
@@ -38,24 +38,24 @@ struct CorsLayer {
 struct CorsPolicy {
     origins: Vec<OriginPattern>,
     methods: Vec<String>,
-    /// In lower case and sorted; `None` for all.
+    /// The allowed request headers, lowercased and sorted. `None` allows all headers.
     headers: Option<Vec<String>>,
     exposed: Option<HeaderValue>,
     max_age: Option<HeaderValue>,
     credentials: bool,
     private_network: bool,
-    /// Whether the router answers browsers that ask, too.
+    /// Whether preflight requests are also passed on to the router.
     options_passthrough: bool,
     status: StatusCode,
     debug: bool,
 }
 
-/// In lower case.
+/// An allowed origin, in lower case.
 #[derive(Debug, PartialEq)]
 enum OriginPattern {
     Any,
     Exact(String),
-    /// What stands before and after the `*`.
+    /// The prefix before the `*` and the suffix after it.
     Wildcard(String, String),
 }
 
@@ -166,7 +166,7 @@ impl CorsPolicy {
         policy
     }
 
-    /// The origin as it is allowed, or why it is not.
+    /// Returns the value for `Access-Control-Allow-Origin`, or the reason why the request is not allowed.
     fn allowed_origin(
         &self,
         request_headers: &HeaderMap,
@@ -196,7 +196,8 @@ impl CorsPolicy {
         method == "OPTIONS" || self.methods.iter().any(|allowed| allowed == method)
     }
 
-    /// Whether a browser may send these headers. Browsers write them in lower case, sorted, and each once.
+    /// Whether all headers that a preflight request lists are allowed. Browsers list them in lower case, sorted and without
+    /// duplicates.
     fn allows_headers(&self, request_headers: &HeaderMap) -> bool {
         let Some(allowed) = &self.headers else {
             return true;
@@ -225,7 +226,7 @@ impl CorsPolicy {
         true
     }
 
-    /// What a browser hears that asks before it sends.
+    /// Returns the CORS headers for the response to a preflight request.
     fn preflight_headers(&self, request_headers: &HeaderMap, log: &PrefixedLog) -> HeaderMap {
         let mut cors_headers = HeaderMap::new();
         let vary = match self.private_network {
@@ -270,7 +271,7 @@ impl CorsPolicy {
         cors_headers
     }
 
-    /// What goes with any other answer.
+    /// Returns the CORS headers for the response to a request that is not a preflight.
     fn response_headers(
         &self,
         request_headers: &HeaderMap,
@@ -294,7 +295,7 @@ impl CorsPolicy {
         cors_headers
     }
 
-    /// Tells why a page may not read an answer, for `debug`.
+    /// Logs why a cross-origin request was not allowed, if `debug` is set.
     fn log_rejection(&self, request_headers: &HeaderMap, reason: Option<&str>, log: &PrefixedLog) {
         if self.debug
             && let Some(reason) = reason

@@ -1,4 +1,4 @@
-//! `security/http`: which hosts are served, whether over TLS only, and what browsers are told to be careful with.
+//! `security/http`: restricts the allowed hosts, redirects to HTTPS, and adds browser security headers.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, render
 
 struct HttpSecurityLayer {
     rules: HttpSecurityRules,
-    /// Whether the port itself has TLS.
+    /// Whether the gateway's own listener uses TLS.
     is_secure: bool,
     next: NextResponder,
 }
@@ -28,19 +28,19 @@ struct HttpSecurityLayer {
 #[derive(Default)]
 struct HttpSecurityRules {
     hosts: AllowedHosts,
-    /// Those that name the host instead of `Host`, the first one counts.
+    /// Headers that override `Host`. The first one that is present wins.
     host_headers: Vec<HeaderName>,
-    /// With the value that says that a proxy in front has TLS.
+    /// Headers and values which indicate that a proxy in front of the gateway terminated TLS.
     ssl_proxy_headers: Vec<(HeaderName, HeaderValue)>,
     redirects_to_https: bool,
-    /// Where a redirect leads; empty for the host that was asked.
+    /// The host of HTTPS redirects. If empty, the request's host is used.
     redirect_host: String,
     hsts: Option<HeaderValue>,
-    /// Also where clients came without TLS.
+    /// Whether the HSTS header is also sent to clients that connected without TLS.
     force_hsts: bool,
-    /// With every answer.
+    /// The headers that are added to every response.
     headers: Vec<(HeaderName, HeaderValue)>,
-    /// The one with a number of its own for each answer in it.
+    /// A content security policy with `$NONCE`, which is replaced by a fresh nonce in each response.
     policy_with_nonce: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub fn wrap(
 ) -> Result<NextResponder, String> {
     let mut diagnostics = Diagnostics::default();
     let rules = HttpSecurityRules::parse(options, &mut diagnostics);
-    // With half of the rules it would protect less than it says.
+    // Fail on any error, because applying only some rules would protect less than the configuration promises.
     if let Some(error) = diagnostics
         .entries
         .into_iter()
@@ -202,7 +202,7 @@ impl HttpSecurityRules {
         }
     }
 
-    /// The answer to a request that goes no further.
+    /// Returns the error for a disallowed host or the redirect to HTTPS, or `None` if the request may proceed.
     fn reject_or_redirect(
         &self,
         request: &Parts,

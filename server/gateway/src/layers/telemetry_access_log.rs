@@ -15,7 +15,7 @@ use super::telemetry_logging::LOG_TARGET;
 use super::{BuildContext, Diagnostics};
 use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
 
-/// What went wrong with a request, for its line in the access log. It travels with the answer.
+/// A response extension with the request's errors, which the access log prints.
 #[derive(Clone, Debug)]
 pub struct AccessLogErrors(Arc<[String]>);
 
@@ -29,7 +29,7 @@ impl AccessLogErrors {
     }
 }
 
-/// Travels with answers that are in no access log: the router's own redirects.
+/// A response extension that excludes a response from the access log. The router's own redirects have it.
 #[derive(Clone, Copy, Debug)]
 pub struct SkipAccessLog;
 
@@ -97,7 +97,7 @@ impl Responder for AccessLogLayer {
     }
 }
 
-/// A line as gin writes it.
+/// An access log line in the format of gin, KrakenD's router.
 struct AccessLogLine<'l> {
     path: std::borrow::Cow<'l, str>,
     uri: &'l Uri,
@@ -124,7 +124,7 @@ impl Display for AccessLogLine<'_> {
     }
 }
 
-/// As Go writes durations, with as many digits as gin leaves.
+/// Formats a duration as Go does, truncated to the precision that gin uses.
 fn go_duration(go_duration: Duration) -> String {
     let nanos = go_duration.as_nanos() as u64;
     let precision = match nanos {

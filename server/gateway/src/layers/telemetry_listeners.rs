@@ -1,4 +1,4 @@
-//! The ports on which telemetry is read. They outlive the configurations that ask for them.
+//! The listeners that serve metrics pages. They outlive the configurations that define them.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,20 +14,20 @@ use crate::server::{
 };
 use crate::statistics::GatewayStatistics;
 
-/// Readers at a time, on each port.
+/// Maximum number of concurrent connections on each listener.
 const MAX_CONNECTIONS: usize = 64;
 
-/// What is read on a port.
+/// A page of metrics that a listener serves.
 pub trait MetricsPage: Send + Sync {
     fn path(&self) -> &'static str;
-    /// The type of the text, and the text.
+    /// Returns the page's content type and body.
     fn render(&self) -> (HeaderValue, String);
 }
 
-/// Addresses as the configuration has them, such as `:8090`, with what is read there.
+/// Listen addresses as configured, such as `:8090`, each with the page that it serves.
 pub type MetricsPages = Vec<(String, Arc<dyn MetricsPage>)>;
 
-/// All ports that are open.
+/// All open telemetry listeners.
 #[derive(Default)]
 pub struct TelemetryListeners(Mutex<Vec<TelemetryListener>>);
 
@@ -44,8 +44,8 @@ struct MetricsPageHandler {
 }
 
 impl TelemetryListeners {
-    /// Shows these pages and no others. A port that cannot be had is told in the log, as KrakenD does, and tried again with the
-    /// next configuration.
+    /// Serves exactly these pages, and closes all other listeners. A port that cannot be bound is logged, as in KrakenD, and
+    /// retried with the next configuration.
     pub fn serve(&self, pages: MetricsPages, log: &GatewayLog) {
         let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         listeners.retain(|listener| {
@@ -80,7 +80,7 @@ impl TelemetryListeners {
 }
 
 fn start_server(address: &str, handler: MetricsPageHandler) -> io::Result<Server> {
-    // Nobody could serve the port.
+    // The port cannot be served without a Tokio runtime.
     tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
     let addresses: Vec<SocketAddr> = match address.strip_prefix(':').map(str::parse::<u16>) {
         Some(Ok(port)) => vec![(std::net::Ipv4Addr::UNSPECIFIED, port).into()],

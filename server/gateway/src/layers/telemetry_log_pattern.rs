@@ -1,10 +1,10 @@
-//! How a line of the log looks: the patterns of op/go-logging, such as `%{time:15:04:05} %{level:.4s} %{message}`.
+//! Formats log lines with the patterns of op/go-logging, such as `%{time:15:04:05} %{level:.4s} %{message}`.
 
 use std::fmt::Write;
 
 use jiff::Zoned;
 
-/// One thing to write.
+/// One log message with its metadata.
 #[derive(Debug)]
 pub struct LogRecord {
     pub sequence: u64,
@@ -31,13 +31,13 @@ enum LogVariable {
     Level,
     Module,
     Message,
-    /// Something about Go's code.
+    /// A location in Go source code, which does not exist here and is printed as `???`.
     Unknown,
-    /// A log has none.
+    /// A terminal colour. It prints nothing, because the log is not coloured.
     Color,
 }
 
-/// What Go's `%-8.4s` and `%04d` ask for.
+/// The padding and truncation of a Go format verb such as `%-8.4s` or `%04d`.
 #[derive(Clone, Copy, Debug, Default)]
 struct FieldWidth {
     is_left_aligned: bool,
@@ -46,19 +46,19 @@ struct FieldWidth {
     max: Option<usize>,
 }
 
-/// A time as Go's layouts describe it.
+/// A Go time layout, translated to `strftime` syntax.
 #[derive(Clone, Debug)]
 pub struct TimeFormat {
     strftime: String,
-    /// UTC is written as `Z`.
+    /// Whether the UTC offset is written as `Z`.
     has_z: bool,
 }
 
 const DEFAULT_TIME_LAYOUT: &str = "2006-01-02T15:04:05.999Z07:00";
-/// Wider columns help nobody.
+/// Upper bound on a field's padding. Wider columns are of no use.
 const MAX_WIDTH: usize = 200;
 
-/// Go's reference time, piece by piece; what begins like another one comes before it.
+/// Maps the elements of Go's reference time to `strftime` directives. Longer elements come before their prefixes.
 const GO_TO_STRFTIME: [(&str, &str); 30] = [
     ("January", "%B"),
     ("Jan", "%b"),
@@ -116,7 +116,7 @@ impl TimeFormat {
 
     pub fn format(&self, time: &Zoned) -> String {
         let mut text = String::with_capacity(32);
-        // A form that cannot be written leaves the time out.
+        // If formatting fails, the time is omitted.
         let _ = write!(text, "{}", time.strftime(&self.strftime));
         if self.has_z && time.offset().seconds() == 0 {
             text = text.replace("+00:00", "Z").replace("+0000", "Z");
@@ -126,7 +126,7 @@ impl TimeFormat {
 }
 
 impl LogPattern {
-    /// Fails with what is wrong with it.
+    /// Parses a pattern. Fails if it has an unknown variable or no variable at all.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut segments = Vec::new();
         let mut rest = text;

@@ -1,6 +1,6 @@
-//! `telemetry/logging`: where KrakenD's own lines go, from which level on, and how they look.
+//! `telemetry/logging`: the destination, minimum level and format of KrakenD's log lines.
 //!
-//! Standard output is the node's log here, as it is for a KrakenD that the node runs.
+//! Lines for standard output go to the node's log, as they do for a KrakenD process that the node runs.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -23,10 +23,10 @@ pub const NAMESPACE: &str = "telemetry/logging";
 const DEFAULT_PATTERN: &str =
     " %{time:2006/01/02 - 15:04:05.000} %{color}▶ %{level}%{color:reset} %{message}";
 const LOGSTASH_PATTERN: &str = r#"{"@timestamp":"%{time:2006-01-02T15:04:05.000+00:00}", "@version": 1, "level": "%{level}", "message": "%{message}", "module": "%{module}"}"#;
-/// Of the log that KrakenD has without any options.
+/// The pattern that KrakenD uses if logging is not configured.
 const FALLBACK_PATTERN: &str = "%{time:2006/01/02 15:04:05} KRAKEND %{level}: %{message}";
 
-/// KrakenD's levels, the gravest first.
+/// KrakenD's log levels, the most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
     Critical,
@@ -62,7 +62,7 @@ impl LogLevel {
 #[derive(Debug)]
 pub struct GatewayLog {
     level: LogLevel,
-    /// `None` where nothing goes to standard output.
+    /// The prefix and pattern for standard output, or `None` if that output is disabled.
     output: Option<(String, LogPattern)>,
     syslog: Option<SyslogWriter>,
     sequence: AtomicU64,
@@ -70,7 +70,7 @@ pub struct GatewayLog {
 }
 
 impl GatewayLog {
-    /// Of a gateway of which nobody is to hear.
+    /// Creates a log that discards everything and disables the access log.
     pub fn disabled() -> Self {
         GatewayLog {
             level: LogLevel::Critical,
@@ -107,7 +107,7 @@ impl GatewayLog {
             .map(|facility| SyslogWriter::open(facility, options.level, &options.prefix));
         let syslog = match syslog.transpose() {
             Ok(syslog) => syslog,
-            // KrakenD falls back in the same way.
+            // If syslog is unavailable, fall back to the default log, as KrakenD does.
             Err(error) => {
                 let log = Self::fallback();
                 let reason =
@@ -160,7 +160,7 @@ impl GatewayLog {
     }
 }
 
-/// The log for one layer: its lines begin with where it stands.
+/// The log for one layer. Each line has a prefix that names the layer and its endpoint or backend.
 #[derive(Clone)]
 pub struct PrefixedLog {
     log: Arc<GatewayLog>,
@@ -168,7 +168,7 @@ pub struct PrefixedLog {
 }
 
 impl PrefixedLog {
-    /// `name` is such as `[ENDPOINT: /users][CEL]`.
+    /// `prefix` looks like `[ENDPOINT: /users][CEL]`.
     pub fn new(log: &Arc<GatewayLog>, prefix: impl Into<Arc<str>>) -> Self {
         let (log, prefix) = (log.clone(), prefix.into());
         PrefixedLog { log, prefix }
@@ -196,7 +196,7 @@ impl PrefixedLog {
     }
 }
 
-/// Whether anybody reads what is [`put`] there.
+/// Whether a subscriber would record the lines that [`emit`] writes at this level.
 fn is_enabled(level: LogLevel) -> bool {
     match level {
         LogLevel::Critical | LogLevel::Error => enabled!(target: LOG_TARGET, tracing::Level::ERROR),
@@ -220,7 +220,7 @@ struct LoggingOptions {
     prefix: String,
     has_prefix: bool,
     stdout: bool,
-    /// The facility's name.
+    /// The name of the syslog facility, or `None` if syslog is disabled.
     syslog: Option<String>,
     pattern: LogPattern,
 }
@@ -229,12 +229,12 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     parse_options(options, diagnostics);
 }
 
-/// Who writes has the log from its place: nothing stands around the service for it.
+/// Adds no layer, because the other layers get the log from their build context.
 pub fn wrap(_: &Value, next: NextResponder, _: &BuildContext<'_>) -> Result<NextResponder, String> {
     Ok(next)
 }
 
-/// `None` where KrakenD takes the log that it has without options.
+/// Returns `None` if KrakenD would fall back to its default log.
 fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<LoggingOptions> {
     let mut flag = |name: &str| {
         let value = options.get(name);
@@ -267,7 +267,7 @@ fn parse_options(options: &Value, diagnostics: &mut Diagnostics) -> Option<Loggi
         }
     };
     let Some(level) = LogLevel::from_name(text("level")) else {
-        // Without anybody to write to KrakenD looks at no level.
+        // KrakenD validates the level only if at least one output is enabled.
         if stdout || syslog {
             let message = "level must be DEBUG, INFO, WARNING, ERROR or CRITICAL; otherwise KrakenD ignores all these options and logs everything";
             diagnostics.warn("", message);

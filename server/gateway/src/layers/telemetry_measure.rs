@@ -1,6 +1,6 @@
-//! What telemetry sees of requests: how long each step took, and how it ended.
+//! The layers that measure the duration and outcome of each stage of a request.
 //!
-//! An endpoint has these layers only where the service's options ask for them.
+//! An endpoint has these layers only if the service configures telemetry.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,15 +20,15 @@ use crate::engine::{
     ProxyResponse, Responder,
 };
 
-/// An answer of an endpoint.
+/// The measurements of one endpoint response.
 pub struct ResponseMeasurement {
     pub duration: Duration,
     pub status: u16,
-    /// Of the body, as far as it is known when it begins.
+    /// The body's size, as far as it is known when the response starts.
     pub size: u64,
 }
 
-/// The end of a call on its way to the backends.
+/// The duration and result of a call to an endpoint's pipe or to a backend.
 pub struct CallMeasurement<'c> {
     pub duration: Duration,
     pub result: &'c Result<ProxyResponse, BackendCallError>,
@@ -52,7 +52,7 @@ impl CallMeasurement<'_> {
 pub type ResponseObserver = Box<dyn Fn(&ResponseMeasurement) + Send + Sync>;
 pub type CallObserver = Box<dyn Fn(&CallMeasurement<'_>) + Send + Sync>;
 
-/// The meters that a service's options ask for.
+/// The metrics and OpenTelemetry instrumentation that a service configures.
 #[derive(Default)]
 pub struct ServiceTelemetry {
     metrics: Option<Arc<KrakendMetrics>>,
@@ -68,14 +68,15 @@ impl ServiceTelemetry {
         }
     }
 
-    /// What is to be read, and where.
+    /// Returns the metrics pages to serve, with their listen addresses.
     pub fn pages(&self) -> MetricsPages {
         let metrics = self.metrics.iter().flat_map(KrakendMetrics::pages);
         let open_telemetry = self.open_telemetry.iter().flat_map(|it| it.pages());
         metrics.chain(open_telemetry).collect()
     }
 
-    /// Ends when collectors have what they were to be told, once the configuration is gone.
+    /// Returns a future that completes when the remaining telemetry has been exported to the collectors, after the configuration
+    /// is dropped.
     pub fn flush(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         self.open_telemetry.as_ref().map(|it| it.flush())
     }
@@ -122,7 +123,7 @@ impl ServiceTelemetry {
         }
     }
 
-    /// Of the requests to a backend; `None` where nobody is told of them.
+    /// Returns the instrumentation for HTTP requests to a backend, or `None` if they are neither measured nor traced.
     pub fn client_telemetry(
         &self,
         endpoint: &EndpointConfig,
@@ -186,12 +187,12 @@ impl Proxy for MeasuredProxy {
     }
 }
 
-/// An endpoint as KrakenD's router writes it: `/users/:id`.
+/// Formats an endpoint's path as KrakenD's router does: `/users/:id`.
 pub fn gin_route(endpoint: &str) -> String {
     endpoint.replace('{', ":").replace('}', "")
 }
 
-/// A backend's pattern as KrakenD keeps it: `/users/{{.Id}}`.
+/// Formats a backend's URL pattern as KrakenD stores it: `/users/{{.Id}}`.
 pub fn go_template(pattern: &str) -> String {
     let mut text = String::with_capacity(pattern.len() + 4);
     let mut parts = pattern.split('{');

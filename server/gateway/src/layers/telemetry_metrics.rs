@@ -1,4 +1,4 @@
-//! `telemetry/metrics`: KrakenD's counters on its page `/__stats`.
+//! `telemetry/metrics`: KrakenD's metrics, served at `/__stats`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,7 +25,7 @@ pub struct KrakendMetrics {
     clock: WindowClock,
     connected: WindowedCounter,
     disconnected: WindowedCounter,
-    /// By their names in the page.
+    /// The series, keyed by their metric names on the stats page.
     endpoints: Mutex<BTreeMap<String, Arc<EndpointSeries>>>,
     calls: Mutex<BTreeMap<String, Arc<CallSeries>>>,
 }
@@ -35,7 +35,7 @@ struct MetricsOptions {
     router_disabled: bool,
     proxy_disabled: bool,
     backend_disabled: bool,
-    /// `None` where nothing is to be read.
+    /// The listen address of the stats page, or `None` if the page is disabled.
     address: Option<String>,
     collection_time: Duration,
 }
@@ -47,14 +47,14 @@ struct EndpointSeries {
     status: Mutex<BTreeMap<u16, u64>>,
 }
 
-/// By whether the answer was complete, and whether there was an error.
+/// Call counts and latencies, indexed by whether the response was complete and then by whether there was an error.
 type CallSeries = [[(Mutex<u64>, WindowedHistogram); 2]; 2];
 
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     parse_options(options, diagnostics);
 }
 
-/// The layers are those of the endpoints; nothing stands around the service.
+/// Adds no layer around the service, because the measuring layers are added to each endpoint.
 pub fn wrap(_: &Value, next: NextResponder, _: &BuildContext<'_>) -> Result<NextResponder, String> {
     Ok(next)
 }

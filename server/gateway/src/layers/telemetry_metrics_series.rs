@@ -1,4 +1,4 @@
-//! Counters and histograms as KrakenD keeps them: emptied whenever a collection time is over.
+//! Counters and histograms that are reset at the end of each collection window (`collection_time`), as in KrakenD.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,7 +10,7 @@ use sketches_ddsketch::DDSketch;
 use crate::json::LazyJson;
 use crate::statistics::new_sketch;
 
-/// Numbers the collection times, so that nothing needs a task that empties it.
+/// Numbers the collection windows, so that series reset themselves lazily and need no background task.
 pub struct WindowClock {
     started: Instant,
     window_length: Duration,
@@ -32,14 +32,14 @@ impl WindowClock {
     }
 }
 
-/// What was measured within one collection time.
+/// A histogram of the values recorded in the current collection window.
 #[derive(Default)]
 pub struct WindowedHistogram(Mutex<HistogramWindow>);
 
 #[derive(Default)]
 struct HistogramWindow {
     window: u64,
-    /// `None` before the first value.
+    /// The sketch and the sum of squares, or `None` before the first value.
     values: Option<(DDSketch, f64)>,
 }
 
@@ -97,7 +97,7 @@ impl HistogramWindow {
     }
 }
 
-/// A counter with what the last collection time added.
+/// A counter that reports the current window's count, the previous window's count and the total.
 #[derive(Default)]
 pub struct WindowedCounter(Mutex<CounterState>);
 
@@ -140,7 +140,7 @@ impl CounterState {
     }
 }
 
-/// The page: names with numbers, sorted.
+/// The contents of the stats page: metric values, sorted by name.
 #[derive(Default)]
 pub struct MetricsSnapshot(BTreeMap<String, f64>);
 
@@ -149,7 +149,7 @@ impl MetricsSnapshot {
         self.0.insert(name, value);
     }
 
-    /// One a line, as Go's expvar writes them.
+    /// Renders JSON with one metric per line, as Go's expvar does.
     pub fn to_json(&self) -> String {
         let mut text = String::with_capacity(64 + self.0.len() * 96);
         for (name, value) in &self.0 {

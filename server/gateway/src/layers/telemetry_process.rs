@@ -1,4 +1,4 @@
-//! `process_metrics` of an exporter: what Prometheus' own clients tell of their process.
+//! The `process_metrics` option of an exporter: the standard process metrics of Prometheus client libraries.
 
 use std::fmt;
 use std::fs;
@@ -13,7 +13,7 @@ use rustix::process::{Resource, getrlimit};
 #[derive(Debug)]
 pub struct ProcessCollector;
 
-/// What `/proc/self/stat` says.
+/// The CPU and memory usage from `/proc/self/stat`.
 #[derive(Debug, PartialEq)]
 struct ProcessUsage {
     cpu_ticks: u64,
@@ -23,7 +23,7 @@ struct ProcessUsage {
 
 impl ProcessUsage {
     fn parse(stat: &str) -> Option<Self> {
-        // The program's name may hold anything.
+        // Split at the last `)`, because the process name may contain any character.
         let (_, fields) = stat.rsplit_once(')')?;
         let fields: Vec<_> = fields.split_whitespace().collect();
         let number = |index: usize| fields.get(index)?.parse::<u64>().ok();

@@ -1,4 +1,4 @@
-//! The system's log, spoken to as Go's `log/syslog` does.
+//! Writes to the local syslog daemon in the format of Go's `log/syslog`.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -7,7 +7,7 @@ use super::telemetry_log_pattern::{LogRecord, TimeFormat};
 use super::telemetry_logging::LogLevel;
 
 const SOCKET_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-/// `local3`, as KrakenD takes it.
+/// The facility `local3`, which is KrakenD's default.
 const DEFAULT_FACILITY: u8 = 19;
 
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl SyslogWriter {
         if !connected {
             return Err(io::Error::other("Unix syslog delivery error"));
         }
-        // A log that takes nothing must not hold requests up.
+        // A stalled syslog daemon must not block requests.
         socket.set_nonblocking(true)?;
         let program = std::env::args().next().unwrap_or_default();
         Ok(SyslogWriter {
@@ -49,7 +49,7 @@ impl SyslogWriter {
             record.level,
             record.message
         );
-        // There is nobody to tell.
+        // Ignore errors, because there is nowhere to report a failure to log.
         let _ = self.socket.send(text.as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! Query strings as Go's maps have them: sorted by name.
+//! Parses and encodes query strings, sorted by parameter name as Go encodes them.
 
 use http::Uri;
 
@@ -27,14 +27,14 @@ pub fn encode(query: &[(String, String)]) -> String {
     text
 }
 
-/// Gives a name one value.
+/// Replaces all values of a parameter with a single value.
 pub fn set(query: &mut Vec<(String, String)>, name: String, value: String) {
     query.retain(|it| it.0 != name);
     let index = query.partition_point(|it| it.0 < name);
     query.insert(index, (name, value));
 }
 
-/// The same address with another query; `None` where that is none.
+/// Returns the URI with its query replaced, or `None` if the result is not a valid URI.
 pub fn replace_in(uri: &Uri, query: &str) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
     let path = match query.is_empty() {

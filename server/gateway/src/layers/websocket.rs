@@ -10,7 +10,7 @@ use crate::config::EndpointConfig;
 pub const NAMESPACE: &str = "websocket";
 
 const DIRECT: &str = "enable_direct_communication";
-/// They tune the multiplexer of KrakenD Enterprise, or its buffers.
+/// These options have no effect here: they tune the multiplexer of KrakenD Enterprise, or its buffers.
 const IGNORED_OPTIONS: [&str; 9] = [
     "backoff_strategy",
     "connect_event",
@@ -23,19 +23,19 @@ const IGNORED_OPTIONS: [&str; 9] = [
     "write_buffer_size",
 ];
 
-/// The defaults are those of KrakenD Enterprise.
+/// The options of a WebSocket endpoint. The defaults are those of KrakenD Enterprise.
 #[derive(Clone, Debug)]
 pub struct WebSocketOptions {
-    /// In addition to the endpoint's.
+    /// The headers that are forwarded in addition to the endpoint's `input_headers`.
     pub input_headers: Vec<String>,
-    /// Empty for all that the client offers.
+    /// The allowed subprotocols. If empty, all that the client offers are allowed.
     pub subprotocols: Vec<String>,
-    /// Of a client's message.
+    /// Maximum size of a message from the client.
     pub max_message_bytes: u64,
     pub ping_period: Duration,
-    /// For how long the client may send nothing, not even a pong.
+    /// How long the client may stay silent, without sending even a pong.
     pub client_timeout: Duration,
-    /// The same for the backend.
+    /// How long the backend may stay silent, without sending even a pong.
     pub backend_timeout: Duration,
     pub write_timeout: Duration,
 }

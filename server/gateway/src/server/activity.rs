@@ -1,15 +1,15 @@
-//! What a connection does, to find those that wait for their next request too long.
+//! Tracks the activity of a connection, to detect when it has been idle for too long.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// When a connection last did something.
+/// The number of a connection's requests in flight, and the time of its last activity.
 #[derive(Debug)]
 pub(super) struct ConnectionActivity {
     opened_at: Instant,
     active_requests: AtomicUsize,
-    /// Since it was opened.
+    /// The time of the last activity, in milliseconds since the connection was opened.
     last_active_ms: AtomicU64,
 }
 
@@ -22,24 +22,24 @@ impl ConnectionActivity {
         })
     }
 
-    /// Something came.
+    /// Records activity, such as received data, which resets the idle time.
     pub(super) fn touch(&self) {
         let now_ms = self.opened_at.elapsed().as_millis() as u64;
         self.last_active_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// A request, until what is returned is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn begin_request(self: &Arc<Self>) -> ActiveRequestGuard {
         self.active_requests.fetch_add(1, Ordering::Relaxed);
         ActiveRequestGuard(Arc::clone(self))
     }
 
-    /// Whether a request is being answered.
+    /// Whether a request is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.active_requests.load(Ordering::Relaxed) > 0
     }
 
-    /// For how long there has been nothing to do.
+    /// How long the connection has been idle. Zero while a request is in flight.
     pub(super) fn idle_time(&self) -> Duration {
         if self.is_busy() {
             return Duration::ZERO;
@@ -48,7 +48,7 @@ impl ConnectionActivity {
         self.opened_at.elapsed().saturating_sub(last)
     }
 
-    /// Comes back once the connection has been idle for so long; `None` is for ever.
+    /// Returns once the connection has been idle for `limit`. Never returns if `limit` is `None`.
     pub(super) async fn wait_until_idle_for(&self, limit: Option<Duration>) {
         let Some(limit) = limit else {
             return std::future::pending().await;
@@ -63,7 +63,7 @@ impl ConnectionActivity {
     }
 }
 
-/// A request that is being answered.
+/// Marks its connection as busy with a request until it is dropped.
 #[derive(Debug)]
 pub(super) struct ActiveRequestGuard(Arc<ConnectionActivity>);
 

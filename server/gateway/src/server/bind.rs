@@ -1,4 +1,4 @@
-//! Taking an address.
+//! Binds listening sockets.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,31 +9,31 @@ use tokio::net::{TcpListener, TcpSocket};
 
 const BACKLOG: u32 = 1024;
 
-/// Why the server does not listen.
+/// The reason why the server cannot listen on an address.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Another process has the port.
+    /// Another process is using the port.
     #[error(
         "cannot listen on {address}: the port is in use; stop the program that has it (find it with `ss -ltnp`), or choose another port"
     )]
     InUse {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// This process may not have the port.
+    /// This process lacks the permission to bind the port.
     #[error(
         "cannot listen on {address}: permission denied; choose a port from 1024 up, or give the program CAP_NET_BIND_SERVICE"
     )]
     Denied {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// Anything else.
+    /// Binding failed for another reason.
     #[error("cannot listen on {address}: {source}; check that the address belongs to this machine")]
     Other {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -48,7 +48,7 @@ impl BindError {
     }
 }
 
-/// The address that Go listens on for this one: `0.0.0.0` stands for IPv6 too, where the machine has it.
+/// Returns the address that Go would bind for `address`: `0.0.0.0` also covers IPv6, if the machine supports it.
 pub fn dual_stack(address: SocketAddr) -> SocketAddr {
     static IS_SUPPORTED: LazyLock<bool> = LazyLock::new(|| {
         let mapped_loopback = SocketAddr::from((Ipv4Addr::LOCALHOST.to_ipv6_mapped(), 0));
@@ -68,8 +68,9 @@ pub fn listen(address: SocketAddr) -> Result<TcpListener, BindError> {
     bind_listener(address, false).map_err(|source| BindError::new(address, source))
 }
 
-/// As [`listen`], also where `other` has the same port on addresses that this one is among, or the other way round. The system
-/// allows that to sockets that both say so; they do for this moment only, so that no other program gets in between.
+/// Like [`listen`], but also works if `other` listens on the same port with an overlapping address, such as `0.0.0.0`. The kernel
+/// allows that if both sockets set `SO_REUSEPORT`. The option is set only during the bind, so that no other process can join the
+/// port.
 pub(super) fn listen_overlapping(
     address: SocketAddr,
     other: &TcpListener,

@@ -1,4 +1,4 @@
-//! The body of the request that is being answered, on its way from the client to whoever reads it.
+//! Reads the body of the current HTTP/1 request from the connection, and passes it to the handler.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -12,14 +12,14 @@ use super::session::Http1Session;
 use crate::http1::{self, BodyDecoder, BodySender, RequestHead};
 
 const CONTINUE_RESPONSE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
-/// What a client may send before its turn. More waits in its socket.
+/// The maximum number of bytes that are read ahead before they are needed. Further data waits in the socket.
 const MAX_READ_AHEAD_BYTES: usize = 64 * 1024;
-/// What is read of a body that nobody wants, so that the connection can go on. As in Go.
+/// The maximum size of an unread body that is discarded so that the connection can be reused, as in Go.
 const MAX_DISCARDED_BYTES: u64 = 256 * 1024;
 
 pub(super) struct RequestBodyReader {
     decoder: BodyDecoder,
-    /// `None` when the reader has everything, or an error.
+    /// `None` once the handler has been sent the whole body, or an error.
     sender: Option<BodySender>,
     expects_continue: bool,
     deadlines: BodyDeadlines,
@@ -41,7 +41,8 @@ impl RequestBodyReader {
         (reader, IncomingBody::Http1(receiver))
     }
 
-    /// Ready when the reader got something, or the client has closed its side.
+    /// Ready when data, the end of the body or an error has been passed to the handler, or when the client has closed its sending
+    /// side.
     pub(super) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         session: &mut Http1Session<S>,
@@ -93,7 +94,7 @@ impl RequestBodyReader {
         Poll::Ready(Ok(()))
     }
 
-    /// The next piece; `None` at the end.
+    /// Reads the next chunk of the body. Returns `None` at the end.
     fn poll_chunk<S: AsyncRead + Unpin>(
         &mut self,
         session: &mut Http1Session<S>,
@@ -112,20 +113,20 @@ impl RequestBodyReader {
                 self.decoder.read_size(),
                 cx
             ));
-            // A reset ends the request as a close does.
+            // A connection reset is treated like a close: both end the request.
             if !matches!(filled, Ok(1..)) {
                 return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
             }
         }
     }
 
-    /// Whether little enough is left, or comes, for the next request to follow.
+    /// Whether the rest of the body is unused and small enough to discard, so that the connection can carry another request.
     pub(super) fn can_discard_rest(&mut self, buffer: &mut BytesMut) -> bool {
         let is_being_read = self
             .sender
             .as_ref()
             .is_some_and(|sender| !sender.is_receiver_dropped());
-        // The answer comes: nothing may stand in the midst of it.
+        // The response is about to be written, and no `100 Continue` may be sent in the middle of it.
         let expects_continue = std::mem::take(&mut self.expects_continue);
         if is_being_read || expects_continue {
             return false;
@@ -155,7 +156,7 @@ impl RequestBodyReader {
     }
 }
 
-/// Reads ahead, to notice the end of the client's stream. Ready only then, and once.
+/// Reads ahead to detect that the client has closed its sending side. Becomes ready only when that happens, and only once.
 fn poll_read_ahead<S: AsyncRead + Unpin>(
     session: &mut Http1Session<S>,
     cx: &mut Context<'_>,

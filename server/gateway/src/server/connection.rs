@@ -1,4 +1,4 @@
-//! One client's connection, from its first byte to its end.
+//! Serves one client connection, from its first byte until it closes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,22 +28,22 @@ use crate::statistics::NO_ROUTE;
 
 /// With the kernel's nine probes, a client that has vanished is noticed after 150 seconds.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// A client that does not finish its TLS handshake is given up.
+/// The connection is closed if the client does not finish its TLS handshake within this time.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(75);
-/// How long a connection may have been idle where others wait for its place.
+/// When the connection limit is reached, connections that have been idle for this long are closed to make room.
 const IDLE_TIMEOUT_AT_LIMIT: Duration = Duration::from_secs(10);
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE_RECORD: u8 = 0x16;
-/// As Go's server answers.
+/// The response to a plain HTTP request on a TLS port. Go's server sends the same.
 const TLS_REQUIRED_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// What a connection hears from its server.
+/// The notifications that a connection receives from its server.
 #[derive(Clone)]
 pub(super) struct ServerSignals {
     pub(super) phase: watch::Receiver<ServerPhase>,
     pub(super) settings: watch::Receiver<Arc<PortSettings>>,
-    /// Others wait for a place.
+    /// Signals that the connection limit is reached, so that idle connections should close.
     pub(super) close_idle: watch::Receiver<()>,
     pub(super) send_timeout: Duration,
 }
@@ -53,16 +53,16 @@ pub(super) struct ClientConnection<H> {
     peer: SocketAddr,
     pub(super) activity: Arc<ConnectionActivity>,
     pub(super) send_timeout: Duration,
-    /// How the port is served at the moment, and how this connection was let in.
+    /// The port's current settings. `initial_settings` are those under which this connection was accepted.
     pub(super) settings: watch::Receiver<Arc<PortSettings>>,
     pub(super) initial_settings: Arc<PortSettings>,
-    /// The next answer is the last one.
+    /// Whether the connection closes after its next response.
     closes_after_response: AtomicBool,
-    /// There is to be no other request.
+    /// Whether the connection is closing, and must not wait for another request.
     is_closing: AtomicBool,
-    /// The same, for streams that would never end by themselves.
+    /// Cancelled when the connection is closing, to end streams that would never end by themselves.
     pub(super) closing: CancellationToken,
-    /// An answer over HTTP/2 cannot say that it is the last one.
+    /// Requests a graceful close. HTTP/2 needs this, because its responses cannot carry `Connection: close`.
     pub(super) close_requested: Notify,
 }
 
@@ -98,14 +98,15 @@ impl<H: RequestHandler> ClientConnection<H> {
         statistics.record_request(NO_ROUTE, method, status.as_u16(), Duration::ZERO, 0);
     }
 
-    /// Whoever came in without a certificate gets nothing once the port asks for one.
+    /// Whether the connection still meets the port's TLS requirements. A client that connected without a certificate is no longer
+    /// served once the port requires one.
     fn meets_tls_requirements(&self) -> bool {
         let current = self.settings.borrow();
         Arc::ptr_eq(&current, &self.initial_settings)
             || current.admits_clients_of(&self.initial_settings)
     }
 
-    /// Whether the next answer is the last one.
+    /// Whether the connection closes after its next response.
     pub(super) fn closes_after_response(&self) -> bool {
         self.is_closing()
             || self.closes_after_response.load(Ordering::Relaxed)
@@ -117,7 +118,7 @@ impl<H: RequestHandler> ClientConnection<H> {
     }
 }
 
-/// Serves one connection until its end, or that of the server.
+/// Serves one connection until it closes or the server is dropped.
 pub(super) async fn serve<H: RequestHandler>(
     stream: TcpStream,
     peer: SocketAddr,
@@ -165,7 +166,8 @@ pub(super) async fn serve<H: RequestHandler>(
         Ok(stream) => serve_http1(stream, client, &settings, signals).await,
         Err(error) => {
             tracing::debug!(%error, %peer, "a TLS handshake failed");
-            // Rollouts must see a version that locks clients out. A probe that only connects and closes is no such client.
+            // Count the failure, because rollouts must notice a version that locks clients out. A probe that only connects and
+            // closes is not counted.
             if error.kind() == io::ErrorKind::InvalidData {
                 client.record_rejection("", StatusCode::BAD_REQUEST);
             }
@@ -209,7 +211,7 @@ async fn detect_http2<H: RequestHandler>(
 }
 
 fn configure_socket(stream: &TcpStream) -> io::Result<()> {
-    // Small responses must not wait for the acknowledgement of the one before.
+    // Disable Nagle's algorithm, so that a small response does not wait for the acknowledgement of the previous one.
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_INTERVAL)
@@ -233,7 +235,7 @@ async fn serve_http1<H, S>(
         let serving = std::pin::pin!(session.run(&client));
         drive(serving, |_| begin_close(), &client, settings, &mut signals).await
     };
-    // Nobody is kept from leaving once the server is gone.
+    // If the server has been dropped, drop the connection at once instead of closing it gracefully.
     if !has_ended {
         return;
     }
@@ -256,13 +258,14 @@ async fn serve_http1<H, S>(
     .await;
 }
 
-/// Whether a response goes on until its connection must close. A stream for another method than GET, such as a model's reply,
-/// ends by itself, and its client cannot resume it.
+/// Whether a response is an event stream that continues until its connection must close. A stream for a method other than GET,
+/// such as a language model's reply, does not count: it ends by itself, and its client cannot resume it.
 pub(super) fn is_endless_stream(method: &Method, headers: &HeaderMap, length: Option<u64>) -> bool {
     length.is_none() && method == Method::GET && is_event_stream(headers)
 }
 
-/// Goes on until the connection ends, and has it end well when it is time. False when the server is gone before.
+/// Drives the connection until it ends, and starts a graceful close when one is due. Returns false if the connection was
+/// abandoned first, because the server was dropped or the close timed out.
 pub(super) async fn drive<H, C, E>(
     mut connection: Pin<&mut C>,
     begin_close: impl FnOnce(Pin<&mut C>),
@@ -281,7 +284,7 @@ where
         }
         true
     };
-    // Looked at when it has news only: requests do not pay for it.
+    // `FuturesUnordered` polls this future only when it has been woken itself, so it adds no cost to requests.
     let mut close_signal: FuturesUnordered<_> =
         [wait_for_close_signal(client, settings, signals).boxed()]
             .into_iter()
@@ -301,7 +304,7 @@ where
     tokio::select! {
         result = connection => log_result(result),
         () = server_dropped => false,
-        // HTTP/2 waits for the client to acknowledge the shutdown.
+        // HTTP/2 waits for the client to acknowledge the shutdown, so this wait needs a timeout.
         () = async {
             client.activity.touch();
             client.activity.wait_until_idle_for(Some(client.send_timeout)).await;
@@ -309,7 +312,8 @@ where
     }
 }
 
-/// Comes back when a connection is to end: well, or at once because the server is gone.
+/// Waits until the connection must close. Returns true for a graceful close, and false for an immediate one because the server
+/// has been dropped.
 async fn wait_for_close_signal<H: RequestHandler>(
     client: &ClientConnection<H>,
     settings: &PortSettings,
@@ -317,7 +321,7 @@ async fn wait_for_close_signal<H: RequestHandler>(
 ) -> bool {
     let idle = client.activity.wait_until_idle_for(settings.idle_timeout);
     tokio::pin!(idle);
-    // What came before this connection listened.
+    // Also handle a phase change that happened before this connection began to watch.
     signals.phase.mark_changed();
     loop {
         let must_close = tokio::select! {

@@ -16,34 +16,34 @@ use super::connection::{ServerSignals, serve};
 use super::proxy_protocol::read_client_address;
 use super::rejecting_handler::RejectingHandler;
 
-/// The time that idle connections get to make room for a new one.
+/// How long a new connection waits for a permit while idle connections are being closed.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(100);
-/// For the whole life of a connection beyond the limit.
+/// The maximum lifetime of a connection that exceeds the limit.
 const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Closing idle connections wakes all of them.
+/// The minimum time between two signals to close idle connections, because each signal wakes every connection.
 const CLOSE_IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const OVERLOADED_MESSAGE: &str = "the gateway has reached its max_connections; retry later";
 const NO_PROXY_HEADER_MESSAGE: &str =
     "the gateway expects the PROXY protocol from this address (proxy_protocol_from)";
 
-/// The limits of a server that no configuration sets.
+/// The limits of a server that are not part of the KrakenD configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Client connections that are served at once.
+    /// The maximum number of client connections that are served at once.
     pub max_connections: usize,
-    /// For how long a client may read nothing of its response, or send nothing of a body that is awaited.
+    /// How long a client may stall, by reading none of its response or by sending none of a body that the gateway is waiting for.
     pub send_timeout: Duration,
 }
 
 impl ConnectionLimits {
-    /// The limits of a server that is given no others.
+    /// The limits that apply unless the caller provides others.
     pub const DEFAULT: Self = Self {
         max_connections: 10_000,
         send_timeout: Duration::from_secs(60),
     };
 
-    /// The connections beyond the limit that may wait for their rejection.
+    /// The maximum number of connections beyond the limit that stay open to receive their rejection.
     pub fn max_excess_connections(&self) -> usize {
         (self.max_connections / 8).clamp(16, 1_024)
     }
@@ -53,7 +53,8 @@ pub(super) struct ConnectionLimiter {
     limits: ConnectionLimits,
     permits: Arc<Semaphore>,
     close_idle: watch::Sender<()>,
-    /// Dropping a sender closes its connection. The oldest makes room, so that silent clients cannot lock health checks out.
+    /// The connections beyond the limit; dropping a sender closes its connection. When the queue is full, the oldest is evicted,
+    /// so that silent clients cannot lock health checks out.
     excess: VecDeque<oneshot::Sender<()>>,
     next_close_idle: Instant,
     next_warning: Instant,
@@ -129,7 +130,8 @@ impl ConnectionAdmission {
                 };
                 let Some(Ok(permit)) = permit else {
                     let rejecting = Box::pin(reject(stream, peer, handler, signals));
-                    // A request that has arrived is still responded to, which takes no waiting.
+                    // Poll the rejection first, so that a request that has already arrived gets its response even after an
+                    // eviction. That needs no waiting.
                     return tokio::select! {
                         biased;
                         _ = timeout(EXCESS_TIMEOUT, rejecting) => {}
@@ -161,7 +163,7 @@ impl ConnectionAdmission {
     }
 }
 
-/// `None` if a balancer that must name its client does not.
+/// Returns the client's address. `None` if the peer is a load balancer that must send a PROXY protocol header, but did not.
 async fn client_address(
     stream: &mut TcpStream,
     peer: SocketAddr,
@@ -197,6 +199,6 @@ async fn wait_for_eviction(evicted: oneshot::Receiver<()>, is_evicted: bool) {
     if !is_evicted {
         let _ = evicted.await;
     }
-    // Tokio learns only between tasks that a new socket is readable.
+    // Yield once before closing, because Tokio learns only between tasks that a new socket is readable.
     tokio::task::yield_now().await;
 }

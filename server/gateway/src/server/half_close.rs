@@ -1,4 +1,5 @@
-//! Tells a client that has gone from one that has only closed its sending side, as `nc -N` does, and still awaits its response.
+//! Distinguishes a client that has disconnected from one that has only closed its sending side, as `nc -N` does, and still awaits
+//! its response.
 //!
 //! Both look like the end of the stream. So the bytes that every response begins with are sent ahead, one at a time: a closed
 //! socket replies with a reset, which fails the next write.
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 use super::session::Http1Session;
 
 const RESPONSE_PREFIX: &[u8; 7] = b"HTTP/1.";
-/// The pause after each byte. They grow, because the round trip is unknown.
+/// The pause after each probe byte. The pauses grow, because the round-trip time is unknown.
 const PAUSES_MS: [u64; 7] = [2, 10, 50, 250, 1_000, 5_000, 0];
 
 #[derive(Default)]
@@ -25,7 +26,7 @@ pub(super) struct HalfCloseProbe {
 }
 
 impl HalfCloseProbe {
-    /// Ready only with the error that shows that the client has gone.
+    /// Sends the probe bytes. Becomes ready only with a write error, which shows that the client has disconnected.
     pub fn poll<S: AsyncWrite + Unpin>(
         &mut self,
         session: &mut Http1Session<S>,

@@ -27,17 +27,19 @@ use super::incoming::BodyDeadlines;
 use super::{IncomingBody, PortSettings, RequestHandler};
 use crate::memory_budget::MemoryReservation;
 
-/// As in Go.
+/// The maximum number of concurrent streams on a connection, as in Go.
 const MAX_STREAMS: u32 = 250;
 /// The resets that we send for a client's errors are limited, because they queue up for a client that does not read
 /// (RUSTSEC-2024-0003). Late data of an abandoned upload counts as such an error, so this must be well above
 /// [`super::http2_body::MAX_ABANDONED_UPLOADS`].
 const MAX_ERROR_RESETS: usize = 4_096;
-/// hyper would queue a larger frame whole and end the stream's task, beyond the reach of any deadline.
+/// Body frames are split at this size. hyper would queue a larger frame whole and end the stream's task, after which no deadline
+/// could apply.
 const MAX_FRAME_BYTES: usize = 64 * 1024;
 
 tokio::task_local! {
-    /// When this task's stream is reset. Its body sets that, but is not polled while the client's window is closed.
+    /// The deadline at which this task's stream is reset. The response body sets it, but cannot enforce it, because the body is
+    /// not polled while the client's flow-control window is closed.
     static SEND_DEADLINE: Cell<Option<Instant>>;
 }
 
@@ -67,7 +69,7 @@ pub(super) async fn serve<H, S>(
         .max_send_buf_size(MAX_FRAME_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let shut_down = |connection: Pin<&mut _>| http2::Connection::graceful_shutdown(connection);
-    // The limits of a connection cannot be changed, and a graceful GOAWAY loses no request.
+    // Close the connection when the port's settings change: its limits cannot be updated, and a graceful GOAWAY loses no request.
     let end_when_outdated = async {
         let mut changes = client.settings.clone();
         if changes
@@ -182,13 +184,13 @@ fn omit_body<B: Body>(method: &Method, response: &mut Response<B>) -> bool {
     is_bodiless || method == Method::HEAD
 }
 
-/// Keeps its connection busy until it has been sent or dropped.
+/// A response body that marks its connection as busy until it has been sent or dropped.
 struct Http2ResponseBody<B> {
     inner: B,
     has_body: bool,
     /// The rest of a large frame.
     unsent: Bytes,
-    /// Ends an event stream.
+    /// Resolves when the connection is closing, to end an event stream that would otherwise never end.
     closing: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     deadline: Option<Instant>,
     send_timeout: Duration,
@@ -250,7 +252,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Http2ResponseBody<B> {
     }
 }
 
-/// Over HTTP/2 there need not be such a header.
+/// Sets `Host` from `:authority`, because an HTTP/2 request need not have a `Host` header.
 fn set_host_header(request: &mut Request<IncomingBody>) {
     let host = request.uri().authority();
     let host = host.and_then(|host| HeaderValue::from_str(host.as_str()).ok());
@@ -259,7 +261,7 @@ fn set_host_header(request: &mut Request<IncomingBody>) {
     }
 }
 
-/// Over HTTP/2 each cookie may come in a line of its own (RFC 9113, 8.2.3); HTTP/1 has one.
+/// Joins all `Cookie` headers into one, as HTTP/1 requires. HTTP/2 may send each cookie in a separate field (RFC 9113, 8.2.3).
 fn join_cookies(request: &mut Request<IncomingBody>) {
     let lines = request.headers().get_all(COOKIE).iter();
     let lines: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();

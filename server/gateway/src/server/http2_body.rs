@@ -13,18 +13,19 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::incoming::{BodyDeadlines, RequestBodyError};
 
-/// After so many, a connection is shut down gracefully. h2 would close it later, and lose the responses under way.
+/// After this many abandoned uploads, a connection is shut down gracefully. Otherwise h2 would later close it abruptly, and lose
+/// the responses in flight.
 pub(super) const MAX_ABANDONED_UPLOADS: usize = 1_000;
 
-/// A body that was not read for so long may have closed the connection's window.
+/// A body that was not read for this long may have exhausted the connection's flow-control window.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The request bodies of one connection, which share its flow-control window.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionUploads {
-    /// Dropped before their end, as after a 429.
+    /// The number of bodies that were dropped before their end, for example after a 429.
     abandoned: AtomicUsize,
-    /// Not being read, as behind a slow backend.
+    /// The number of bodies that are not being read at the moment, for example because of a slow backend.
     paused: AtomicUsize,
     last_resumed: Mutex<Option<Instant>>,
 }

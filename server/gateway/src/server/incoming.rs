@@ -1,4 +1,4 @@
-//! The body of a client's request, whatever protocol brings it.
+//! The body of a client's request, for both HTTP/1 and HTTP/2.
 
 use std::io;
 use std::pin::Pin;
@@ -23,10 +23,10 @@ impl<B: Body<Data = Bytes, Error = io::Error> + std::fmt::Debug + Send + Sync + 
 {
 }
 
-/// A client's body, as it comes.
+/// A client's request body, streamed as it arrives.
 #[derive(Debug)]
 pub enum IncomingBody {
-    /// There is none.
+    /// The request has no body.
     Empty,
     Http1(BodyReceiver),
     Wrapped(Box<dyn WrappedBody>),
@@ -102,7 +102,7 @@ impl From<RequestBodyError> for io::Error {
 /// The deadlines for a request body. A stall counts only while the body's reader waits, so a slow backend is not blamed on the client.
 #[derive(Debug)]
 pub(super) struct BodyDeadlines {
-    /// The end of `read_timeout`.
+    /// The time at which `read_timeout` expires.
     read_deadline: Option<Instant>,
     stall_timeout: Duration,
     stall_deadline: Option<Instant>,
@@ -117,7 +117,7 @@ impl BodyDeadlines {
         }
     }
 
-    /// When the data that is awaited now must have arrived.
+    /// The deadline by which the next data must arrive.
     pub(super) fn next(&mut self) -> Instant {
         let new_deadline = || Instant::now() + self.stall_timeout;
         let stall_deadline = *self.stall_deadline.get_or_insert_with(new_deadline);

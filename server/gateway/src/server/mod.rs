@@ -1,4 +1,4 @@
-//! A gateway on a port: clients are taken in, served, and let go without losing a request.
+//! Serves a gateway on a port: accepts client connections, serves them, and shuts down without losing a request.
 
 mod activity;
 mod bind;
@@ -45,32 +45,33 @@ use crate::statistics::GatewayStatistics;
 use connection::ServerSignals;
 use connection_limit::ConnectionLimiter;
 
-/// How long a stopping server still answers on kept connections, so that their clients learn of it from an answer.
+/// How long a stopping server still serves keep-alive connections, so that their clients learn of the shutdown from a response's
+/// `Connection: close`.
 const LINGER_PERIOD: Duration = Duration::from_secs(1);
 /// Pause after a failed accept (mostly: out of file descriptors).
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
-/// How often certificates are looked at.
+/// How often the certificate files are checked for changes.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What answers on a port.
+/// Handles the requests that a [`Server`] receives.
 pub trait RequestHandler: Clone + Send + Sync + 'static {
-    /// Of the answers.
+    /// The body type of the responses.
     type Body: hyper::body::Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>
         + Unpin
         + Send
         + 'static;
 
-    /// Answers one request.
+    /// Handles one request.
     fn handle(
         &self,
         request: Request<IncomingBody>,
         peer: SocketAddr,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 
-    /// Where connections are counted.
+    /// The statistics in which the server counts its connections.
     fn statistics(&self) -> &Arc<GatewayStatistics>;
 
-    /// Whether clients are to go elsewhere after their next answer.
+    /// Whether connections close after their next response, so that clients move to another gateway.
     fn is_draining(&self) -> bool;
 
     /// Whether requests to this path are handled even beyond the connection limit.
@@ -108,31 +109,31 @@ impl RequestHandler for Engine {
     }
 }
 
-/// How a graceful stop ended.
+/// The result of a graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShutdownOutcome {
-    /// Requests that were cut off because the grace was over.
+    /// The number of requests that were cut off because the grace period expired.
     pub unfinished: usize,
 }
 
-/// The states of a server, in their only order.
+/// The phases of a server's life. It passes through them only in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServerPhase {
     Serving,
-    /// No new connections; answers carry `Connection: close`.
+    /// No new connections are accepted, and responses carry `Connection: close`.
     Lingering,
-    /// Idle connections are closed, busy ones after their answer.
+    /// Idle connections are closed at once, and busy ones after their response.
     Closing,
 }
 
-/// A listening server. Dropping it cuts everything off; [`Server::shutdown`] ends well.
+/// A listening server. Dropping it aborts all connections; [`Server::shutdown`] stops it gracefully.
 #[derive(Debug)]
 pub struct Server {
     local_addr: SocketAddr,
     /// Every connection and the accept loop hold a receiver: when all are gone, the server is drained.
     phase: watch::Sender<ServerPhase>,
     settings: Arc<watch::Sender<Arc<PortSettings>>>,
-    /// The accept loop has it.
+    /// A weak reference, because the accept loop owns the listener.
     listener: Weak<TcpListener>,
     tasks: [JoinHandle<()>; 2],
 }
@@ -194,13 +195,13 @@ impl Server {
         })
     }
 
-    /// The address with its real port.
+    /// The address that the server listens on, with the assigned port if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Listens on another address, which may differ from this server's in the IP alone. Both have their clients until this one
-    /// is shut down.
+    /// Opens a listener on another address, which may have the same port as this server and differ only in the IP. Both listeners
+    /// receive connections until this server is shut down.
     pub fn listen_also(&self, address: SocketAddr) -> Result<TcpListener, BindError> {
         match self.listener.upgrade() {
             Some(current) if address.port() == self.local_addr.port() => {
@@ -210,20 +211,21 @@ impl Server {
         }
     }
 
-    /// Serves new connections so. Open ones with other settings close after their next response, so that a canary's traffic tests the
-    /// new settings, and a rollback ends bad ones. If the port demands more of their clients, they get no further response.
+    /// Applies these settings to new connections. Open connections with other settings close after their next response, so that a
+    /// canary's traffic tests the new settings, and a rollback ends bad ones. If the new settings have stricter TLS requirements
+    /// for clients, open connections get no further response.
     pub fn set_port_settings(&self, settings: PortSettings) {
         self.settings.send_replace(Arc::new(settings));
     }
 
-    /// Reads the certificates anew. On an error those before are shown on.
+    /// Reloads the certificates from their files. On an error, the previous ones stay in use.
     pub fn reload_certificates(&self) -> impl Future<Output = Result<(), TlsError>> + Send + use<> {
         let settings = self.settings.clone();
         async move { reload_certificates(&settings).await }
     }
 
-    /// Stops well: no new connections, requests in flight finish, kept connections are told to close and then closed.
-    /// What is not done after `grace` is cut off and counted.
+    /// Shuts down gracefully: stops accepting, lets requests in flight finish, and sends `Connection: close` on keep-alive
+    /// connections before closing them. Requests that have not finished after `grace` are cut off and counted.
     pub async fn shutdown(self, grace: Duration) -> ShutdownOutcome {
         let deadline = tokio::time::Instant::now() + grace;
         self.phase.send_replace(ServerPhase::Lingering);
@@ -233,7 +235,7 @@ impl Server {
             .is_err()
         {
             self.phase.send_replace(ServerPhase::Closing);
-            // Connections that were idle are gone as soon as their tasks have run.
+            // Idle connections close as soon as their tasks have run.
             let _ = tokio::time::timeout_at(deadline, self.phase.closed()).await;
         }
         ShutdownOutcome {
@@ -250,7 +252,7 @@ impl Drop for Server {
     }
 }
 
-/// Looks at the certificates now and then: whoever renews them need not tell.
+/// Polls the certificate files and reloads them when they change, so that a renewal needs no notification.
 async fn watch_certificates(settings: Arc<watch::Sender<Arc<PortSettings>>>) {
     let mut ticks = tokio::time::interval(CERTIFICATE_POLL_INTERVAL);
     let mut previous_error = None;
@@ -264,7 +266,7 @@ async fn watch_certificates(settings: Arc<watch::Sender<Arc<PortSettings>>>) {
             true => reload_certificates(&settings).await.err(),
             false => None,
         };
-        // Certificate and key change one after the other: what is still wrong at the next look is.
+        // The certificate and the key are replaced one after the other, so log an error only if it persists at the next poll.
         if let (Some(error), true) = (&error, error == previous_error) {
             tracing::error!(
                 "the renewed certificates cannot be used, those before are shown on: {error}"
@@ -287,7 +289,7 @@ async fn reload_certificates(settings: &watch::Sender<Arc<PortSettings>>) -> Res
     };
     let tls = loading.await.map_err(to_error)??;
     settings.send_if_modified(|current| {
-        // Another configuration may have come meanwhile.
+        // Do not overwrite the settings if another configuration has been applied meanwhile.
         let is_same = Arc::ptr_eq(current, &previous);
         if is_same {
             *current = Arc::new(PortSettings {
@@ -330,7 +332,7 @@ async fn accept_loop<H: RequestHandler>(
             }
         }
     }
-    // Clients in the queue believe that they are connected: closing the listener would reset them.
+    // Serve the clients in the accept backlog: they are already connected, and closing the listener would reset them.
     while let Some(Ok((stream, peer))) = listener.accept().now_or_never() {
         let (handler, signals) = (handler.clone(), signals.clone());
         let admission = limiter.admit();

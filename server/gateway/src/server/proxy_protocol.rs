@@ -1,4 +1,4 @@
-//! The PROXY protocol, versions 1 and 2, by which a TCP load balancer names its client.
+//! The PROXY protocol, versions 1 and 2, by which a TCP load balancer passes on its client's address.
 
 use std::io;
 use std::net::{AddrParseError, IpAddr, SocketAddr};
@@ -10,7 +10,7 @@ use proxy_header::{Error, ParseConfig, ProxyHeader};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
-/// A balancer sends its header at once.
+/// The timeout for the PROXY header. It is short, because a load balancer sends the header at once.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const PEEK_BYTES: usize = 512;
 

@@ -1,4 +1,4 @@
-//! A client's connection over HTTP/1: one request after the other.
+//! Serves a client's HTTP/1 connection, one request after the other.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -26,55 +26,57 @@ use super::upgrade::{OnUpgrade, UpgradeTask};
 use crate::http1::{self, BodyFraming, BodyWriter, RequestHead, RequestParseError, WriteBuffer};
 use crate::memory_budget::MemoryReservation;
 
-/// A head that takes longer is given up where the configuration names no limit. One that has not begun may take for ever.
+/// The timeout for a request head if the configuration sets none. It starts at the head's first byte, so it does not limit an
+/// idle connection.
 const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 const CLOSE_LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a client may take; `None` for ever.
+/// The timeouts of a client's request. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ClientTimeouts {
-    /// For a request's head. Where there is a limit, the first one begins with the connection, as in Go.
+    /// The timeout for reading a request head. If it is set, it starts for the first request when the connection opens, as in Go.
     pub(super) head: Option<Duration>,
-    /// For a request with its body.
+    /// The timeout for reading a whole request, including its body.
     pub(super) request: Option<Duration>,
-    /// From a request's head to the end of its answer.
+    /// The timeout from the end of the request head to the end of the response.
     pub(super) response: Option<Duration>,
 }
 
 pub(super) struct Http1Session<S> {
     pub(super) stream: S,
-    /// Not taken yet.
+    /// Bytes that have been received but not yet parsed.
     pub(super) read_buffer: BytesMut,
-    /// Where the search for the end of a head goes on.
+    /// The offset in `read_buffer` at which the search for the end of the head resumes.
     scanned: usize,
     pub(super) write_buffer: WriteBuffer,
     timeouts: ClientTimeouts,
     max_head_bytes: usize,
     settings_changes: watch::Receiver<Arc<PortSettings>>,
-    /// The port has other settings than when the connection was accepted.
+    /// Whether the port's settings have changed since the connection was accepted.
     is_outdated: bool,
     activity: Arc<ConnectionActivity>,
-    /// When the request that is being read did; at first the connection.
+    /// When the request that is being read began. For the first request, this can be the time at which the connection opened.
     request_started: Option<Instant>,
-    /// For the limit that comes next.
+    /// The timer for the next deadline.
     timer: Option<Pin<Box<Sleep>>>,
-    /// The client still sends a request that has its answer.
+    /// Whether the client may still be sending a request to which the gateway has already responded.
     has_unread_request: bool,
-    /// The response under way ends with the connection, so only a reset can show an HTTP/1.0 client that it is incomplete.
+    /// Set while a response is being sent that ends by closing the connection. Only a reset can show an HTTP/1.0 client that such
+    /// a response is incomplete.
     resets_on_close: bool,
-    /// The client sends nothing more, but may still read.
+    /// Whether the client has closed its sending side. It may still be reading.
     pub(super) is_read_closed: bool,
-    /// For the head of the current request, if it is large.
+    /// The memory reserved for the head of the current request, if that is large.
     head_memory: MemoryReservation,
-    /// Takes the connection over once [`Session::run`] has returned.
+    /// Takes the connection over once [`Http1Session::run`] has returned.
     pub(super) upgrade: Option<UpgradeTask>,
 }
 
 struct SendDeadlines {
-    /// The end of `write_timeout`.
+    /// The time at which `write_timeout` expires.
     write_deadline: Option<Instant>,
     send_timeout: Duration,
-    /// The bytes written when the client last stopped reading, and when it must have read on.
+    /// The total bytes written when the client last stopped reading, and the deadline by which it must resume.
     stalled: Option<(usize, Instant)>,
 }
 
@@ -87,7 +89,7 @@ impl SendDeadlines {
 }
 
 impl<S> Http1Session<S> {
-    /// Whether a moment has come. If not, the task is woken then.
+    /// Whether `deadline` has passed. If not, the task is woken when it does.
     pub(super) fn has_expired(&mut self, deadline: Option<Instant>, cx: &mut Context<'_>) -> bool {
         let Some(deadline) = deadline else {
             self.timer = None;
@@ -125,7 +127,7 @@ impl<S: ClientStream> Http1Session<S> {
         }
     }
 
-    /// Answers requests until the connection ends, or is over.
+    /// Serves requests until the client disconnects or the connection must close.
     pub(super) async fn run<H: RequestHandler>(
         &mut self,
         client: &ClientConnection<H>,
@@ -150,7 +152,7 @@ impl<S: ClientStream> Http1Session<S> {
         }
     }
 
-    /// The next request's head. `None` when none will come.
+    /// Reads the next request head. Returns `None` if there will be no further request.
     fn poll_head<H: RequestHandler>(
         &mut self,
         client: &ClientConnection<H>,
@@ -158,12 +160,12 @@ impl<S: ClientStream> Http1Session<S> {
     ) -> Poll<io::Result<Option<Result<RequestHead, RequestParseError>>>> {
         self.update_limits(&client.initial_settings);
         loop {
-            // Line breaks between requests mean nothing.
+            // Line breaks between requests are ignored.
             while let Some(b'\r' | b'\n') = self.read_buffer.first() {
                 self.read_buffer.advance(1);
                 self.scanned = 0;
             }
-            // Such as the beginning of TLS, which has no line to wait for.
+            // Reject binary data such as a TLS handshake at once, because the end of the line may never arrive.
             if self
                 .read_buffer
                 .first()
@@ -210,7 +212,7 @@ impl<S: ClientStream> Http1Session<S> {
         }
     }
 
-    /// Waits for a head as long as there is time.
+    /// Stays pending until the timeout for the request head expires, and then fails.
     fn poll_head_timeout<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if !self.read_buffer.is_empty() {
             self.activity.touch();
@@ -228,7 +230,7 @@ impl<S: ClientStream> Http1Session<S> {
         }
     }
 
-    /// True when another request may follow.
+    /// Handles one request and sends its response. Returns whether the connection may carry another request.
     async fn serve_request<H: RequestHandler>(
         &mut self,
         client: &ClientConnection<H>,
@@ -252,7 +254,7 @@ impl<S: ClientStream> Http1Session<S> {
                 if let Poll::Ready(response) = handling.as_mut().poll(cx) {
                     return Poll::Ready(io::Result::Ok(response));
                 }
-                // The answer may wait for it.
+                // Keep reading the request body, because the handler may be waiting for it.
                 match body_reader.poll(self, cx) {
                     Poll::Pending if self.is_read_closed => ready!(probe.poll(self, cx))?,
                     received => ready!(received)?,
@@ -323,7 +325,8 @@ impl<S: ClientStream> Http1Session<S> {
         {
             let was_open = !self.is_read_closed;
             if body_reader.poll(self, cx)?.is_ready() {
-                // A half-close follows its request at once. This client has left a stream, and may get no write for long.
+                // Treat this as a disconnect, because a half-close would have come right after the request. The client has left a
+                // stream, and the next write, which would reveal that, may be a long time away.
                 if was_open && self.is_read_closed && !body_writer.is_blocked() {
                     return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
                 }
@@ -342,7 +345,7 @@ impl<S: ClientStream> Http1Session<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Says what is wrong, as Go's server does, and ends.
+    /// Sends the error response for an invalid request head, as Go's server does. The connection closes afterwards.
     async fn reject(&mut self, error: RequestParseError) -> io::Result<()> {
         let text = match error {
             RequestParseError::UnsupportedEncoding => "Unsupported transfer encoding".to_owned(),
@@ -360,14 +363,14 @@ impl<S: ClientStream> Http1Session<S> {
         self.stream.write_all(response.as_bytes()).await
     }
 
-    /// Ends a connection. A client that still sends would lose the last answer with it, so it gets a moment to see it, as from Go's
-    /// server.
+    /// Closes the connection. A client that is still sending would lose the last response to a reset, so its data is discarded
+    /// for a short time first. Go's server also waits.
     pub(super) async fn close(mut self) {
         if self.resets_on_close {
             return;
         }
         let closing = async {
-            // Over TLS that is a message, which a client that reads nothing does not take.
+            // The shutdown needs the timeout too: over TLS it sends `close_notify`, which blocks if the client is not reading.
             if self.stream.shutdown().await.is_ok() && self.has_unread_request {
                 let mut sink = tokio::io::sink();
                 let _ = tokio::io::copy(&mut self.stream, &mut sink).await;

@@ -1,4 +1,4 @@
-//! What a configuration says of its port beside the address.
+//! The settings of the gateway's port that a configuration determines, other than the address.
 
 use std::time::Duration;
 
@@ -11,22 +11,22 @@ use super::tls::{LoadedServerTls, TlsSettings};
 use crate::config::{coerce_like_krakend, parse_duration};
 use crate::tls::{TlsError, is_true};
 
-/// Go's default limit of a request's head, and the least that hyper takes.
+/// Go's default size limit for a request head. The minimum below is the smallest limit that hyper accepts.
 const DEFAULT_HEAD_LIMIT_BYTES: usize = (1 << 20) + 4_096;
 const MIN_HEAD_LIMIT_BYTES: usize = 8_192;
-/// More than this is no head any more.
+/// The upper bound on a configured `max_header_bytes`.
 const MAX_HEAD_LIMIT_BYTES: usize = 16 * 1024 * 1024;
 
-/// How a port is served: with which limits, and with TLS or without.
+/// The timeouts, size limit, protocols and TLS settings with which a port is served.
 #[derive(Clone, Debug)]
 pub struct PortSettings {
     /// `None` for plain HTTP.
     pub(super) tls: Option<LoadedServerTls>,
-    /// How long a connection may wait for its next request; `None` for ever.
+    /// How long a connection may wait for its next request. `None` means no limit.
     pub(super) idle_timeout: Option<Duration>,
     pub(super) timeouts: ClientTimeouts,
     pub(super) max_head_bytes: usize,
-    /// HTTP/2 also without TLS.
+    /// Whether HTTP/2 is also accepted without TLS.
     pub(super) h2c: bool,
     /// The peers that begin their connections with a PROXY protocol header.
     pub(super) proxy_protocol_from: Vec<TrustedNetwork>,
@@ -46,9 +46,10 @@ impl Default for PortSettings {
 }
 
 impl PortSettings {
-    /// What the configuration says. Reads the files that it names, and may wait for the disk.
+    /// Loads the settings from the root of a configuration. Reads the TLS files that it names, so it may block on disk I/O.
     pub fn load(root: &Map<String, Value>) -> Result<Self, TlsError> {
-        // KrakenD reads keys in any case and converts types, and so does the check. Endpoints do not concern the port.
+        // Normalise the document as KrakenD and the configuration check do: keys match in any case, and types are converted.
+        // Endpoints are skipped, because they do not affect the port.
         let members = root.iter().filter(|(key, _)| *key != "endpoints");
         let service = members.map(|(key, value)| (key.clone(), value.clone()));
         let service = Value::Object(service.collect());
@@ -58,7 +59,7 @@ impl PortSettings {
         for warning in settings.iter().flat_map(|settings| &settings.warnings) {
             tracing::warn!("{warning}");
         }
-        // Zero is no limit, and `read_timeout` stands in for what is not set, as in Go.
+        // As in Go, zero means no limit, and the idle and header timeouts default to `read_timeout`.
         let timeout = |key: &str| {
             let value = root.get(key).and_then(Value::as_str);
             let value = value.and_then(|text| parse_duration(text).ok());
@@ -104,7 +105,8 @@ impl PortSettings {
             && self.h2c == earlier.h2c
     }
 
-    /// Whether a connection that was accepted under `earlier` may go on: this port demands nothing more of its client.
+    /// Whether a connection that was accepted under `earlier` may stay open, because these settings have no stricter TLS
+    /// requirements for its client.
     pub(super) fn admits_clients_of(&self, earlier: &Self) -> bool {
         match (&self.tls, &earlier.tls) {
             (None, _) => true,

@@ -13,10 +13,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> DuplexIo for S {}
 
 pub type UpgradedStream = Box<dyn DuplexIo>;
 
-/// A connection that speaks HTTP no more.
+/// A connection that has switched from HTTP to another protocol.
 pub struct UpgradedConnection {
     pub stream: UpgradedStream,
-    /// The bytes that came behind the HTTP head.
+    /// The bytes that were already received after the HTTP head.
     pub buffer: BytesMut,
 }
 

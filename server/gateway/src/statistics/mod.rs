@@ -1,4 +1,4 @@
-//! Counters and latency sketches of requests and backend calls, until they are taken.
+//! Counters and latency sketches for requests and backend calls, accumulated until they are collected.
 
 mod request_recorder;
 mod series;
@@ -19,31 +19,32 @@ use std::time::{Duration, Instant};
 use crate::engine::RouteTable;
 use table::SeriesTable;
 
-/// Where requests are counted that no endpoint answers.
+/// The endpoint label for requests that match no endpoint.
 pub const NO_ROUTE: &str = "(no route)";
-/// Where everything beyond [`MAX_SERIES`] is counted.
+/// The label under which all series beyond [`MAX_SERIES`] are counted.
 pub const OTHER: &str = "(other)";
-/// Most series of endpoints and of backends that are told, each.
+/// The maximum number of reported series, for endpoints and for backends separately.
 pub const MAX_SERIES: usize = 1_000;
 
 const METHODS: [&str; 9] = [
     "GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "TRACE", "CONNECT",
 ];
 
-/// What a gateway counts. Shared by everything that serves requests.
+/// A gateway's request, backend and connection statistics. Shared by everything that serves requests.
 #[derive(Debug, Default)]
 pub struct GatewayStatistics {
     endpoints: SeriesTable<EndpointStatistics>,
     backends: SeriesTable<BackendStatistics>,
     connections: AtomicU64,
     open_connections: AtomicU64,
-    /// Connections already given out by [`Statistics::take_interval`]; its lock also makes takes follow one another.
+    /// The connection count already reported by [`GatewayStatistics::take_interval`]. The lock also serialises calls to that
+    /// method.
     taken_connections: Mutex<u64>,
-    /// Endpoints that earlier configurations had and this one has not.
+    /// The endpoints that earlier configurations had and the current one lacks.
     former_routes: RwLock<Option<RouteTable>>,
 }
 
-/// One open connection of a client.
+/// Counts a client connection as open until it is dropped.
 #[derive(Debug)]
 pub struct OpenConnectionGuard(Arc<GatewayStatistics>);
 
@@ -54,12 +55,12 @@ impl Drop for OpenConnectionGuard {
 }
 
 impl GatewayStatistics {
-    /// Empty statistics.
+    /// Creates empty statistics.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
-    /// Another configuration serves: requests for what only the one before had are counted under its endpoints.
+    /// Records a configuration change, so that requests for removed endpoints are still counted under those endpoints.
     pub fn replace_routes(&self, old: &RouteTable, new: &RouteTable) {
         let mut former_routes = self
             .former_routes
@@ -68,8 +69,8 @@ impl GatewayStatistics {
         *former_routes = old.removed_endpoints(new, former_routes.as_ref());
     }
 
-    /// Where a request is counted that no endpoint answers: the endpoint that an earlier configuration had for it, or [`NO_ROUTE`].
-    /// Never its path, of which clients make up as many as they like.
+    /// The label for a request that matches no endpoint: the endpoint that an earlier configuration had for it, or [`NO_ROUTE`].
+    /// The path is never used, because clients could then create any number of series.
     pub fn unrouted_label(&self, method: &str, path: &str) -> String {
         let former_routes = self
             .former_routes
@@ -86,7 +87,8 @@ impl GatewayStatistics {
         RequestRecorder::new(self.endpoint(endpoint, method), Instant::now())
     }
 
-    /// Counts one answered request. `endpoint` is the configured pattern or [`NO_ROUTE`]; `bytes_sent` are those of the answer's body.
+    /// Counts one completed request. `endpoint` is the configured pattern or [`NO_ROUTE`]; `bytes_sent` is the size of the
+    /// response body.
     pub fn record_request(
         &self,
         endpoint: &str,
@@ -99,7 +101,7 @@ impl GatewayStatistics {
         series.record(status, latency, bytes_sent);
     }
 
-    /// Counts one call of a backend: `error` when it gave no usable answer, `timeout` when that was for lack of time.
+    /// Counts one backend call. `error` means that there was no usable response, and `timeout` that the call timed out.
     pub fn record_backend(
         &self,
         host: &str,
@@ -116,22 +118,22 @@ impl GatewayStatistics {
         self.backend(host, url_pattern).record(outcome, latency);
     }
 
-    /// Counts one accepted client connection, open until the answer is dropped.
+    /// Counts one accepted client connection, which counts as open until the returned guard is dropped.
     pub fn record_connection(self: &Arc<Self>) -> OpenConnectionGuard {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.open_connections.fetch_add(1, Ordering::Relaxed);
         OpenConnectionGuard(self.clone())
     }
 
-    /// What the next [`Statistics::take_interval`] would give.
+    /// Returns the same data as [`GatewayStatistics::take_interval`], without resetting it.
     pub fn snapshot(&self) -> StatisticsSnapshot {
         let taken = self.lock_taken();
         let total = self.connections.load(Ordering::Relaxed);
         self.build_snapshot(self.endpoints.peek(), self.backends.peek(), total - *taken)
     }
 
-    /// What came since the previous call (or the start), sorted by endpoint and by host; series without news are left out.
-    /// For one caller: each take empties the interval.
+    /// Returns and resets the statistics since the previous call (or the start), sorted by endpoint and by host. Series without
+    /// new data are omitted. Because of the reset, there should be only one caller.
     pub fn take_interval(&self) -> StatisticsSnapshot {
         let mut taken = self.lock_taken();
         let (endpoints, backends) = (self.endpoints.take(), self.backends.take());
@@ -160,7 +162,7 @@ impl GatewayStatistics {
         .sorted()
     }
 
-    /// The series of an endpoint; a route keeps it, so that a request needs no look-up.
+    /// Returns the series of an endpoint. Routes cache it, so that requests need no lookup.
     pub(crate) fn endpoint(&self, endpoint: &str, method: &str) -> Arc<EndpointSeries> {
         // Clients choose the method: only the known ones may become series.
         let method = METHODS

@@ -11,21 +11,23 @@ use super::EndpointSeries;
 
 /// The status of a request whose client left before the response, as in nginx.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
-/// A subscription that may last this long is meant to end by its timeout, after which its client reconnects.
+/// An event stream with at least this timeout is treated as a subscription: it is expected to end by timing out, after which its
+/// client reconnects.
 const MIN_SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Counts one request when it is dropped, wherever that happens.
+/// Records one request when the recorder is dropped, wherever that happens.
 #[derive(Debug)]
 pub struct RequestRecorder {
     series: Arc<EndpointSeries>,
     started: Instant,
     status: u16,
     bytes_sent: u64,
-    /// The latency of an event stream, whose duration says nothing about the gateway.
+    /// The time to the response head. It is used as the latency of an event stream, whose total duration says nothing about the
+    /// gateway.
     head_latency: Option<Duration>,
     /// The server cuts the response off after this time.
     timeout: Option<Duration>,
-    /// Only its bytes are left to count.
+    /// Whether the request has already been recorded, so that only its bytes remain to be added.
     is_request_counted: bool,
 }
 
@@ -62,8 +64,8 @@ impl RequestRecorder {
         self.timeout = timeout;
     }
 
-    /// Notes the head of an event stream that `timeout` would cut off. A subscription may stay open for hours, and is counted now.
-    /// Other streams, such as a model's reply, are meant to end by themselves, and are counted then.
+    /// Records the head of an event stream that `timeout` would cut off. A subscription may stay open for hours, so it is counted
+    /// now. Other streams, such as a language model's reply, are expected to finish, and are counted when they do.
     pub fn open_event_stream(&mut self, method: &Method, timeout: Option<Duration>) {
         let latency = self.started.elapsed();
         self.head_latency = Some(latency);

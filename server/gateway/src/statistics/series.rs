@@ -1,4 +1,4 @@
-//! One row of the statistics, until it is taken.
+//! A metric series, which accumulates one row of statistics until it is collected.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,14 +10,14 @@ pub type EndpointSeries = MetricSeries<EndpointStatistics>;
 /// The calls of one backend.
 pub type BackendSeries = MetricSeries<BackendStatistics>;
 
-/// What is counted under two names.
+/// A row of counters, identified by two labels such as endpoint and method.
 pub trait StatisticsRow: Sized {
     fn new(first_label: &str, second_label: &str) -> Self;
     fn labels(&self) -> (&str, &str);
     fn is_empty(&self) -> bool;
 }
 
-/// Whoever counts holds one, for as long as there may be something to count.
+/// The shared accumulator for one row. Callers hold on to it for as long as they may have something to record.
 #[derive(Debug)]
 pub struct MetricSeries<R>(Mutex<SeriesStorage<R>>);
 
@@ -25,10 +25,10 @@ pub struct MetricSeries<R>(Mutex<SeriesStorage<R>>);
 enum SeriesStorage<R> {
     Dedicated {
         row: R,
-        /// How often in a row there was nothing to take.
+        /// The number of consecutive collections that found the row empty.
         idle_intervals: u32,
     },
-    /// There is no place for it: it is counted as `(other)`.
+    /// The table has no free slot for this series, so its values are added to `(other)`.
     Overflow(Arc<MetricSeries<R>>),
 }
 
@@ -61,7 +61,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
         }
     }
 
-    /// What was counted since the last time.
+    /// Returns and resets the values recorded since the previous call. `None` if there are none.
     pub fn take(&self) -> Option<R> {
         match &mut *self.lock() {
             SeriesStorage::Dedicated {
@@ -84,7 +84,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
         }
     }
 
-    /// The same, and leaves it there.
+    /// Like [`Self::take`], without resetting the values.
     pub fn peek(&self) -> Option<R>
     where
         R: Clone,
@@ -99,12 +99,13 @@ impl<R: StatisticsRow> MetricSeries<R> {
         matches!(*self.lock(), SeriesStorage::Dedicated { .. })
     }
 
-    /// From now on it is counted under its own names.
+    /// Gives the series its own row, so that it is counted under its own labels from now on.
     pub fn assign_slot(&self, first_label: &str, second_label: &str) {
         *self.lock() = SeriesStorage::dedicated(first_label, second_label);
     }
 
-    /// Whether nothing is lost with it, and there was nothing to take so often.
+    /// Whether the series can be evicted without losing data: it has no row of its own, or has been empty for `min_intervals`
+    /// collections.
     pub fn is_idle(&self, min_intervals: u32) -> bool {
         match &*self.lock() {
             SeriesStorage::Dedicated {
@@ -116,7 +117,7 @@ impl<R: StatisticsRow> MetricSeries<R> {
     }
 
     fn lock(&self) -> MutexGuard<'_, SeriesStorage<R>> {
-        // A panic between two additions leaves numbers, not broken structures.
+        // Poisoning is harmless: a panic between two additions leaves the counters structurally valid.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -139,7 +140,7 @@ impl EndpointSeries {
         });
     }
 
-    /// For a stream whose request is counted already.
+    /// Adds the bytes of a stream whose request has already been counted.
     pub fn add_bytes(&self, bytes_sent: u64) {
         self.add(|row| row.bytes_sent += bytes_sent);
     }

@@ -1,15 +1,16 @@
-//! Statistics as they are handed out.
+//! The snapshot types in which statistics are returned to callers.
 
 use std::collections::BTreeMap;
 
 use sketches_ddsketch::{Config, DDSketch};
 
-/// An empty sketch of latencies in milliseconds: relative error 1 %, at most 2,048 bins. The same everywhere, or sketches could not be merged.
+/// Creates an empty sketch of latencies in milliseconds, with a relative error of 1 % and at most 2,048 bins. All sketches must
+/// use these parameters, or they could not be merged.
 pub fn new_sketch() -> DDSketch {
     DDSketch::new(Config::defaults())
 }
 
-/// Requests and backend calls of some span of time.
+/// The statistics of requests and backend calls for one interval.
 #[derive(Clone, Debug)]
 pub struct StatisticsSnapshot {
     /// Sorted by endpoint and method.
@@ -18,7 +19,7 @@ pub struct StatisticsSnapshot {
     pub backends: Vec<BackendStatistics>,
     /// Client connections accepted.
     pub connections: u64,
-    /// Client connections open at the end of the span.
+    /// Client connections open at the end of the interval.
     pub open_connections: u64,
 }
 
@@ -27,30 +28,30 @@ pub struct StatisticsSnapshot {
 pub struct EndpointStatistics {
     /// The configured pattern, such as `/users/{id}`, or `(no route)` or `(other)`.
     pub endpoint: String,
-    /// Upper case, or `(other)`.
+    /// The HTTP method in upper case, or `(other)`.
     pub method: String,
-    /// Requests by status code; 499 are those whose client went away before an answer.
+    /// Request counts by status code. 499 means that the client disconnected before the response.
     pub status: BTreeMap<u16, u64>,
-    /// Bytes of answers' bodies, as they went to clients.
+    /// The bytes of response bodies, as sent to clients.
     pub bytes_sent: u64,
-    /// From the request's head to the end of the answer, in milliseconds.
+    /// The time from the request's head to the end of the response, in milliseconds.
     pub latency: DDSketch,
 }
 
-/// Calls to one backend.
+/// The statistics of calls to one backend.
 #[derive(Clone)]
 pub struct BackendStatistics {
     /// Base URL, such as `http://10.0.0.1:8000`.
     pub host: String,
     /// The configured pattern.
     pub url_pattern: String,
-    /// All calls.
+    /// The total number of calls, including failed ones.
     pub calls: u64,
-    /// Calls without a usable answer, timeouts included.
+    /// Calls without a usable response, including timeouts.
     pub errors: u64,
-    /// Calls that ran out of time.
+    /// The number of calls that timed out.
     pub timeouts: u64,
-    /// Until the answer was read (no-op: until its head came), in milliseconds.
+    /// The time until the response was read (for no-op, until its head arrived), in milliseconds.
     pub latency: DDSketch,
 }
 
@@ -65,13 +66,13 @@ impl StatisticsSnapshot {
 }
 
 impl EndpointStatistics {
-    /// Requests of all status codes.
+    /// The total number of requests across all status codes.
     pub fn requests(&self) -> u64 {
         self.status.values().sum()
     }
 }
 
-// DDSketch has no Debug.
+// Implemented by hand, because `DDSketch` has no `Debug`.
 impl std::fmt::Debug for EndpointStatistics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("EndpointStatistics")

@@ -1,4 +1,5 @@
-//! All series of endpoints, or of backends, by name. Only so many have a place of their own; the rest is counted as `(other)`.
+//! A table of all endpoint series, or all backend series, keyed by their labels. A limited number of series get their own slot;
+//! the rest are counted as `(other)`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -6,12 +7,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use super::series::{MetricSeries, StatisticsRow};
 use super::{MAX_SERIES, OTHER};
 
-/// A series that nobody holds gives up its place when there was nothing to take so often in a row: a minute, as nodes take samples.
+/// An unreferenced series loses its slot after this many consecutive empty collections. That is one minute at the nodes' sampling
+/// interval.
 pub const MAX_IDLE_INTERVALS: u32 = 6;
 
 type SeriesLabels = (String, String);
 
-/// See the module.
+/// A set of series with bounded cardinality, plus the overflow series `(other)`.
 #[derive(Debug)]
 pub struct SeriesTable<R> {
     map: RwLock<SeriesMap<R>>,
@@ -21,7 +23,7 @@ pub struct SeriesTable<R> {
 #[derive(Debug)]
 struct SeriesMap<R> {
     series: HashMap<SeriesLabels, Arc<MetricSeries<R>>>,
-    /// How many of them have a place.
+    /// The number of series that have their own slot.
     used_slots: usize,
 }
 
@@ -59,14 +61,14 @@ impl<R: StatisticsRow> SeriesTable<R> {
         series.entry(key).or_insert_with(new).clone()
     }
 
-    /// What was counted since the last time, series by series.
+    /// Returns and resets the values that each series recorded since the previous call.
     pub fn take(&self) -> Vec<R> {
         let taken = self.all().iter().filter_map(|it| it.take()).collect();
         self.reassign_slots();
         taken
     }
 
-    /// The same, and leaves it there.
+    /// Like [`Self::take`], without resetting the values.
     pub fn peek(&self) -> Vec<R>
     where
         R: Clone,
@@ -84,7 +86,8 @@ impl<R: StatisticsRow> SeriesTable<R> {
         let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
         let SeriesMap { series, used_slots } = &mut *map;
         series.retain(|_, series| {
-            // Routes and requests in flight hold theirs, and nobody else can get one while this table is locked.
+            // Routes and in-flight requests hold references to their series, and no new reference can be obtained while the table
+            // is locked.
             let is_expired = Arc::get_mut(series).is_some_and(|it| it.is_idle(MAX_IDLE_INTERVALS));
             *used_slots -= usize::from(is_expired && series.has_slot());
             !is_expired
@@ -103,7 +106,7 @@ impl<R: StatisticsRow> SeriesTable<R> {
     }
 }
 
-/// The last place is kept for the rest.
+/// Whether another series can get a slot. The last slot is reserved for `(other)`.
 fn has_free_slot(used_slots: usize) -> bool {
     used_slots + 1 < MAX_SERIES
 }

@@ -1,3 +1,5 @@
+//! Tests of collecting statistics, and of the limit on the number of series.
+
 use super::table::MAX_IDLE_INTERVALS;
 use super::*;
 
@@ -144,7 +146,7 @@ fn nothing_is_lost_or_doubled_while_series_come_and_go() {
     let statistics = GatewayStatistics::new();
     let count = |thread: u64| {
         for index in 0..REQUESTS_PER_THREAD {
-            // Too many names, and each is quiet for a while.
+            // Use more names than there are slots, and let each go idle after a few requests.
             let name = format!("/{thread}/{}", index / 10);
             statistics.record_request(&name, "GET", 200, MS, 0);
         }

@@ -100,9 +100,9 @@ pub fn is_trust_anchor(
         && parse(certificate).is_some_and(|it| is_valid_at(&it, now) && allows(&it, usage))
 }
 
-/// Whether this is a current version 1 certificate that a trusted authority signed directly.
+/// Whether this is a currently valid X.509 version 1 certificate that a trusted CA signed directly.
 ///
-/// Such a certificate has no extensions, so only its authority restricts it.
+/// Such a certificate has no extensions, so only its CA's restrictions apply.
 pub fn is_trusted_v1_client(
     certificate: &CertificateDer<'_>,
     trusted: &[CertificateDer<'_>],

@@ -1,6 +1,7 @@
 //! Checks the PEM files of `tls` and `client_tls` before a document is served.
 //!
-//! A broken file of `tls` keeps a gateway from starting. One of `client_tls` is logged and left out, so it is only a warning.
+//! A broken file in `tls` prevents a gateway from starting. A broken file in `client_tls` is logged and skipped, so it is only a
+//! warning.
 
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
@@ -18,7 +19,7 @@ struct PemFileChecker<'f> {
     diagnostics: &'f mut Diagnostics,
 }
 
-/// Notes missing and broken files. Pointers are relative to the document.
+/// Reports missing and broken files. Pointers are relative to the document.
 pub fn check_files(root: &Value, read: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
     let mut files = PemFileChecker {
         root,
@@ -35,7 +36,7 @@ pub fn check_files(root: &Value, read: ReadFileFn<'_>, diagnostics: &mut Diagnos
         }
         if root["tls"]["enable_mtls"] == true {
             for pointer in files.items("/tls/ca_certs") {
-                // KrakenD starts without this authority; the embedded gateway does not.
+                // KrakenD starts without this CA; the embedded gateway does not.
                 files.certificates(&pointer, DiagnosticSeverity::Error);
             }
         }
@@ -103,7 +104,7 @@ impl<'f> PemFileChecker<'f> {
                 rustls::Error::InconsistentKeys(_) => {
                     (severity, "is not the key of its certificate".to_owned())
                 }
-                // Go supports more kinds of keys.
+                // Go supports more key types than rustls, so a real KrakenD may accept this key.
                 error if severity == DiagnosticSeverity::Fatal => (
                     DiagnosticSeverity::Error,
                     format!("cannot be used: {error}"),

@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM, from their files to what rustls wants.
+//! Loads certificates and keys from PEM files into rustls types.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use super::TlsError;
 use super::certificate::certified_key;
 
-/// What changes when a file is renewed, also where a link leads to another one.
+/// The modification time, size and inode of each file. They change when a file is renewed, even if only a symlink is redirected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileChangeStamps(Vec<Option<(SystemTime, u64, u64)>>);
 
@@ -26,7 +26,7 @@ impl FileChangeStamps {
     }
 }
 
-/// A certificate with its key. Each file comes with its key in the configuration, for the error.
+/// Loads a certificate chain with its private key. Each path is paired with the name of its setting, for error messages.
 pub fn load_certified_key(
     (certificate, certificate_setting): (&Path, &str),
     (key, key_setting): (&Path, &str),

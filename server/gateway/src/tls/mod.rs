@@ -1,4 +1,4 @@
-//! What a gateway's port and its calls to backends have in common in TLS.
+//! TLS code shared by the gateway's listener and its connections to backends.
 
 pub mod certificate;
 mod file_check;

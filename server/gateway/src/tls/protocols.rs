@@ -1,4 +1,4 @@
-//! Which versions, ciphers and curves are spoken, as KrakenD's configuration names them.
+//! Reads the allowed TLS versions, cipher suites and curves from KrakenD's configuration.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, NamedGroup, SupportedCipherSuite, SupportedProtocolVersion};
 use serde_json::{Map, Value};
 
-/// A section on TLS that cannot be had, or a file that it names.
+/// A TLS setting is invalid or unsupported, or a file that it refers to cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{setting}: {reason}")]
 pub struct TlsError {
     /// The key in the configuration, such as `tls.ca_certs`.
     pub setting: String,
-    /// What is wrong, and what to do.
+    /// Describes the problem and how to fix it.
     pub reason: String,
 }
 
@@ -25,12 +25,12 @@ impl TlsError {
     }
 }
 
-/// Whose TLS it is.
+/// Identifies, for messages, whether the settings are for the listener or for connections to backends.
 #[derive(Clone, Copy)]
 pub struct TlsConfigSection {
-    /// The section of the configuration.
+    /// The name of the configuration section, such as `client_tls`.
     pub name: &'static str,
-    /// Who is at the other end.
+    /// The name of the remote side in messages, such as `backends`.
     pub peers: &'static str,
 }
 
@@ -40,7 +40,7 @@ impl TlsConfigSection {
     }
 }
 
-/// In their order, as `min_version` and `max_version` name them.
+/// The TLS versions that `min_version` and `max_version` can name, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
     Older,
@@ -56,7 +56,7 @@ const VERSIONS: [(&str, TlsVersion); 5] = [
     ("TLS13", TlsVersion::Tls13),
 ];
 
-/// What Go has beyond what is safe: no forward secrecy, or a way to encrypt that was broken.
+/// Cipher suites that Go supports but that are insecure: they lack forward secrecy or use a broken cipher.
 const INSECURE_SUITES: [(u16, &str); 16] = [
     (0x0005, "TLS_RSA_WITH_RC4_128_SHA"),
     (0x000a, "TLS_RSA_WITH_3DES_EDE_CBC_SHA"),
@@ -76,17 +76,17 @@ const INSECURE_SUITES: [(u16, &str); 16] = [
     (0xc027, "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256"),
 ];
 
-/// What a handshake may agree on.
+/// The versions, cipher suites and curves that a handshake may negotiate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsProtocols {
     pub versions: Vec<TlsVersion>,
-    /// Those for TLS 1.2. The three of TLS 1.3 are not for choosing, as in Go.
+    /// The cipher suites for TLS 1.2. As in Go, the three TLS 1.3 suites are not configurable.
     pub cipher_suites: Vec<CipherSuite>,
     pub curves: Vec<NamedGroup>,
 }
 
 impl Default for TlsProtocols {
-    /// Everything that is safe.
+    /// Enables all secure versions, cipher suites and curves.
     fn default() -> Self {
         Self {
             versions: vec![TlsVersion::Tls12, TlsVersion::Tls13],
@@ -132,7 +132,7 @@ impl TlsProtocols {
         })
     }
 
-    /// Ciphers and curves for rustls.
+    /// Builds a rustls provider that is restricted to these cipher suites and curves.
     pub fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider = ring::default_provider();
         provider.cipher_suites.retain(|suite| match suite {
@@ -140,7 +140,7 @@ impl TlsProtocols {
             SupportedCipherSuite::Tls13(_) => true,
         });
         let groups = std::mem::take(&mut provider.kx_groups);
-        // In the configuration's order.
+        // Keep the curves in the configured order of preference.
         let configured = self.curves.iter();
         provider.kx_groups = configured
             .filter_map(|curve| groups.iter().find(|group| group.name() == *curve).copied())
@@ -148,7 +148,7 @@ impl TlsProtocols {
         Arc::new(provider)
     }
 
-    /// Versions for rustls.
+    /// The enabled protocol versions as rustls types.
     pub fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let versions = self.versions.iter().map(|version| match version {
             TlsVersion::Tls13 => &TLS13,
@@ -174,7 +174,7 @@ fn versions(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<TlsVersion>, TlsError> {
     let mut bound = |key: &str| {
-        // Whatever KrakenD does not know is TLS 1.3 to it.
+        // KrakenD treats a missing or unknown version as TLS 1.3.
         let Some(name) = strings(section, key).next() else {
             return TlsVersion::Tls13;
         };
@@ -255,7 +255,7 @@ fn chosen_curves(
     known
 }
 
-/// KrakenD's parser takes `"true"` and 1 as well.
+/// Reads a boolean setting. Like KrakenD's parser, this also accepts `"true"` and 1.
 pub fn is_true(section: &Map<String, Value>, key: &str) -> bool {
     match section.get(key) {
         Some(Value::Bool(value)) => *value,
@@ -265,7 +265,7 @@ pub fn is_true(section: &Map<String, Value>, key: &str) -> bool {
     }
 }
 
-/// A text that is not empty, or the texts of a list.
+/// The non-empty strings of a setting that is either one string or a list.
 pub fn strings<'a>(section: &'a Map<String, Value>, key: &str) -> impl Iterator<Item = &'a str> {
     let items = match section.get(key) {
         Some(Value::Array(items)) => items.as_slice(),
@@ -276,7 +276,7 @@ pub fn strings<'a>(section: &'a Map<String, Value>, key: &str) -> impl Iterator<
     items.filter(|text| !text.is_empty())
 }
 
-/// Numbers as Go's `crypto/tls` has them.
+/// Reads a list of the numeric IDs that Go's `crypto/tls` uses for cipher suites and curves.
 fn numbers(
     section: &Map<String, Value>,
     tls_section: TlsConfigSection,

@@ -1,4 +1,4 @@
-//! A collector that takes OTLP, over gRPC or HTTP, and keeps what it gets.
+//! A mock OpenTelemetry collector that accepts OTLP over gRPC or HTTP, and stores the spans and metrics that it receives.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -35,7 +35,7 @@ pub struct CollectedSpan {
     pub name: String,
     pub trace: String,
     pub id: String,
-    /// Empty for the first of a trace.
+    /// The ID of the parent span. Empty for the root span of a trace.
     pub parent: String,
     pub kind: i32,
     pub status: i32,
@@ -50,20 +50,20 @@ impl CollectedSpan {
     }
 }
 
-/// What one set of attributes has of a metric.
+/// The value of a metric for one set of attributes.
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
 pub struct MetricSeries {
     pub metric: String,
     pub unit: String,
     pub attributes: OtlpAttributes,
-    /// Measurements of a histogram, or the sum.
+    /// The number of samples for a histogram, or the value for a sum.
     pub count: f64,
 }
 
 #[derive(Clone, Default)]
 pub struct OtlpCollector {
     spans: Arc<Mutex<Vec<CollectedSpan>>>,
-    /// Of the last delivery: they are sums since the beginning.
+    /// The metrics of the latest export. They are cumulative, so each export replaces the previous one.
     metrics: Arc<Mutex<Vec<MetricSeries>>>,
 }
 

@@ -1,4 +1,4 @@
-//! The backend behind both gateways: it remembers what it was asked, and answers both alike.
+//! The mock backend behind both gateways. It records their requests, and sends both the same responses.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -15,19 +15,19 @@ use tokio::net::TcpListener;
 use crate::responses::{MockResponse, ResponseGenerator};
 use crate::tokens;
 
-/// One request, as the backend got it.
+/// A request as the backend received it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordedRequest {
     pub method: String,
     pub target: String,
-    /// In lower case and sorted.
+    /// The headers, sorted and with lower-case names.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
-    /// What it was told; for whoever reads of a difference.
+    /// A summary of the backend's response, which is shown when a difference is reported.
     pub response: String,
 }
 
-/// One of the backend's two doors: each gateway has its own, so that nobody's request is taken for the other's.
+/// One of the backend's two listeners. Each gateway has its own, so that their requests are recorded separately.
 #[derive(Clone)]
 pub struct BackendListener {
     pub address: SocketAddr,
@@ -35,7 +35,7 @@ pub struct BackendListener {
 }
 
 impl BackendListener {
-    /// What came since this was last called.
+    /// Returns the requests that were received since the last call.
     pub fn take(&self) -> Vec<RecordedRequest> {
         std::mem::take(&mut *self.requests.lock().unwrap())
     }
@@ -45,19 +45,19 @@ impl BackendListener {
     }
 }
 
-/// The backend.
+/// A mock backend with one listener for the engine (`ours`) and one for KrakenD (`theirs`).
 pub struct RecordingBackend {
     pub ours: BackendListener,
     pub theirs: BackendListener,
-    /// Which of its answers a path gets.
+    /// The current test round, which selects the response that a path gets.
     pub round: Arc<AtomicU64>,
 }
 
-/// Answers a request in a round.
+/// Produces the backend's response from a request and the number of the test round.
 type ResponderFn = dyn Fn(&RecordedRequest, u64) -> MockResponse + Send + Sync;
 
 impl RecordingBackend {
-    /// One with answers of all kinds; `words` are the names that they use.
+    /// Starts a backend that generates varied responses, whose bodies use `field_names`.
     pub async fn start(field_names: Vec<String>) -> RecordingBackend {
         let generator = ResponseGenerator { field_names };
         let responder = move |request: &RecordedRequest, round| match request
@@ -99,7 +99,7 @@ async fn start_listener(round: Arc<AtomicU64>, responder: Arc<ResponderFn>) -> B
                     let mut request = read_request(request).await;
                     let response = responder(&request, round);
                     request.response = response.to_string();
-                    // Who caches keys for how long is no difference that anybody sees.
+                    // Do not record JWKS requests: how long each gateway caches keys is not visible to clients.
                     if request.target != tokens::JWKS_PATH {
                         requests.lock().unwrap().push(request);
                     }

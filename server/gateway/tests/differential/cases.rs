@@ -1,4 +1,4 @@
-//! Cases by hand: each is a difference that was found and mended, or one that is meant, as small as it can be.
+//! Hand-written regression cases. Each is a minimal example of a difference from KrakenD that was fixed or is intended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::responses::MockResponse;
 use crate::run::send_to_both;
 use crate::wire::RawRequest;
 
-/// One endpoint, one request, and what the backend answers.
+/// One endpoint, one request to it, and the backend's response.
 struct RegressionCase {
-    /// What both do.
+    /// The behaviour that the case checks in both gateways.
     description: &'static str,
-    /// `extra_config` of the service.
+    /// The service-level `extra_config`, as JSON.
     service: &'static str,
     /// The endpoint without its backends.
     endpoint: &'static str,
@@ -212,7 +212,7 @@ async fn both_respond_alike_in_the_regression_cases() {
         response
     };
     let backend = RecordingBackend::with_responder(Arc::new(responder)).await;
-    // One pair of gateways for each way to set up the service and the endpoint.
+    // Group the cases by configuration, so that one pair of gateways serves each group.
     let mut cases_by_document: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (index, case) in CASES.iter().enumerate() {
         let endpoints = json!([case.endpoint()]);

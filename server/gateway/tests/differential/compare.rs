@@ -1,4 +1,4 @@
-//! What a client and the backend can tell of one request, and where two gateways differ.
+//! Compares the two gateways by what the client and the backend observe for one request.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,22 +10,22 @@ use crate::backend::RecordedRequest;
 use crate::intended_differences;
 use crate::wire::{RawRequest, RawResponse};
 
-/// All that one gateway did with a request.
+/// One gateway's response to a request, and the backend requests that it sent for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestOutcome {
     pub response: RawResponse,
-    /// Sorted: backends are asked side by side.
+    /// Sorted, because backends are called concurrently.
     pub backend_requests: Vec<RecordedRequest>,
 }
 
 impl RequestOutcome {
-    /// Without what differs from one run to the next, and what is never compared.
+    /// Builds a normalized outcome, without the values that vary between runs and the headers that are never compared.
     pub fn new(
         mut response: RawResponse,
         mut backend_requests: Vec<RecordedRequest>,
         backend: SocketAddr,
     ) -> RequestOutcome {
-        // Each gateway has its own door to the backend, and some answers name it.
+        // Mask the backend's address: it differs between the gateways, and some responses contain it.
         let backend_address = backend.to_string();
         let text: String = response.body.iter().map(|byte| char::from(*byte)).collect();
         if text.contains(&backend_address) {
@@ -58,7 +58,7 @@ impl RequestOutcome {
 fn normalize_headers(headers: &mut Vec<(String, String)>, ignored: &[(&str, &str)]) {
     headers.retain(|(name, _)| !ignored.iter().any(|(ignored, _)| ignored == name));
     for (_, value) in headers {
-        // Both name their own version.
+        // Mask the version number, because each gateway reports its own.
         if let Some((before, version)) = value.split_once("Version ") {
             let hidden = version == "undefined";
             *value = format!("{before}Version {}", if hidden { version } else { "x" });
@@ -66,7 +66,7 @@ fn normalize_headers(headers: &mut Vec<(String, String)>, ignored: &[(&str, &str
     }
 }
 
-/// A request on which the two differ.
+/// A request with the outcomes of both gateways, for finding and displaying their differences.
 pub struct OutcomeDiff {
     pub request: RawRequest,
     pub endpoint: Value,
@@ -75,11 +75,11 @@ pub struct OutcomeDiff {
 }
 
 impl OutcomeDiff {
-    /// Where they differ, less what is meant.
+    /// Names the parts of the outcomes that differ, such as the status or a header. Intended differences are left out.
     pub fn mismatches(&self) -> BTreeSet<String> {
         let (mut ours, mut theirs) = (self.ours.clone(), self.theirs.clone());
         if self.endpoint.get("concurrent_calls").is_some() {
-            // How many of the same are under way when the first answer comes is chance.
+            // The number of identical calls that are in flight when the first response arrives depends on timing.
             ours.backend_requests.dedup();
             theirs.backend_requests.dedup();
         }

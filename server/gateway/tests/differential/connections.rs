@@ -1,4 +1,4 @@
-//! Connections instead of single requests: keep-alive, pipelining, odd framing, and backends that misbehave.
+//! Compares the gateways over whole connections: keep-alive, pipelining, unusual framing, and backends that misbehave.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -68,7 +68,8 @@ const BACKEND_RESPONSES: [(&str, &str, bool); 13] = [
     ),
 ];
 
-/// The rest of a POST after its `Host`. The schema of its endpoint accepts only an object with the member `a`.
+/// Ways to frame a POST body, each given as the bytes after the `Host` header. The endpoint's schema accepts only an object with
+/// the member `a`.
 const FRAMINGS: [&str; 12] = [
     "Content-Length: 7\r\n\r\n{\"a\":1}",
     "Content-Length: 007\r\nContent-Length: 007\r\n\r\n{\"a\":1}",
@@ -109,7 +110,7 @@ async fn read_bytes(
         .map(drop)
 }
 
-/// The second word of a message's first line, and its body.
+/// Reads an HTTP/1 message. Returns a request's target or a response's status, and the body.
 async fn read_message(connection: &mut BufferedConnection) -> Option<(String, String)> {
     let target_or_status = read_line(connection).await?.split(' ').nth(1)?.to_owned();
     let (mut length, mut is_chunked, mut body) = (None, false, String::new());
@@ -177,7 +178,7 @@ fn random_requests(rng: &mut StdRng) -> Vec<String> {
     requests.collect()
 }
 
-/// The status and the body of each response, until the connection ends.
+/// Sends the requests on one connection, and returns the status and body of each response until the connection closes.
 async fn send_requests(
     address: SocketAddr,
     requests: &[String],
@@ -199,7 +200,7 @@ async fn send_requests(
         let Some(response) = reading.await.expect("a response or the end") else {
             break;
         };
-        // Go adds a reason to some of its 400s.
+        // Strip the reason that Go appends to the body of some 400 responses.
         let (status, body) = response;
         let body = body.split(": ").next().unwrap_or_default().to_owned();
         responses.push((status, body));

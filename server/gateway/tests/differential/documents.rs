@@ -1,4 +1,4 @@
-//! Configurations to compare with: those that people brought, and made ones.
+//! The configurations for the comparison: adapts real-world documents, and generates random ones.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -8,14 +8,14 @@ use serde_json::{Map, Value, json};
 use crate::gateways::BACKEND;
 use crate::{options, tokens};
 
-/// A configuration of somebody's, with everything that it would call pointed at the recording backend.
+/// Returns a copy of a real-world configuration in which every URL that it would call points at the recording backend.
 pub fn with_mock_backend(document: &Value) -> Value {
     let mut document = document.clone();
     rewrite_urls(&mut document, "");
     document
 }
 
-/// The same without what opens ports of its own, calls others or needs files, but changes no answer.
+/// Removes the settings that open ports, call other services or need files, but do not affect responses.
 pub fn without_exporters(mut document: Value) -> Value {
     if let Some(service) = document.as_object_mut() {
         for key in ["port", "tls", "plugin"] {
@@ -28,7 +28,7 @@ pub fn without_exporters(mut document: Value) -> Value {
     document
 }
 
-/// Without what the reference KrakenD, or this machine, does not have.
+/// Removes the features that the reference KrakenD or the test machine does not support.
 pub fn for_reference(mut value: Value) -> Value {
     match &mut value {
         Value::Array(items) => {
@@ -39,7 +39,7 @@ pub fn for_reference(mut value: Value) -> Value {
         Value::Object(members) => {
             members
                 .retain(|name, _| !["modifier/martian", "validation/cel"].contains(&name.as_str()));
-            // Nobody has records of the hosts' names.
+            // Disable service discovery, because the host names have no DNS records.
             members.remove("sd");
             for value in members.values_mut() {
                 *value = for_reference(value.take());
@@ -64,7 +64,7 @@ fn rewrite_urls(value: &mut Value, key: &str) {
         }
         Value::Array(items) => items.iter_mut().for_each(|item| rewrite_urls(item, key)),
         Value::Object(members) => {
-            // Scripts that are not there.
+            // Drop the Lua modifiers that load script files, because those files are not available.
             members.retain(|_, value| value.get("sources").is_none());
             if members.contains_key("jwk_url") || members.contains_key("jwk_local_path") {
                 tokens::use_mock_keys(members);
@@ -77,7 +77,7 @@ fn rewrite_urls(value: &mut Value, key: &str) {
     }
 }
 
-/// All names that the document's backends pick from what they get.
+/// Collects the field names that the document's backends select from their responses.
 pub fn field_names(document: &Value) -> Vec<String> {
     fn collect(value: &Value, key: &str, field_names: &mut Vec<String>) {
         let holds_field_names = ["allow", "deny", "target", "mapping", "args"].contains(&key);
@@ -108,7 +108,7 @@ pub fn field_names(document: &Value) -> Vec<String> {
     field_names
 }
 
-/// The configuration of a seed.
+/// Generates a random configuration from a seed.
 pub fn generate(seed: u64) -> Value {
     let rng = &mut StdRng::seed_from_u64(seed);
     let endpoints: Vec<_> = (0..12).map(|number| endpoint(rng, number)).collect();
@@ -181,7 +181,7 @@ fn endpoint(rng: &mut StdRng, number: usize) -> Value {
     endpoint
 }
 
-/// Lets later backends be asked for what earlier ones answered.
+/// Makes the URLs of later backends refer to fields of the first backend's response.
 fn chain_backends(rng: &mut StdRng, backends: &mut [Value]) {
     for backend in &mut backends[1..] {
         let pattern = backend["url_pattern"].as_str().unwrap();

@@ -1,4 +1,4 @@
-//! The two that are compared: a real KrakenD, and the engine in this process.
+//! The two gateways under comparison: a real KrakenD, and the engine in this process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use krakend_gateway::{CheckStrictness, ConfigReport, Engine, GatewayStatistics, Server, parse};
 
-/// Stands for the backend's address in documents.
+/// The placeholder for the backend's address in configuration documents.
 pub const BACKEND: &str = "http://backend.test";
 
 fn with_backend_address(document: &str, backend: SocketAddr) -> String {
     document.replace(BACKEND, &format!("http://{backend}"))
 }
 
-/// The engine, serving a document.
+/// The engine, serving a configuration in this process.
 pub struct EmbeddedGateway {
     server: Server,
     _engine: Engine,
@@ -42,7 +42,7 @@ impl EmbeddedGateway {
     }
 }
 
-/// A running KrakenD, ended with its directory when dropped.
+/// A running KrakenD. Dropping it kills the process and removes its directory.
 pub struct KrakendProcess {
     pub address: SocketAddr,
     process: Child,
@@ -50,7 +50,7 @@ pub struct KrakendProcess {
 }
 
 impl KrakendProcess {
-    /// Fails with what it said when it does not serve the document.
+    /// Starts KrakenD with the document. If it does not begin to listen, the error holds the last lines of its log.
     pub async fn start(
         binary: &Path,
         document: &str,
@@ -100,7 +100,7 @@ impl Drop for KrakendProcess {
     }
 }
 
-/// A KrakenD to compare with. Where there is none the caller is skipped, with a word; in CI that is a failure.
+/// Finds a KrakenD binary to compare with. If there is none, prints that the test is skipped, or panics in CI.
 pub fn find_krakend() -> Option<PathBuf> {
     let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();

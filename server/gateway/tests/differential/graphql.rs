@@ -1,4 +1,4 @@
-//! `backend/graphql` sends the operation that KrakenD sends.
+//! Checks that `backend/graphql` sends the same GraphQL operation as KrakenD.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
-//! What KrakenD's own integration suite checks, as cases of our own in the same form: a configuration, requests, and answers.
+//! Covers the same behaviour as KrakenD's integration suite, with our own cases in the same format: a configuration, requests,
+//! and expected responses.
 //!
-//! Each case runs through a real KrakenD as well, where it has the feature, so that no answer is made up.
+//! Each case also runs against a real KrakenD if it has the feature, which verifies the expected responses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use crate::responses::MockResponse;
 use crate::tokens;
 use crate::wire::{self, RawRequest, RawResponse};
 
-/// Topics whose configuration the engine refuses by name.
+/// The topics (case files) whose configuration the engine is expected to reject as unsupported.
 const UNSUPPORTED_TOPICS: &[&str] = &[];
 
-/// The headers that a case tells of.
+/// The response headers that a case can assert on.
 const COMPARED_HEADERS: [&str; 12] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
@@ -85,7 +86,7 @@ fn echo(request: &RecordedRequest, path: &str, query: &str) -> Value {
     json!({"answer": 42, "method": request.method, "path": path, "query": query, "headers": headers, "body": body})
 }
 
-/// An answer in the form of the cases: what they say nothing of is left out.
+/// Converts a response to the JSON format of the cases, without the headers that they never assert on.
 fn response(response: &RawResponse) -> Value {
     let mut headers = Map::new();
     for name in COMPARED_HEADERS {
@@ -114,7 +115,8 @@ fn case_request(case: &Value) -> RawRequest {
     }
 }
 
-/// Only what the case names is compared; an empty list means that there is no such header.
+/// Compares the status, the body, and only those headers that the case lists. An empty list of values means that the header must
+/// be absent.
 fn matches_expected(expected: &Value, actual: &Value) -> bool {
     let headers = expected["header"].as_object().into_iter().flatten();
     let none = json!([]);

@@ -1,4 +1,4 @@
-//! Where the engine differs from KrakenD on purpose. The reasons stand in the crate's README.md, for its users.
+//! Lists where the engine differs from KrakenD on purpose. The crate's README.md explains the reasons to users.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::backend::RecordedRequest;
 use crate::compare::{OutcomeDiff, RequestOutcome};
 use crate::wire::RawResponse;
 
-/// Headers of answers that are not compared, with the reason.
+/// Response headers that are not compared, each with the reason.
 pub const IGNORED_RESPONSE_HEADERS: [(&str, &str); 4] = [
     ("date", "the time"),
     ("connection", "between client and gateway"),
@@ -17,7 +17,7 @@ pub const IGNORED_RESPONSE_HEADERS: [(&str, &str); 4] = [
     ("transfer-encoding", "framing: the whole body is compared"),
 ];
 
-/// Headers to backends that are not compared, with the reason.
+/// Headers of backend requests that are not compared, each with the reason.
 pub const IGNORED_REQUEST_HEADERS: [(&str, &str); 4] = [
     ("content-length", "framing: the whole body is compared"),
     ("transfer-encoding", "framing: the whole body is compared"),
@@ -25,9 +25,9 @@ pub const IGNORED_REQUEST_HEADERS: [(&str, &str); 4] = [
     ("connection", "between gateway and backend"),
 ];
 
-/// A difference that is meant.
+/// A rule that recognises an intended difference from KrakenD.
 struct IntendedDifference {
-    /// As [`Difference::places`] names it, or its beginning.
+    /// The mismatch that the rule covers, as [`OutcomeDiff::mismatches`] names it, or a prefix of that name.
     mismatch: &'static str,
     applies: fn(&OutcomeDiff) -> bool,
     reason: &'static str,
@@ -98,7 +98,7 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         mismatch: "",
         applies: |difference| {
             let (ours, theirs) = (&difference.ours.response, &difference.theirs.response);
-            // 403 of a guard that stands behind KrakenD's look at the parameters.
+            // A 403 comes from a security check, which KrakenD runs only after it has validated the path parameters.
             let has_no_endpoint = matches!(ours.status, 403..=405);
             has_no_endpoint && theirs.status == 400 && difference.request.target.contains('%')
         },
@@ -229,7 +229,7 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
     },
 ];
 
-/// Whether a segment of a path steps up, or stays where it is.
+/// Whether the path contains a `.` or `..` segment.
 fn has_dot_segment(target: &str) -> bool {
     let path = target.split('?').next().unwrap_or_default();
     path.split('/').any(|segment| matches!(segment, "." | ".."))
@@ -237,17 +237,17 @@ fn has_dot_segment(target: &str) -> bool {
 
 fn is_merge_with_same_keys(difference: &OutcomeDiff) -> bool {
     let names = |outcome: &RequestOutcome| {
-        // Numbers of any size: nobody reads them here.
+        // Only the keys matter. Ignoring the values lets numbers of any size parse.
         let body: Option<BTreeMap<String, IgnoredAny>> =
             serde_json::from_slice(&outcome.response.body).ok();
         body.map(|body| body.into_keys().collect::<Vec<_>>())
     };
     let (ours, theirs) = (names(&difference.ours), names(&difference.theirs));
-    // Of other encodings only one backend's answers are compared.
+    // Bodies that are not JSON give `None` on both sides, so they are only compared when there is a single backend request.
     difference.theirs.backend_requests.len() > 1 && ours == theirs
 }
 
-/// The reason of a difference that is meant.
+/// Returns the reason for a mismatch if it is intended.
 pub fn find_reason(mismatch: &str, difference: &OutcomeDiff) -> Option<&'static str> {
     let mut intended = INTENDED_DIFFERENCES.iter();
     let found = intended

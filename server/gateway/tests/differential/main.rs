@@ -1,8 +1,8 @@
-//! The same configurations and requests for the engine and for a real KrakenD: both must answer alike, and ask their backends
-//! alike.
+//! Differential tests: the engine and a real KrakenD get the same configurations and requests, and must send the same responses
+//! and the same backend requests.
 //!
-//! - `DIFFERENTIAL_SEED=7` runs the configuration of that seed alone, `DIFFERENTIAL_SEED=skeletons/08` that file.
-//! - `DIFFERENTIAL_S=3600` goes on with new seeds for an hour.
+//! - `DIFFERENTIAL_SEED=7` runs only the configuration of that seed, and `DIFFERENTIAL_SEED=skeletons/08` only that file.
+//! - `DIFFERENTIAL_S=3600` keeps trying new seeds for an hour.
 
 mod backend;
 mod cases;
@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 
 use run::DifferenceReport;
 
-/// Configurations in a run of the normal tests.
+/// The number of configurations that a normal test run generates.
 const DEFAULT_SEED_COUNT: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread")]

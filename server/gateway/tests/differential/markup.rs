@@ -1,4 +1,4 @@
-//! Answers in XML: documents and feeds, as applications write them.
+//! Generates XML response bodies: documents and feeds like those of real applications.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -34,7 +34,7 @@ const ODD_DOCUMENTS: [&str; 6] = [
     "<?xml version=\"1.0\" encoding=\"ISO-8859-1\"?><a>b</a>",
 ];
 
-/// An XML document whose elements have these names.
+/// Generates an XML document whose element names come from `field_names`.
 pub fn document(rng: &mut StdRng, field_names: &[String]) -> String {
     if rng.random_bool(0.1) {
         return (*ODD_DOCUMENTS.choose(rng).unwrap()).to_owned();
@@ -86,7 +86,7 @@ const DATES: [&str; 4] = [
     "yesterday",
 ];
 
-/// A feed, in RSS 2.0 or Atom.
+/// Generates an RSS 2.0 or Atom feed.
 pub fn feed(rng: &mut StdRng) -> String {
     let is_atom = rng.random_bool(0.4);
     let items: Vec<_> = (0..rng.random_range(0..4))

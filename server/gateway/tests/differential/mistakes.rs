@@ -1,4 +1,4 @@
-//! Mistakes that KrakenD starts with: the engine serves them in the same way.
+//! Configuration mistakes that do not stop KrakenD from starting. The engine must serve such configurations in the same way.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ fn get_requests(targets: &[&str]) -> Vec<RawRequest> {
         .collect()
 }
 
-/// Serves each entry's members as an endpoint of its own, and calls it twice.
+/// Creates one endpoint from each set of overrides, and compares two requests to each endpoint.
 async fn assert_endpoints_alike(overrides: Vec<Value>) {
     let (mut endpoints, mut requests) = (Vec::new(), Vec::new());
     for (index, members) in overrides.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What made configurations use: names, and values to choose from, as JSON.
+//! The options that generated configurations use: each option's name, and the JSON values to choose from.
 
 pub type OptionTable = &'static [(&'static str, &'static [&'static str])];
 
@@ -14,7 +14,7 @@ pub const ENDPOINT_KEYS: OptionTable = &[
             r#"["X-A", "Accept"]"#,
             r#"["User-Agent", "Cookie", "x-b"]"#,
             r#"["Authorization", "Content-Type"]"#,
-            // Many people name what no gateway passes on as it came.
+            // Many real configurations list headers that no gateway forwards unchanged.
             r#"["User-Agent", "Host", "Connection", "Content-Length", "Cookie", "Accept-Encoding"]"#,
             r#"["Authorization", "Content-Type", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"]"#,
         ],
@@ -22,14 +22,14 @@ pub const ENDPOINT_KEYS: OptionTable = &[
     ("cache_ttl", &[r#""0s""#, r#""1m30s""#]),
 ];
 
-/// Few endpoints have them.
+/// Options that only a few generated endpoints get.
 pub const RARE_ENDPOINT_KEYS: OptionTable = &[
     ("concurrent_calls", &["2", "3"]),
-    // Against backends that answer after two seconds, or at once.
+    // The backends of an endpoint with this timeout respond either immediately or after two seconds.
     ("timeout", &[r#""1s""#]),
 ];
 
-/// For backends whose answer is read.
+/// Options for backends whose response the gateway decodes, so not for `no-op` endpoints.
 pub const BACKEND_KEYS: OptionTable = &[
     (
         "encoding",
@@ -217,7 +217,7 @@ pub const BACKEND: OptionTable = &[
     ),
 ];
 
-/// Addresses of later backends, which name what earlier ones answered.
+/// URL suffixes for sequential backends, which refer to fields of the first backend's response.
 pub const CHAINED_URL_SUFFIXES: &[&str] = &[
     "/{resp0_id}",
     "/{resp0_a.b}",
@@ -226,5 +226,5 @@ pub const CHAINED_URL_SUFFIXES: &[&str] = &[
     "?from={resp0_a}&b=1",
     "/{resp0_collection}",
 ];
-/// `sequential_propagated_params` for backends whose address names nothing.
+/// The value of `sequential_propagated_params`, for backends whose URL does not refer to an earlier response.
 pub const PROPAGATED_PARAMS: &str = r#"["resp0_id", "resp0_a.b"]"#;

@@ -1,4 +1,4 @@
-//! Requests to the endpoints of a configuration, from the usual to the odd.
+//! Generates requests to the endpoints of a configuration, both ordinary and unusual ones.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -94,7 +94,7 @@ const BODIES: [(&str, &str); 7] = [
     ("application/octet-stream", "\u{0}\u{1}"),
 ];
 
-/// One request to an endpoint, or just beside it.
+/// Generates a request to an endpoint. Sometimes the path or method is a near miss.
 pub fn random_request(rng: &mut StdRng, endpoint: &Value) -> RawRequest {
     let text = |key: &str| endpoint[key].as_str().unwrap_or_default();
     let mut method = match text("method") {
@@ -117,7 +117,7 @@ pub fn random_request(rng: &mut StdRng, endpoint: &Value) -> RawRequest {
         request.target = format!("{}?{}", request.target, QUERIES.choose(rng).unwrap());
     }
     for (name, value) in HEADERS {
-        // Few clients send a header twice, and nobody sends two of these.
+        // Few clients repeat a header, and none repeats `User-Agent` or `Origin`.
         let is_single = ["User-Agent", "Origin"].contains(&name);
         let is_present = request.headers.iter().any(|(other, _)| other == name);
         if rng.random_bool(0.12) && !(is_single && is_present) {

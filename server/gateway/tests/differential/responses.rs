@@ -1,4 +1,4 @@
-//! What the backend answers: mostly what applications send, and now and then what breaks a gateway.
+//! Generates the backend's responses. Most are typical of real applications, and some are edge cases that can break a gateway.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::markup;
 
-/// Values that are changed by readers that are not careful.
+/// JSON values that a careless parser alters in a round trip.
 const VALUES: [&str; 22] = [
     "12345678901234567890123",
     "10.50",
@@ -40,7 +40,7 @@ const VALUES: [&str; 22] = [
     r#"[{"a": 1, "b": 2}, {"a": 3}, 4]"#,
 ];
 
-/// Whole bodies that are no usual object.
+/// Response bodies that are not an ordinary JSON object.
 const BODIES: [&[u8]; 16] = [
     b"",
     b"null",
@@ -60,7 +60,7 @@ const BODIES: [&[u8]; 16] = [
     b"[1, {\"a\": 1}, null]",
 ];
 
-/// Instead of the usual ones.
+/// Unusual header sets, which occasionally replace a response's default headers.
 const ODD_HEADERS: [&[(&str, &str)]; 8] = [
     &[],
     &[("content-type", "text/html; charset=ISO-8859-1")],
@@ -95,7 +95,7 @@ const ODD_HEADERS: [&[(&str, &str)]; 8] = [
     ],
 ];
 
-/// The backend's answers: the same for the same path in the same round.
+/// Generates backend responses deterministically from the path and the test round.
 pub struct ResponseGenerator {
     pub field_names: Vec<String>,
 }
@@ -108,7 +108,7 @@ pub struct MockResponse {
 }
 
 impl MockResponse {
-    /// A good one.
+    /// Creates a 200 response with this JSON body.
     pub fn json(body: String) -> MockResponse {
         let content_type = HeaderValue::from_static("application/json; charset=utf-8");
         MockResponse {
@@ -145,7 +145,7 @@ impl ResponseGenerator {
         (path, round).hash(&mut hasher);
         let rng = &mut StdRng::seed_from_u64(hasher.finish());
         let mut response = MockResponse::json(self.object(rng, 0));
-        // The end of a redirect is no further one.
+        // The target of a redirect never redirects again.
         if path.starts_with("/moved") {
             return response;
         }

@@ -1,4 +1,4 @@
-//! The check finds the routes on which KrakenD's router panics, and no others.
+//! The configuration check must report exactly those route conflicts on which KrakenD's router panics.
 
 use std::process::{Command, Stdio};
 
@@ -33,7 +33,7 @@ fn route_conflicts_are_those_of_krakends_router() {
         return;
     };
     let directory = tempfile::tempdir().unwrap();
-    // All at once, because each passing check takes a second.
+    // Run all `krakend check` processes concurrently, because each passing check takes a second.
     let checks = CASES.iter().enumerate().map(|(index, case)| {
         let endpoints = case.iter().map(|endpoint| {
             let (method, path) = endpoint.split_once(' ').unwrap_or(("GET", endpoint));

@@ -1,4 +1,4 @@
-//! One configuration, served by both, and requests to each of its endpoints.
+//! Serves one configuration with both gateways, and compares them on random requests to its endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,15 +17,16 @@ use crate::gateways::{EmbeddedGateway, KrakendProcess};
 use crate::wire::{self, RawRequest};
 use crate::{documents, requests};
 
-/// Tries until a difference is believed: which of two backends answers first is chance, in KrakenD as well.
+/// How often a request is sent before a difference counts. Which of two backends responds first depends on timing, in KrakenD
+/// too.
 const MAX_ATTEMPTS: usize = 5;
 
-/// Differences by what differs, with the first example of each.
+/// The differences that a run found, grouped by kind, with the first example of each.
 #[derive(Default)]
 pub struct DifferenceReport {
     pub requests: usize,
     kinds: BTreeMap<String, (usize, String)>,
-    /// What the engine refuses, with the number of places.
+    /// The errors for options that the engine rejects, each with its number of occurrences.
     pub rejected: BTreeMap<String, usize>,
 }
 
@@ -38,7 +39,7 @@ impl DifferenceReport {
         self.kinds.get(kind).is_some_and(|(count, _)| *count > 2)
     }
 
-    /// Fails when something differs.
+    /// Prints a summary, and fails the test if any difference was found.
     pub fn assert_no_differences(&self) {
         for (message, count) in &self.rejected {
             println!("left out, {count} times: {message}");
@@ -51,7 +52,7 @@ impl DifferenceReport {
     }
 }
 
-/// Serves a configuration with both, and sends both the same requests.
+/// Serves a configuration with both gateways, sends them the same requests, and records the differences.
 pub async fn compare(
     binary: &Path,
     name: &str,
@@ -78,7 +79,8 @@ pub async fn compare(
     let endpoints = document["endpoints"].as_array().cloned();
     let endpoints = endpoints.unwrap_or_default();
     let rng = &mut StdRng::seed_from_u64(seed);
-    // Endpoints with limits, breakers or caches that have seen different things since a difference that is meant.
+    // Endpoints that are skipped because an intended difference has left their rate limits, circuit breakers or caches in
+    // different states.
     let mut diverged = BTreeSet::new();
     for round in 0..count as u64 {
         let Some(endpoint) = endpoints.choose(rng) else {
@@ -144,7 +146,8 @@ pub async fn compare(
     }
 }
 
-/// The places that tell of a cause: another status brings other headers, and another path other answers.
+/// Reduces the mismatches to their likely cause: a different status also changes the headers, and a different backend path also
+/// changes the response.
 fn root_causes(mismatches: BTreeSet<String>) -> Vec<String> {
     let causes = [
         "asked times",
@@ -195,7 +198,7 @@ pub async fn send_to_both(
     )
 }
 
-/// Some backends are asked without waiting for them: gives those a moment.
+/// Waits briefly until both listeners have received equally many requests, because a gateway does not await every backend call.
 async fn wait_for_equal_counts(ours: &BackendListener, theirs: &BackendListener) {
     let deadline = Instant::now() + Duration::from_millis(150);
     while ours.len() != theirs.len() && Instant::now() < deadline {
@@ -203,7 +206,7 @@ async fn wait_for_equal_counts(ours: &BackendListener, theirs: &BackendListener)
     }
 }
 
-/// Takes out what the engine refuses by name, so that the rest can be compared.
+/// Removes the options that the engine rejects, so that the rest of the configuration can be compared.
 fn without_unsupported(mut document: Value, differences: &mut DifferenceReport) -> Value {
     for _ in 0..1000 {
         let report = check(document.to_string().as_bytes(), CheckStrictness::Strict);

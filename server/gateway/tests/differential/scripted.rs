@@ -1,4 +1,4 @@
-//! Sends a fixed list of requests to both gateways, for documents that no generator makes.
+//! Sends a fixed list of requests to both gateways, for hand-written configurations.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ pub fn request(method: &str, target: &str, body: &str) -> RawRequest {
     }
 }
 
-/// What the engine and KrakenD make of each request, or nothing without a KrakenD. Both must start.
+/// Returns the outcomes of the engine and of KrakenD for each request, or an empty list if no KrakenD is installed. Panics if
+/// either gateway fails to start.
 pub async fn outcomes(
     mut document: Value,
     requests: &[RawRequest],

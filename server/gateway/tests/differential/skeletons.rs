@@ -1,4 +1,4 @@
-//! The configurations of 40 public projects.
+//! Tests with the KrakenD configurations of 40 public projects.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::gateways::{EmbeddedGateway, KrakendProcess};
 use crate::run::DifferenceReport;
 use crate::{documents, gateways, run};
 
-/// How many of them the engine takes whole.
+/// How many of the 40 configurations the engine must accept without errors.
 const MIN_ACCEPTED: usize = 32;
 
 fn skeletons() -> Vec<(String, Value)> {
@@ -50,7 +50,7 @@ async fn both_respond_alike_with_real_world_configurations() {
     report.assert_no_differences();
 }
 
-/// As their authors have them, with variables that nobody has filled in.
+/// Uses the configurations as their authors published them, with unsubstituted variables.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_engine_rejects_configurations_that_krakend_cannot_start_with() {
     let Some(binary) = gateways::find_krakend() else {
@@ -77,7 +77,7 @@ async fn the_engine_rejects_configurations_that_krakend_cannot_start_with() {
 fn most_real_world_configurations_are_accepted_in_full() {
     let mut accepted = 0;
     for (name, document) in skeletons() {
-        // As it runs: with its variables filled in.
+        // Check the configuration as it would be deployed, with its host variables substituted.
         let text = documents::with_mock_backend(&document).to_string();
         let report = check(text.as_bytes(), CheckStrictness::Strict);
         let errors: Vec<_> = report

@@ -1,4 +1,4 @@
-//! Tokens for endpoints that ask for one, and the keys that the backend gives to whoever checks them.
+//! JWTs for endpoints that require one, and the key set that the mock backend serves for validating them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,7 +10,7 @@ use sha2::Sha256;
 
 use crate::gateways::BACKEND;
 
-/// Where the backend has the keys.
+/// The path at which the mock backend serves the key set.
 pub const JWKS_PATH: &str = "/keys";
 const SECRET: &[u8] = b"a key of thirty-two bytes or so, for tests only";
 
@@ -20,7 +20,7 @@ pub fn jwks() -> String {
     json!({"keys": [{"kty": "oct", "alg": "HS256", "kid": "one", "k": secret}]}).to_string()
 }
 
-/// Points the options of a validator or signer at those keys.
+/// Points the options of a validator or signer at the mock backend's key set.
 pub fn use_mock_keys(options: &mut serde_json::Map<String, Value>) {
     for key in ["jwk_local_path", "secret_url", "jwk_fingerprints"] {
         options.remove(key);
@@ -33,7 +33,7 @@ pub fn use_mock_keys(options: &mut serde_json::Map<String, Value>) {
     }
 }
 
-/// The value of a header for an endpoint, when it asks for a token: mostly a good one.
+/// Generates an `Authorization` header value if the endpoint requires a token. The token is usually valid.
 pub fn authorization(rng: &mut StdRng, endpoint: &Value) -> Option<String> {
     let options = endpoint["extra_config"].get("auth/validator")?;
     let mut claims = json!({"sub": "ada", "exp": 4_102_444_800_u64, "email": "ada@a.test", "level": 3, "nested": {"a": ["b"]}});

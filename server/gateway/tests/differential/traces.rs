@@ -1,4 +1,4 @@
-//! What both tell a collector of the same requests.
+//! Compares the spans and metrics that both gateways export to an OTLP collector for the same requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::gateways::{self, BACKEND, EmbeddedGateway, KrakendProcess};
 use crate::responses::MockResponse;
 use crate::wire::{self, RawRequest};
 
-/// How long something took.
+/// Span attributes that hold durations. Their values vary between runs, so they are not compared.
 const DURATION_ATTRIBUTES: [&str; 5] = [
     "response-duration",
     "get-conn-duration",
@@ -80,7 +80,7 @@ fn requests() -> Vec<RawRequest> {
     ]
 }
 
-/// Spans as lines, each with those above it, without what differs from run to run.
+/// Formats each span with the names of its ancestors, masking the values that vary between runs.
 fn spans(collector: &OtlpCollector, backend: &str) -> Vec<String> {
     let spans = collector.spans();
     let by_id: BTreeMap<_, _> = spans.iter().map(|span| (&span.id, span)).collect();
@@ -96,7 +96,7 @@ fn spans(collector: &OtlpCollector, backend: &str) -> Vec<String> {
         let attributes = attributes.map(|(name, value)| {
             let value = match name.as_str() {
                 name if DURATION_ATTRIBUTES.contains(&name) => "time",
-                // Without the port that the client happened to have.
+                // Drop the client's ephemeral port.
                 "client.address" => value.split(':').next().unwrap_or_default(),
                 _ => value,
             };
@@ -172,7 +172,7 @@ async fn assert_same_telemetry(use_http: bool, layers: Value) {
         if has_data && our_spans == their_spans && our_metrics == their_metrics {
             return;
         }
-        // Spans go out every few seconds.
+        // Spans are only exported every few seconds, so keep polling until the deadline.
         if Instant::now() > deadline {
             compare("spans", &our_spans, &their_spans);
             compare("metrics", &our_metrics, &their_metrics);

@@ -1,4 +1,4 @@
-//! One request as bytes and its answer as bytes: no client in between that tidies up what is odd.
+//! Sends requests and reads responses as raw bytes, so that no HTTP client normalizes unusual input.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -28,22 +28,22 @@ impl std::fmt::Display for RawRequest {
     }
 }
 
-/// An answer, as a client reads it.
+/// A response as the client received it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawResponse {
-    /// 0 where the connection ended without an answer.
+    /// The status code, or 0 if the connection closed without a response.
     pub status: u16,
-    /// In lower case and sorted.
+    /// The headers, sorted and with lower-case names.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-/// Says that a request's body comes in chunks.
+/// Returns the header that marks a request body as chunked.
 pub fn chunked_header() -> (String, String) {
     ("Transfer-Encoding".to_owned(), "chunked".to_owned())
 }
 
-/// Sends a request on a connection of its own. No answer within 10 s counts as none.
+/// Sends a request on a new connection, and waits up to 10 s for the response.
 pub async fn send(address: SocketAddr, request: &RawRequest) -> RawResponse {
     let mut text = format!(
         "{} {} HTTP/1.1\r\nHost: gateway.test\r\nConnection: close\r\n",
@@ -73,18 +73,18 @@ pub async fn send(address: SocketAddr, request: &RawRequest) -> RawResponse {
         stream.write_all(text.as_bytes()).await?;
         stream.read_to_end(&mut response).await
     };
-    // What came until then is the answer, whatever ended it.
+    // Ignore timeouts and I/O errors: the bytes received until then count as the response.
     let _ = tokio::time::timeout(Duration::from_secs(10), exchange).await;
     parse_response(&response).unwrap_or_default()
 }
 
 fn parse_response(response: &[u8]) -> Option<RawResponse> {
-    // What a client hears that asked whether it may send its body.
+    // Skip the interim response to `Expect: 100-continue`.
     let response = response
         .strip_prefix(b"HTTP/1.1 100 Continue\r\n\r\n")
         .unwrap_or(response);
     let end = response.windows(4).position(|part| part == b"\r\n\r\n")?;
-    // Byte by byte, as ISO 8859-1 reads them: nothing gets lost.
+    // Decode the head as ISO 8859-1, which preserves every byte.
     let head: String = response[..end]
         .iter()
         .map(|byte| char::from(*byte))

@@ -1,4 +1,4 @@
-//! How the answers of several backends become one, and in which shape clients get them: all as a real KrakenD has it.
+//! Tests that the responses of several backends are aggregated and encoded as in a real KrakenD.
 
 use crate::reference::{TestRequest, assert_same_as_krakend};
 use crate::support::*;
@@ -125,14 +125,14 @@ async fn responses_are_encoded_as_in_krakend() {
     ];
     let mut requests: Vec<_> = accepted.map(|it| TestRequest::accept("/chosen", it)).into();
     requests.extend(get_requests(ENCODING_ENDPOINTS).map(|request| TestRequest {
-        // Go writes a feed's items in an order of their own.
+        // Go serializes the fields of a feed's items in a different order.
         ignores_key_order: matches!(request.path, "/rss" | "/atom"),
         ..request
     }));
     assert_same_as_krakend(&backend, &backend.document(ENCODING_ENDPOINTS), &requests).await;
 }
 
-/// A request to each endpoint that answers GET.
+/// Returns one request for each GET endpoint.
 fn get_requests(endpoints: &'static str) -> impl Iterator<Item = TestRequest> {
     let lines = endpoints.lines().filter(|line| {
         !line.contains(r#""method": "POST", "extra_config""#) && !line.contains(r#""/merge""#)
@@ -171,7 +171,7 @@ async fn bodies_are_checked_against_schemas_as_krakend_checks_them() {
         &requests,
     )
     .await;
-    // What is no JSON is refused as well, in other words.
+    // Invalid JSON is rejected too, but with a different message than KrakenD's.
     let gateway = TestGateway::unconfigured();
     gateway.apply_document(&document);
     let request = hyper::Request::post(gateway.url("/user"));

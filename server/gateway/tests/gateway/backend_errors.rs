@@ -1,4 +1,4 @@
-//! What clients learn of what went wrong behind the gateway.
+//! Tests how backend errors are reported to clients.
 
 use crate::reference::{TestRequest, assert_same_as_krakend};
 use crate::support::*;

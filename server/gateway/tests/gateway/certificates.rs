@@ -1,4 +1,4 @@
-//! X.509 version 1 and self-signed certificates, which Go accepts and rustls does not by itself.
+//! Tests X.509 version 1 and self-signed certificates, which Go accepts and rustls rejects by default.
 
 use std::path::PathBuf;
 
@@ -69,7 +69,7 @@ impl CertificateFiles {
         Self::new(ca.der(), ca.key())
     }
 
-    /// A version 1 certificate, which rcgen cannot write.
+    /// Builds an X.509 version 1 certificate by hand, because rcgen cannot generate one.
     fn v1(issuer: &CertificateAuthority, not_after: &str) -> Self {
         const ECDSA_WITH_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
         let key = KeyPair::generate().unwrap();

@@ -1,4 +1,4 @@
-//! Clients that stall, close half of their connection, say next to nothing, or are too many.
+//! Tests clients that stall, half-close their connection, send almost nothing, or exceed the connection limit.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::support::*;
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: x\r\n\r\n";
 
-/// Sends a body without an end, and reports when the gateway hangs up.
+/// Starts a backend that sends an endless body, and reports when the gateway closes the connection.
 async fn endless_backend() -> (SocketAddr, mpsc::UnboundedReceiver<()>) {
     let (report, hung_up) = mpsc::unbounded_channel();
     let serve = move |mut stream: tokio::net::TcpStream| {

@@ -1,4 +1,4 @@
-//! A new configuration under traffic.
+//! Tests applying a new configuration while the gateway serves traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -78,7 +78,8 @@ async fn a_configuration_that_cannot_run_changes_nothing() {
     assert_eq!(gateway.get("/x").await.status, 200);
 }
 
-/// `/x` with this `extra_config` on the endpoint and on its backend, and another endpoint named `other`.
+/// Builds two endpoints: `/x`, with the given `extra_config` on the endpoint and on its backend, and a plain one whose path is
+/// `other`.
 fn stateful_endpoints(
     endpoint_extra: &str,
     backend_extra: &str,

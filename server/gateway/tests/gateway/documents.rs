@@ -1,4 +1,4 @@
-//! Configurations that people brought, and what a fleet of KrakenDs and one of embedded gateways answer.
+//! Tests the configuration check on real-world documents, both for a fleet of KrakenDs and for a fleet of embedded gateways.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,13 +9,13 @@ use krakend_gateway::{CheckStrictness, ConfigReport, check, parse};
 use crate::reference::find_krakend;
 use crate::support::{MockBackend, TestGateway};
 
-/// What is said of a document.
+/// The expected result of checking a document.
 enum ExpectedCheckResult {
-    /// Nothing.
+    /// Accepted without any findings.
     Accepted,
-    /// Taken, with these words.
+    /// Accepted, with a warning that contains this text.
     Warned(&'static str),
-    /// Refused, with these words.
+    /// Rejected, with an error that contains this text.
     Rejected(&'static str),
 }
 use ExpectedCheckResult::{Accepted, Rejected, Warned};
@@ -24,7 +24,8 @@ const COMMENTS: ExpectedCheckResult = Rejected("comments are not JSON");
 const EDITION: &str = "of the Enterprise edition";
 const PORT: ExpectedCheckResult = Rejected("an unsubstituted variable: `$PORT`");
 
-/// A file, the answer of a fleet of KrakenDs, and that of a fleet of embedded gateways.
+/// Each case is a file name, the expected result for a fleet of KrakenDs, and the expected result for a fleet of embedded
+/// gateways.
 const CASES: [(&str, ExpectedCheckResult, ExpectedCheckResult); 26] = [
     ("client-address.json", Accepted, Accepted),
     ("comment-hash.json", COMMENTS, COMMENTS),
@@ -142,12 +143,12 @@ fn every_problematic_document_gets_its_expected_findings() {
     }
 }
 
-/// Runs through both what people really use, and what went wrong.
+/// Runs the real-world configurations and the problematic documents through both our check and `krakend check`.
 #[test]
 fn the_lenient_check_accepts_the_same_documents_as_krakend() {
     let Some(binary) = find_krakend() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    // Nodes write it under this name; by another one KrakenD would take YAML.
+    // Nodes write the configuration under this file name. With another extension, KrakenD would accept YAML.
     let copy = directory.path().join("krakend.json");
     let mut differences = Vec::new();
     for file in files("skeletons").into_iter().chain(files("cases")) {

@@ -1,4 +1,4 @@
-//! Server-sent events through a new version and a shutdown.
+//! Tests server-sent event streams across a configuration change and a shutdown.
 
 use std::sync::Arc;
 

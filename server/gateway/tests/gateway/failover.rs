@@ -13,7 +13,7 @@ use tokio::net::TcpSocket;
 use crate::raw::{self, read_head};
 use crate::support::{MockBackend, TestGateway, client, eventually, send_body};
 
-/// GET and POST `/a`, and the no-op GET `/raw`, all to `/user`.
+/// Builds a configuration with GET and POST `/a` and a no-op GET `/raw`, which all proxy to `/user`.
 fn document(hosts: &[SocketAddr], options: &Value) -> String {
     let hosts: Vec<_> = hosts.iter().map(|it| format!("http://{it}")).collect();
     let backend = json!([{"url_pattern": "/user"}]);
@@ -39,7 +39,8 @@ fn closed_port() -> (TcpSocket, SocketAddr) {
     (socket, address)
 }
 
-/// A host that writes this to each request and closes. Returns its address, and the number of its requests.
+/// Starts a host that sends `response` to each request and then closes the connection. Returns its address and its request
+/// counter.
 async fn scripted_host(response: String) -> (SocketAddr, Arc<AtomicUsize>) {
     let requests = Arc::new(AtomicUsize::new(0));
     let counter = requests.clone();
@@ -204,7 +205,7 @@ async fn health_checks_eject_a_host_without_any_request_and_bring_it_back() {
 async fn a_host_that_drops_uploads_is_ejected_and_one_that_waits_for_a_client_is_not() {
     let (first, second) = (MockBackend::start().await, MockBackend::start().await);
     let dropping = raw::backend(|mut stream| async move {
-        // The head, and the chunked body up to its empty line.
+        // Read the head, and then the chunked body, which also ends with an empty line.
         read_head(&mut stream).await;
         read_head(&mut stream).await;
     });
@@ -246,7 +247,7 @@ async fn in_a_rolling_restart_the_failing_host_takes_the_place_of_the_recovered_
     }
 }
 
-/// With this `extra_config` in the backend of `GET /a`.
+/// Starts a gateway with `layer` as the `extra_config` of the backend of `GET /a`.
 fn start_with_layer(hosts: &[SocketAddr], options: &Value, layer: Value) -> TestGateway {
     let mut config: Value = serde_json::from_str(&document(hosts, options)).unwrap();
     config["endpoints"][0]["backend"][0]["extra_config"] = layer;

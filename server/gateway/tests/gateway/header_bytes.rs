@@ -1,4 +1,4 @@
-//! Headers that a client uses against the gateway, and header values beyond ASCII.
+//! Tests a client's abuse of the `Connection` header, and header values with non-ASCII bytes.
 
 use serde_json::json;
 

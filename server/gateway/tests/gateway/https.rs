@@ -1,4 +1,4 @@
-//! Backends with TLS, and what the section `client_tls` makes of them.
+//! Tests HTTPS backends and the `client_tls` settings.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ fn new_ca(name: &str) -> CertificateAuthority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// A chain with its key.
+/// A DER certificate and its private key.
 type CertificateAndKey = (Vec<u8>, PrivateKeyDer<'static>);
 
 fn issue_certificate(
@@ -52,7 +52,7 @@ fn issue_certificate(
     (certificate.der().to_vec(), key)
 }
 
-/// Answers with what the handshake agreed on.
+/// Starts an HTTPS backend that responds with the parameters negotiated in the TLS handshake.
 async fn start_tls_backend(
     (certificate, key): CertificateAndKey,
     versions: &[&'static SupportedProtocolVersion],
@@ -101,7 +101,7 @@ async fn start_tls_backend(
     address
 }
 
-/// A path after `/to/` is where the answer redirects.
+/// Responds with `handshake` as the body. A request for `/to/ADDRESS` is redirected to `http://ADDRESS`.
 async fn respond(
     request: Request<Incoming>,
     handshake: String,

@@ -1,4 +1,4 @@
-//! Keys and tokens that other servers give out.
+//! Tests fetching JWKS keys and OAuth client-credentials tokens from other servers.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,8 @@ async fn a_backend_gets_a_token_that_is_fetched_once() {
     );
 
     assert_eq!(gateway.get("/body").await.status, 200);
-    // The second time, as the first was refused.
+    // This token comes from the second attempt, with the credentials in the body. The server rejected the first attempt, which
+    // used Basic authentication.
     assert_eq!(backend.last_request().headers["authorization"], "Bearer t3");
     let in_body = "audience=x%26y&client_id=a+b&client_secret=~%2A&grant_type=client_credentials&scope=read+write";
     assert_eq!(
@@ -63,7 +64,7 @@ async fn a_backend_gets_a_token_that_is_fetched_once() {
     );
 }
 
-/// A server that gives out keys and tokens, and remembers what it was asked.
+/// A mock server that serves keys and tokens, and records its requests.
 struct KeyServer {
     address: std::net::SocketAddr,
     keys: Arc<Mutex<String>>,
@@ -167,7 +168,7 @@ async fn a_key_set_is_fetched_once_and_again_for_an_unknown_key_id() {
         futures::future::join_all(responses).await,
         [200, 401, 200, 200]
     );
-    // One may have begun before the last of them asked.
+    // A refetch may have started before the last of these requests arrived, which then causes another.
     assert!((2..=3).contains(&server.fetches()), "{}", server.fetches());
 
     server.fails.store(true, Ordering::SeqCst);
@@ -175,7 +176,8 @@ async fn a_key_set_is_fetched_once_and_again_for_an_unknown_key_id() {
     assert_eq!((unknown, known), (401, 200));
 }
 
-/// Speaks TLS for a server that does not; gives its address, the certificate's file and the fingerprint of its key.
+/// Starts a TLS-terminating proxy in front of a plain server. Returns the proxy's address, its certificate file and the
+/// fingerprint of its key.
 async fn start_tls_proxy(
     server: std::net::SocketAddr,
 ) -> (std::net::SocketAddr, tempfile::NamedTempFile, String) {

@@ -1,4 +1,4 @@
-//! What Go's server takes from clients, and how long it waits for them.
+//! Tests that the gateway accepts the same requests and applies the same client timeouts as Go's HTTP server.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ fn port(limits: serde_json::Value) -> PortSettings {
     PortSettings::load(limits.as_object().unwrap()).unwrap()
 }
 
-/// Sends, and reads one answer with a body.
+/// Sends a request, and reads one response with a JSON body.
 async fn send_request(stream: &mut TcpStream, request: &[u8]) -> String {
     stream.write_all(request).await.unwrap();
     let mut response = Vec::new();
@@ -40,7 +40,7 @@ async fn send_request(stream: &mut TcpStream, request: &[u8]) -> String {
     String::from_utf8(response).unwrap()
 }
 
-/// How long it took until the connection was closed.
+/// Measures how long it takes until the gateway closes the connection.
 async fn time_until_closed(stream: &mut TcpStream) -> Duration {
     let started = Instant::now();
     let _ = stream.read(&mut [0; 1]).await;
@@ -164,7 +164,7 @@ async fn slow_bodies_and_slow_responses_end_at_the_configured_timeouts() {
     );
 }
 
-/// A client of HTTP/2.
+/// Opens an HTTP/2 connection to the gateway.
 async fn connect_http2<B>(gateway: &TestGateway) -> SendRequest<B>
 where
     B: hyper::body::Body<Data = Bytes, Error = Infallible> + Unpin + Send + 'static,

@@ -1,4 +1,4 @@
-//! Scripts in the engine and in a real KrakenD, which must answer alike.
+//! Runs the same Lua scripts in the engine and in a real KrakenD, which must respond identically.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ const ENDPOINT: &str = "modifier/lua-endpoint";
 const PROXY: &str = "modifier/lua-proxy";
 const BACKEND: &str = "modifier/lua-backend";
 
-/// A namespace, what a backend is asked, and the script: `pre` and `post`.
+/// Each case is a namespace, the backend's URL pattern, the `pre` script and the `post` script.
 const SCRIPTS: &[(&str, &str, &str, &str)] = &[
     (
         PROXY,
@@ -238,8 +238,8 @@ const SCRIPTS: &[(&str, &str, &str, &str)] = &[
     ),
 ];
 
-/// Options of `modifier/lua-proxy` at endpoints that pass an answer through. KrakenD keeps the length of the old body, so a new one
-/// has the same here.
+/// Options of `modifier/lua-proxy` for no-op endpoints. KrakenD keeps the original `Content-Length`, so a replacement body here
+/// has the same length as the original.
 const NO_OP_OPTIONS: &[&str] = &[
     r#"{"post": "local r = response.load() r:headers('X-Set', r:body()) r:body('new body') r:statusCode(r:statusCode() + 1)"}"#,
     r#"{"post": "local r = response.load() r:statusCode(299) r:headers('X-Set', r:headers('X-Backend') .. r:headers('x-backend'))"}"#,
@@ -249,7 +249,8 @@ const NO_OP_OPTIONS: &[&str] = &[
     r#"{"pre": "custom_error('no', 409)"}"#,
 ];
 
-/// Options of `modifier/lua-proxy` at an endpoint with two backends, and those of `modifier/lua-backend` at the second.
+/// Options of `modifier/lua-proxy` for an endpoint with two backends, and options of `modifier/lua-backend` for its second
+/// backend.
 const MERGE_OPTIONS: &[(&str, &str)] = &[
     (
         r#"{"post": "response.load():data():set('both', true)"}"#,
@@ -265,13 +266,13 @@ const MERGE_OPTIONS: &[(&str, &str)] = &[
     ),
 ];
 
-/// At the service, by the query.
+/// The service-level script. The query parameter `s` selects its behaviour.
 const SERVICE_SCRIPT: &str = "local c = ctx.load() local s = c:query('s') \
     if s == 'deny' then custom_error('no', 403) end \
     if s == 'fail' then error('no') end \
     if s == 'change' then c:headers('X-A', 'service') c:params('id', c:params('id') .. 'x') c:query('q', 'service') end";
 
-/// The members of a document.
+/// Builds the top-level JSON members of a configuration with one endpoint for each script.
 fn members(return_error_msg: bool) -> String {
     let endpoints = SCRIPTS.iter().enumerate().map(|(index, (namespace, url, pre, post))| {
         let extra = json!({*namespace: {"pre": pre, "post": post}});
@@ -306,7 +307,7 @@ fn members(return_error_msg: bool) -> String {
     format!(r#""extra_config": {extra}, "endpoints": {endpoints}"#)
 }
 
-/// What is asked: the scripts in their order, and the service's.
+/// Returns the paths to request, each with a description: one for each script in order, then those for the service-level script.
 fn paths() -> Vec<(String, String)> {
     let scripts = SCRIPTS.iter().enumerate();
     let scripts =
@@ -335,7 +336,7 @@ fn paths() -> Vec<(String, String)> {
         .collect()
 }
 
-/// What the client gets, and what the backend was asked.
+/// Sends a request, and returns a transcript of the response and the backend requests.
 async fn observe_request(backend: &MockBackend, base: &str, path: &str) -> String {
     let before = backend.request_count();
     let request = Request::post(format!("{base}{path}"));

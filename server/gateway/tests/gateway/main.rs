@@ -1,4 +1,4 @@
-//! The gateway through real sockets: small backends on one side, plain HTTP clients on the other.
+//! Tests the gateway over real sockets, between mock backends and plain HTTP clients.
 
 mod aggregation;
 mod backend_errors;

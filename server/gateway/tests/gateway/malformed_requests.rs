@@ -1,4 +1,4 @@
-//! What is no request gets the answer of Go's server, at once.
+//! Tests that a malformed request immediately gets the same response as from Go's HTTP server.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const MALFORMED_REQUESTS: [&str; 12] = [
     "GET /\u{1} HTTP/1.1\r\nhost: a\r\n\r\n",
 ];
 
-/// The answer without its time. It ends with the connection.
+/// Sends the bytes, reads until the connection closes, and returns the response without its `Date` header.
 async fn send_raw(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();

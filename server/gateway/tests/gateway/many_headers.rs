@@ -1,4 +1,4 @@
-//! Messages with more headers than parsers usually have room for.
+//! Tests requests and responses with more headers than HTTP parsers allow by default.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ fn headers(count: usize) -> String {
     (0..count).map(|n| format!("x-{n}: {n}\r\n")).collect()
 }
 
-/// The beginning of an answer whose body is JSON.
+/// Reads a response with a JSON body, and returns its HTTP version and status code.
 async fn read_status(stream: &mut TcpStream) -> String {
     let mut response = Vec::new();
     while !response.ends_with(b"}") {
@@ -50,7 +50,7 @@ async fn a_request_with_hundreds_of_headers_is_accepted_however_it_is_split() {
     }
 }
 
-/// Each answer has 150 headers.
+/// Starts a backend whose responses each have 150 headers.
 async fn many_headers_backend() -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

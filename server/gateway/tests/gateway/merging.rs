@@ -1,4 +1,4 @@
-//! Several backends in one answer.
+//! Tests merging the responses of several backends into one.
 
 use hyper::Request;
 use serde_json::json;

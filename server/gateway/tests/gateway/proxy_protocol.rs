@@ -1,4 +1,4 @@
-//! The PROXY protocol from trusted balancers.
+//! Tests accepting the PROXY protocol from trusted load balancers.
 
 use krakend_gateway::PortSettings;
 use proxy_header::{ProxiedAddress, ProxyHeader, Tlv};

@@ -1,4 +1,5 @@
-//! One backend: no-op, JSON, parameters, headers, the router's own answers.
+//! Tests endpoints with a single backend: no-op and JSON encodings, parameters, headers, and the responses that the router itself
+//! generates.
 
 use hyper::Request;
 use serde_json::json;

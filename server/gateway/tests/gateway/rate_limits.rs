@@ -1,10 +1,10 @@
-//! Who may call how often: the limits of the service, endpoints, clients and backends, and the circuit breaker.
+//! Tests the rate limits of the service, endpoints, clients and backends, and the circuit breaker.
 
 use hyper::Request;
 
 use crate::support::{MockBackend, TestGateway, client, send};
 
-/// Two at once, and the next one in an hour.
+/// A rate limit that allows a burst of two requests, and then one request per hour.
 const BURST_OF_TWO: &str = r#""every": "1h", "max_rate": 1, "capacity": 2"#;
 
 fn endpoint(path: &str, router: &str, backend: &str) -> String {
@@ -53,13 +53,13 @@ async fn each_client_has_a_rate_of_its_own() {
         ("/ip", "x-forwarded-for", "10.0.0.1", 429),
         ("/ip-in", "x-client", "10.0.0.1:80, 10.0.0.9", 200),
         ("/ip-in", "x-client", "10.0.0.1", 429),
-        // No address: the connection's is taken.
+        // The header holds no IP address, so the connection's address is used.
         ("/ip-in", "x-client", "somebody", 200),
         ("/ip-in", "x-client", "somebody else", 429),
         ("/header", "x-client", "a", 200),
         ("/header", "x-client", "a", 429),
         ("/header", "x-client", "b", 200),
-        // Whoever does not say who it is gets nothing.
+        // A request without the identifying header is rejected.
         ("/header", "x-other", "c", 429),
         ("/param/1", "x-client", "a", 200),
         ("/param/1", "x-client", "b", 429),
@@ -72,7 +72,7 @@ async fn each_client_has_a_rate_of_its_own() {
     }
 }
 
-/// A gateway with `/a` and `/b` under these limits of the service.
+/// Starts a gateway with the endpoints `/a` and `/b`, and this service-level rate limit.
 fn limited_service(backend: &MockBackend, options: &str) -> TestGateway {
     let gateway = TestGateway::unconfigured();
     let limit = format!(r#""qos/ratelimit/service": {{{options}}}"#);
@@ -107,7 +107,7 @@ async fn a_client_has_one_rate_for_the_whole_service() {
     for (path, name, status) in [
         ("/a", "ann", 200),
         ("/b", "ann", 429),
-        // Her refused request took none of the service's two tokens.
+        // Ann's rejected request did not consume either of the service's two tokens.
         ("/b", "bob", 200),
         ("/a", "cy", 503),
     ] {

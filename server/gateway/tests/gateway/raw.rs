@@ -1,4 +1,4 @@
-//! A client and a backend that write bytes as they are given.
+//! A test client and a mock backend that work with raw bytes instead of an HTTP library.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::TestGateway;
 
-/// For anything that must happen soon, on a machine that is busy.
+/// The timeout for anything that should happen promptly. It is generous because the machine may be busy.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads up to the empty line; `None` if the connection ends before.
+/// Reads a message head up to its empty line. Returns `None` if the connection closes first.
 pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
@@ -22,7 +22,7 @@ pub async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> 
     Some(String::from_utf8_lossy(&head).into_owned())
 }
 
-/// Everything until the connection ends or breaks.
+/// Reads until the connection closes or fails.
 pub async fn read_to_end(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     let reading = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut bytes));
@@ -46,7 +46,8 @@ pub async fn backend<F: Future<Output = ()> + Send + 'static>(
 }
 
 impl TestGateway {
-    /// Serves one endpoint, `/a`, with these further members. `root` holds the settings of the port.
+    /// Starts a gateway with one endpoint, `/a`, whose other settings are in `endpoint`. `root` holds the top-level settings for
+    /// the listener.
     pub fn with_limits(
         limits: ConnectionLimits,
         root: &Value,
@@ -76,21 +77,21 @@ impl TestGateway {
         Self::with_limits(ConnectionLimits::DEFAULT, &json!({}), backend, endpoint)
     }
 
-    /// Opens a connection, and writes this to it.
+    /// Opens a connection to the gateway, and writes `request` to it.
     pub async fn write(&self, request: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.server.local_addr()).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         stream
     }
 
-    /// The whole response to a request without a body. Each of the further `headers` ends its line.
+    /// Sends a request without a body, and returns the raw response. Each line in `headers` must end with CRLF.
     pub async fn exchange(&self, method_and_path: &str, headers: &str) -> String {
         let head = format!("{method_and_path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n");
         read_to_end(&mut self.write(&format!("{head}{headers}\r\n")).await).await
     }
 }
 
-/// The status of a whole response.
+/// Parses the status code of a raw response.
 pub fn status(response: &str) -> u16 {
     response
         .split(' ')
@@ -99,7 +100,8 @@ pub fn status(response: &str) -> u16 {
         .unwrap_or_else(|| panic!("no response: {response:?}"))
 }
 
-/// Reads about 200 kB a second, which takes longer than the tests' timeouts to free a third of a send buffer.
+/// Reads about 200 kB a second. At this rate, draining a third of the sender's socket buffer takes longer than the tests'
+/// timeouts.
 pub async fn read_slowly(stream: &mut TcpStream, duration: Duration) {
     let socket = socket2::SockRef::from(&*stream);
     socket.set_recv_buffer_size(64 * 1024).unwrap();

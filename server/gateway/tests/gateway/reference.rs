@@ -1,7 +1,7 @@
-//! The same requests to the engine and to a real KrakenD, which must answer alike.
+//! Sends the same requests to the engine and to a real KrakenD, which must respond identically.
 //!
-//! Needs a KrakenD: `KRAKEND_BIN`, one on the PATH, or the reference KrakenD where the workspace builds it. Without one the
-//! test is skipped aloud, and fails where `CI=true`.
+//! Needs a KrakenD: `KRAKEND_BIN`, one on the PATH, or the reference KrakenD that the workspace builds. Without one, the test
+//! prints that it is skipped, or fails if `CI=true`.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -95,7 +95,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ("DELETE", "/user"),
 ];
 
-/// What a client can tell, and what the backend was asked.
+/// The response that the client received, and the requests that the backend received.
 #[derive(Debug, PartialEq)]
 struct RequestOutcome {
     status: u16,
@@ -121,14 +121,14 @@ const COMPARED_REQUEST_HEADERS: [&str; 6] = [
     "cookie",
 ];
 
-/// One request of a comparison.
+/// A request that is sent to both gateways.
 #[derive(Clone, Debug)]
 pub struct TestRequest {
     pub method: &'static str,
     pub path: &'static str,
     pub accept: &'static str,
     pub body: &'static str,
-    /// Whether members of the answer may come in any order.
+    /// Whether the keys of the JSON response may be in any order.
     pub ignores_key_order: bool,
 }
 
@@ -185,7 +185,7 @@ async fn probe(
         .map(|received| {
             let line = |name: &&str| {
                 let value = received.headers.get(*name)?.to_str().unwrap();
-                // The versions differ, and may.
+                // Strip the version number, which may differ between the gateways.
                 Some(format!(
                     "{name}={}",
                     value.split(" Version ").next().unwrap()
@@ -261,7 +261,7 @@ async fn the_engine_answers_as_a_real_krakend_does() {
     assert_same_as_krakend(&backend, &backend.document(ENDPOINTS), &requests).await;
 }
 
-/// A KrakenD to compare with. Where there is none the caller is skipped, with a word; in CI that is a failure.
+/// Finds a KrakenD binary to compare with. If there is none, prints that the test is skipped, or panics in CI.
 pub fn find_krakend() -> Option<PathBuf> {
     let from_env = std::env::var_os("KRAKEND_BIN").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -284,7 +284,7 @@ pub fn find_krakend() -> Option<PathBuf> {
     found
 }
 
-/// A running KrakenD, killed with its directory when dropped.
+/// A running KrakenD. Dropping it kills the process and removes its directory.
 pub struct KrakendProcess {
     pub base_url: String,
     process: Child,
@@ -292,7 +292,7 @@ pub struct KrakendProcess {
 }
 
 impl KrakendProcess {
-    /// One that serves a document of these members.
+    /// Starts a KrakenD whose configuration has these top-level JSON members.
     pub async fn start(binary: &PathBuf, backend: &MockBackend, members: &str) -> KrakendProcess {
         KrakendProcess::with_document(binary, &backend.document_with_members(members)).await
     }

@@ -1,4 +1,4 @@
-//! `no_redirect`, `modifier/response-headers`, `max_payload` and gzip.
+//! Tests the options `no_redirect`, `modifier/response-headers` and `max_payload`, and gzip compression.
 
 use std::io::Read as _;
 

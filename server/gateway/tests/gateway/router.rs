@@ -1,4 +1,4 @@
-//! The router and what stands in front of it, request by request beside a real KrakenD.
+//! Compares the router and its middleware (CORS, HTTP security, bot detection) with a real KrakenD, request by request.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,7 +13,8 @@ const ENDPOINTS: &str = r#""endpoints": [
     {"endpoint": "/two/{a}/z", "backend": [{"url_pattern": "/{a}"}]},
     {"endpoint": "/raw", "output_encoding": "no-op", "backend": [{"url_pattern": "/user"}]}]"#;
 
-/// Members of a document beside the endpoints, and requests: a method and a path, then a line for each header.
+/// Each case has top-level configuration members to add to the endpoints, and the requests to send. A request is a method and a
+/// path, followed by one line for each header.
 const CASES: &[(&str, &[&str])] = &[
     (
         "",
@@ -155,7 +156,7 @@ const CASES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The answer without what differs each time, and what the backend saw.
+/// Sends a request, and returns a transcript of the response and the backend requests, without the values that vary between runs.
 async fn observe_request(base: &str, backend: &MockBackend, request: &str) -> String {
     let address = base.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -182,7 +183,7 @@ async fn observe_request(base: &str, backend: &MockBackend, request: &str) -> St
         format!("{}: {value}", name.to_lowercase())
     });
     let is_health = body.contains("\"agents\"");
-    // Go says nothing of the length of an answer that it gives before any handler.
+    // Go omits `Content-Length` when it rejects a request before any handler runs.
     let is_bare = body == "400 Bad Request";
     let mut headers: Vec<String> = headers
         .filter(|line| !line.starts_with("date:") && !line.starts_with("connection:"))

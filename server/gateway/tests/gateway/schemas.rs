@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
-/// A keyword, its value, the strings that pass, and those that fail.
+/// A JSON Schema keyword, its value, the strings that it accepts, and the strings that it rejects.
 type SchemaKeywordCase = (
     &'static str,
     &'static str,

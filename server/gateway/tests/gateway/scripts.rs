@@ -1,4 +1,4 @@
-//! What users program in their configuration: Lua, CEL and Martian.
+//! Tests user-defined logic in a configuration: Lua scripts, CEL expressions and Martian modifiers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -307,7 +307,7 @@ async fn the_service_s_script_waits_for_an_upload_as_long_as_its_endpoint_would(
     let mut client = gateway
         .write("POST /a HTTP/1.0\r\nContent-Length: 1\r\n\r\n")
         .await;
-    // Longer than the least time that such a script gets.
+    // Wait longer than the minimum timeout of a service-level script.
     tokio::time::sleep(std::time::Duration::from_secs(11)).await;
     tokio::io::AsyncWriteExt::write_all(&mut client, b"a")
         .await

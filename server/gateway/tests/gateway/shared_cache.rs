@@ -1,4 +1,4 @@
-//! The cache never gives one client what a backend made for another.
+//! Tests that the cache never serves one client a response that was meant for another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,8 @@ use crate::raw::{self, read_head};
 use crate::support::*;
 use crate::tokens;
 
-/// Numbers its responses in `X-Number`, and adds the `headers` of each. A conditional request gets 304.
+/// Starts a backend that numbers its responses in `X-Number`, and adds the headers that `headers` returns for that number. A
+/// conditional request gets 304.
 async fn numbering_backend(headers: fn(usize) -> &'static str) -> std::net::SocketAddr {
     let responses = Arc::new(AtomicUsize::new(0));
     let serve = move |mut stream: tokio::net::TcpStream| {

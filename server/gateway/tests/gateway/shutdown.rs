@@ -1,4 +1,4 @@
-//! Ending well.
+//! Tests graceful shutdown, and binding the listener.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -141,7 +141,7 @@ async fn keep_alive_connections_lose_no_request_during_a_shutdown() {
     assert_eq!(row.status, [(200, sent)].into());
 }
 
-/// One connection, request after request, until an answer says that it is the last.
+/// Sends requests on one connection until a response has `Connection: close`.
 async fn send_until_connection_close(address: SocketAddr, response_count: Arc<AtomicUsize>) {
     let stream = hyper_util::rt::TokioIo::new(TcpStream::connect(address).await.unwrap());
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();

@@ -1,4 +1,4 @@
-//! Backends that close kept connections while a request is on its way.
+//! Tests backends that close a pooled connection while a request is in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,8 @@ use tokio::net::TcpListener;
 use crate::raw::{TEST_TIMEOUT, read_head};
 use crate::support::*;
 
-/// Answers the first request of each connection and hangs up on the second. Counts all requests.
+/// Starts a backend that responds to the first request of each connection, and closes the connection on the second. It counts all
+/// requests.
 async fn closing_backend() -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, request_count) = (
@@ -53,11 +54,11 @@ fn endpoints(address: std::net::SocketAddr) -> String {
 async fn a_request_that_can_be_repeated_survives_a_stale_connection() {
     let (address, request_count) = closing_backend().await;
     let gateway = TestGateway::start(&MockBackend::start().await, &endpoints(address));
-    // A client's connection stays on one core, with the backend's.
+    // Reuse one client: its connection stays on one core, and so uses that core's pooled backend connection.
     let client = client();
     let get_status = async || send(&client, Request::get(gateway.url("/x"))).await.status;
     assert_eq!(get_status().await, 200);
-    // On the kept connection, hung up on, and once more on a new one.
+    // This request goes out on the pooled connection, which the backend closes, and is retried on a new one.
     assert_eq!(get_status().await, 200);
     assert_eq!(request_count.load(Ordering::SeqCst), 3);
     let backend = &gateway.statistics.snapshot().backends[0];
@@ -119,7 +120,7 @@ async fn a_surplus_response_that_the_runtime_has_not_seen_yet_is_discarded() {
         stream.into_std().unwrap()
     };
     let (_, mut first) = tokio::join!(get(), respond("alice"));
-    // Blocking, like a long computation on this core.
+    // Block the thread as a long computation would, so that the runtime does not notice the surplus response.
     first.write_all(response("extra").as_bytes()).unwrap();
     std::thread::sleep(std::time::Duration::from_millis(20));
     let respond_and_wait = async {

@@ -1,4 +1,4 @@
-//! What is counted equals what was sent.
+//! Tests that the gateway's statistics match the requests that were sent.
 
 use hyper::Request;
 
@@ -78,7 +78,8 @@ async fn counters_survive_a_configuration_swap() {
     assert_eq!(raw.latency.count(), 2);
 }
 
-/// An operator who publishes the wrong file sees which requests it costs, and whoever asks for anything fills no table.
+/// An operator who publishes the wrong file can see which endpoints now fail. Requests for arbitrary paths share one row, so that
+/// they cannot grow the table.
 #[tokio::test]
 async fn requests_to_removed_endpoints_are_counted_under_those_endpoints() {
     const OTHER: &str = r#"{"endpoint": "/new", "backend": [{"url_pattern": "/user"}]}"#;

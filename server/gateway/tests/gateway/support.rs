@@ -1,4 +1,4 @@
-//! A backend, a gateway and a client, each on a free port.
+//! Test fixtures: a mock backend and a gateway, each on a free port, and an HTTP client.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -18,7 +18,7 @@ use krakend_gateway::{CheckStrictness, Engine, GatewayStatistics, Server, parse}
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-/// What a backend saw of one request.
+/// A request as the mock backend received it.
 #[derive(Clone, Debug)]
 pub struct RecordedRequest {
     pub method: String,
@@ -27,16 +27,16 @@ pub struct RecordedRequest {
     pub body: Bytes,
 }
 
-/// A backend that answers by path and remembers what it was asked.
+/// A mock backend that chooses its response by path, and records its requests.
 pub struct MockBackend {
     pub address: SocketAddr,
     pub requests: Arc<Mutex<Vec<RecordedRequest>>>,
-    /// Lets the requests to `/held` go.
+    /// Requests to `/held` block until this is notified.
     pub release: Arc<Notify>,
     stubs: Arc<Mutex<HashMap<String, StubResponse>>>,
 }
 
-/// Status, content type and body.
+/// The status, content type and body of a stubbed response.
 type StubResponse = (u16, &'static str, String);
 
 impl MockBackend {
@@ -68,18 +68,18 @@ impl MockBackend {
         backend
     }
 
-    /// What it answers under a path.
+    /// Sets the response for a path.
     pub fn stub(&self, path: &str, status: u16, content_type: &'static str, body: &str) {
         let stub = (status, content_type, body.to_owned());
         self.stubs.lock().unwrap().insert(path.to_owned(), stub);
     }
 
-    /// A document with these endpoints, whose host this is.
+    /// Builds a configuration with these endpoints, and this backend as the default host.
     pub fn document(&self, endpoints: &str) -> String {
         self.document_with_members(&format!("\"endpoints\": [{endpoints}]"))
     }
 
-    /// The same with any members.
+    /// Builds a configuration with these top-level JSON members, and this backend as the default host.
     pub fn document_with_members(&self, members: &str) -> String {
         format!(
             r#"{{"version": 3, "host": ["http://{}"], {members}}}"#,
@@ -170,7 +170,7 @@ pub struct TestGateway {
 }
 
 impl TestGateway {
-    /// One that serves these endpoints; `HOST` in them is the backend's address.
+    /// Starts a gateway that serves these endpoints, with `backend` as the default host.
     pub fn start(backend: &MockBackend, endpoints: &str) -> TestGateway {
         let gateway = TestGateway::unconfigured();
         gateway.apply(backend, endpoints);
@@ -192,13 +192,13 @@ impl TestGateway {
         self.apply_document(&backend.document(endpoints));
     }
 
-    /// As [`Gateway::apply`], with an `extra_config` of the service.
+    /// Like [`TestGateway::apply`], with a service-level `extra_config`.
     pub fn apply_service(&self, backend: &MockBackend, extra: &str, endpoints: &str) {
         let members = format!("\"extra_config\": {{{extra}}}, \"endpoints\": [{endpoints}]");
         self.apply_members(backend, &members);
     }
 
-    /// As [`Gateway::apply`], for a document of these members.
+    /// Like [`TestGateway::apply`], for a configuration with these top-level JSON members.
     pub fn apply_members(&self, backend: &MockBackend, members: &str) {
         self.apply_document(&backend.document_with_members(members));
     }
@@ -224,7 +224,7 @@ pub fn client() -> TestClient {
     Client::builder(TokioExecutor::new()).build_http()
 }
 
-/// An answer, read to its end.
+/// A response whose body has been read completely.
 #[derive(Debug)]
 pub struct TestResponse {
     pub status: u16,
@@ -261,7 +261,7 @@ pub async fn send_body(
     }
 }
 
-/// Waits until something is so, and fails when it does not become so.
+/// Polls until the condition is true, and panics after 20 seconds.
 pub async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !condition() {

@@ -1,4 +1,4 @@
-//! What a gateway tells of itself: KrakenD's counters, and metrics for Prometheus.
+//! Tests the gateway's telemetry: KrakenD's counters, Prometheus metrics and logs.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -110,7 +110,7 @@ async fn prometheus_reads_the_metrics_of_krakend_otel() {
     assert!(text.contains(read), "{read} in {text}");
 }
 
-/// What a node would write, of all tests.
+/// Captures the log output that a node would write. The subscriber is global, so the output includes lines from all tests.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
@@ -126,7 +126,7 @@ impl std::io::Write for LogCapture {
 }
 
 impl LogCapture {
-    /// Those with this word, all digits as zeros.
+    /// Returns the lines that contain `marker`, with every digit replaced by zero.
     fn lines_containing(&self, marker: &str) -> Vec<String> {
         let bytes = self.0.lock().expect("the lines").clone();
         let text = String::from_utf8(bytes).expect("text");
@@ -194,7 +194,7 @@ async fn the_access_log_and_errors_are_written_as_the_configuration_says() {
     let prefix = "ERROR gateway::output: 0000/00/00 00:00:00 KRAKEND ERROR: [ENDPOINT: /skipped] ";
     assert!(error.starts_with(prefix), "{error}");
 
-    // What a layer has to say is held to the same level.
+    // The configured log level also applies to the messages of layers.
     let cel_endpoint = r#"{"endpoint": "/judged", "backend": [{"url_pattern": "/"}], "extra_config": {"validation/cel": [{"check_expr": "req_method != 'GET'"}]}}"#;
     for (level, lines) in [("ERROR", 0), ("INFO", 1)] {
         let extra = format!(r#""telemetry/logging": {{"level": "{level}", "stdout": true}}"#);

@@ -1,4 +1,4 @@
-//! A port that ends TLS.
+//! Tests TLS termination on the gateway's port.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn new_ca() -> CertificateAuthority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Writes `NAME.pem` and `NAME.key` for a host, and returns both as rustls wants them.
+/// Writes `NAME.pem` and `NAME.key` for a host, and returns the certificate and key in DER for rustls.
 fn issue_certificate(
     dir: &Path,
     name: &str,
@@ -95,12 +95,12 @@ fn client(ca: &CertificateAuthority) -> TlsClient {
     }
 }
 
-/// The status line of an answer over HTTP/1.1; nothing when the connection ends before.
+/// Sends an HTTP/1.1 request and returns the status line, or an empty string if the connection closes first.
 async fn get_status_line(mut stream: TlsStream<TcpStream>) -> String {
     let request = b"GET /user HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
     let mut response = Vec::new();
     if stream.write_all(request).await.is_ok() {
-        // A client that is refused learns it only when it reads.
+        // A client whose certificate is rejected only gets the error when it reads.
         let _ = stream.read_to_end(&mut response).await;
     }
     String::from_utf8_lossy(&response)
@@ -173,7 +173,7 @@ async fn http2_is_spoken_and_looks_like_http1_to_backends() {
     let received = backend.last_request().headers;
     assert_eq!(received["cookie"], "a=1; b=2");
     assert_eq!(received["x-forwarded-host"], "a.test");
-    // A draining gateway sends its clients away.
+    // A draining gateway still responds, and then closes the HTTP/2 connection.
     gateway.engine.set_draining(true);
     let request = Request::get("https://a.test/user")
         .body(Empty::new())
@@ -226,7 +226,7 @@ async fn a_renewed_certificate_is_served_and_a_broken_one_is_not() {
         json!({"keys": [key_pair_config(dir.path(), "a.test")]}),
     ));
     assert!(client(&first).connect(&gateway, "a.test").await.is_ok());
-    // Nobody says so: the files are looked at.
+    // No reload is requested: the gateway notices the changed files by itself.
     issue_certificate(dir.path(), "a.test", &second);
     let started = std::time::Instant::now();
     while client(&second).connect(&gateway, "a.test").await.is_err() {

@@ -1,4 +1,4 @@
-//! Who gets in with which token, and what the backends learn of it.
+//! Tests JWT validation, revocation and signing, and the propagation of claims to backends.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::support::*;
 
 const SECRET: &str = "a secret of the tests, known to all";
 
-/// A set with this secret under these names.
+/// Builds a JSON Web Key Set that has the test secret under each of these key IDs.
 pub fn keys(key_ids: &[&str]) -> String {
     let k = BASE64_URL_SAFE_NO_PAD.encode(SECRET);
     let keys: Vec<_> = key_ids
@@ -47,7 +47,7 @@ pub fn endpoint(path: &str, url_pattern: &str, validator: &Value) -> String {
     .to_string()
 }
 
-/// Keys in a file that lives as long as the test.
+/// Writes the key set to a temporary file, which is removed on drop.
 pub fn key_file() -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), keys(&["k"])).unwrap();
@@ -258,7 +258,8 @@ async fn expressions_of_an_endpoint_see_the_token() {
     }
 }
 
-/// Serves an endpoint that takes tokens, with a revoker for so many of them, or with none.
+/// Applies a configuration with the JWT-protected endpoint `guarded`, and a revoker sized for `capacity` tokens. `None` omits the
+/// revoker.
 fn apply_revoker(
     gateway: &TestGateway,
     backend: &MockBackend,
@@ -282,7 +283,7 @@ fn apply_revoker(
     gateway.engine.apply(Arc::new(config)).unwrap();
 }
 
-/// What whoever has these tokens is answered.
+/// Sends one request for each token ID (`jti`), and returns the response statuses.
 async fn statuses<const N: usize>(gateway: &TestGateway, token_ids: [&str; N]) -> [u16; N] {
     let mut statuses = [0; N];
     for (status, jti) in statuses.iter_mut().zip(token_ids) {
@@ -326,7 +327,7 @@ async fn a_persisted_revocation_outlives_the_process_and_a_configuration_without
         let after = [[401, 200], [401, 401]][round];
         assert_eq!(statuses(&gateway, ["a", "b"]).await, after);
     }
-    // Whoever revokes hears of what cannot be kept.
+    // The caller gets an error if a revocation cannot be persisted.
     let gone = directory.path().join("gone");
     std::fs::create_dir(&gone).unwrap();
     let gateway = TestGateway::unconfigured();

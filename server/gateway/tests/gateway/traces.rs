@@ -1,4 +1,4 @@
-//! What collectors get that take OTLP, and what backends get of a trace.
+//! Tests the export to OTLP collectors, and the propagation of trace context to backends.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ const ENDPOINTS: &str = r#"
 const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
 const CLIENT_SPAN_ID: &str = "b7ad6b7169203331";
 
-/// An exporter for a collector, with further options of it and of the service.
+/// Builds the telemetry configuration for a collector, with additional options for the exporter and for the service.
 fn exporter(collector: SocketAddr, exporter_options: &str, service_options: &str) -> String {
     let port = collector.port();
     format!(
@@ -24,7 +24,7 @@ fn exporter(collector: SocketAddr, exporter_options: &str, service_options: &str
     )
 }
 
-/// A client that has a trace already.
+/// Sends a request that already carries a trace context.
 async fn send_traced(gateway: &TestGateway, path: &str, is_sampled: bool) -> TestResponse {
     let flags = if is_sampled { "01" } else { "00" };
     let request = Request::get(gateway.url(path))
@@ -57,7 +57,7 @@ async fn a_request_is_one_trace_from_its_client_to_its_backend() {
         assert_eq!(send_traced(&gateway, "/users/7", true).await.status, 200);
         let received = backend.last_request();
 
-        // What is left goes out when the configuration ends.
+        // Replacing the configuration flushes the pending spans and metrics.
         gateway.apply(&backend, ENDPOINTS);
         eventually("the spans are there", || collector.spans().len() == 5).await;
         let spans = collector.spans();
@@ -117,7 +117,7 @@ async fn a_client_s_sampling_decision_overrides_the_sample_rate() {
         let is_sent = backend.last_request().headers.contains_key("traceparent");
         assert_eq!(is_sent, is_sampled);
         gateway.apply_service(&backend, &extra, ENDPOINTS);
-        // Metrics come after the requests in any case, and say that the configuration has ended.
+        // Metrics are exported regardless of sampling, so their arrival shows that the old configuration has shut down.
         eventually("a delivery", || !collector.metrics().is_empty()).await;
         eventually("the spans", || collector.spans().len() >= spans).await;
         assert_eq!(collector.spans().len(), spans);
@@ -142,7 +142,7 @@ async fn without_a_trace_exporter_backends_get_no_trace_context() {
     assert_eq!(collector.spans().len(), 0);
 }
 
-/// Lines of the log, of this thread alone.
+/// Captures the log output of the current thread only.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<Vec<u8>>>);
 
@@ -169,14 +169,14 @@ async fn an_unreachable_collector_is_logged_once_and_fails_no_request() {
         let text = String::from_utf8(capture.0.lock().unwrap().clone()).unwrap();
         text.matches("is not accepting all data").count()
     };
-    // Nobody answers there: connections wait for ever.
+    // This listener never accepts or responds, so exports to it hang.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = MockBackend::start().await;
     let gateway = TestGateway::unconfigured();
     let service_options = r#", "metric_reporting_period": 1"#;
     let extra = exporter(silent.local_addr().unwrap(), "", service_options);
     gateway.apply_service(&backend, &extra, ENDPOINTS);
-    // More spans than wait for a collector.
+    // Produce more spans than the export queue holds.
     for _ in 0..600 {
         assert_eq!(gateway.get("/users/7").await.status, 200);
     }

@@ -20,7 +20,8 @@ use crate::support::*;
 
 const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n";
 
-/// Its backend responds once it has the whole chunked body, which ends with an empty line as a head does.
+/// Starts a gateway whose backend responds once it has the whole chunked body. That body ends with an empty line, so `read_head`
+/// can read it.
 async fn gateway(send_timeout: Duration, extra_config: Value) -> TestGateway {
     let backend = raw::backend(|mut stream| async move {
         read_head(&mut stream).await;
@@ -84,10 +85,10 @@ const END_HEADERS: u8 = 4;
 const NO_ERROR: [u8; 4] = [0; 4];
 /// `POST http://x/a` in HPACK.
 const REQUEST_HEAD: &[u8] = b"\x83\x86\x04\x02/a\x01\x01x";
-/// The same for `/b`, which no endpoint has.
+/// `POST http://x/b` in HPACK. No endpoint matches this path.
 const UNROUTED_HEAD: &[u8] = b"\x83\x86\x04\x02/b\x01\x01x";
 
-/// hyper's client cannot choose the code of a reset or the order of frames, so they are written by hand.
+/// Encodes an HTTP/2 frame by hand, because hyper's client cannot choose the code of a reset or the order of frames.
 fn frame(kind: u8, flags: u8, stream_id: u32, payload: &[u8]) -> Vec<u8> {
     let header = [0, 0, payload.len() as u8, kind, flags];
     [&header[..], &stream_id.to_be_bytes(), payload].concat()

@@ -1,4 +1,4 @@
-//! The engine follows a document's syntax version. No KrakenD 3.0 is there to compare with.
+//! Tests that the engine follows a document's syntax version. No KrakenD 3.0 binary is available to compare with.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -1,4 +1,4 @@
-//! WebSockets between a real client and a real server.
+//! Tests proxying WebSockets between a real client and a real server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::tokens;
 
 type TestWebSocket = WebSocketStream<TcpStream>;
 
-/// Hands each accepted socket to the test.
+/// A WebSocket backend that passes each accepted connection to the test.
 struct WebSocketServer {
     address: SocketAddr,
     sockets: mpsc::UnboundedReceiver<(Request, TestWebSocket)>,
@@ -80,7 +80,7 @@ impl WebSocketServer {
         )
     }
 
-    /// The client's end, and the server's.
+    /// Opens a WebSocket through the gateway, and returns the client's end and the server's end.
     async fn open(&mut self, gateway: &TestGateway) -> (TestWebSocket, TestWebSocket) {
         let client = connect(gateway, &[]).await.unwrap();
         (client, self.sockets.recv().await.unwrap().1)
@@ -268,7 +268,7 @@ async fn a_client_that_still_sends_gets_the_last_messages_of_a_backend_that_has_
     let (mut client, mut backend) = server.open(&gateway).await;
     backend.send(Message::text("last")).await.unwrap();
     backend.close(None).await.unwrap();
-    // Longer than the gateway waits at a shutdown.
+    // Keep sending for longer than the gateway would wait for the close handshake during a shutdown.
     for _ in 0..20 {
         tokio::time::sleep(Duration::from_millis(200)).await;
         client.send(Message::text("busy")).await.unwrap();

@@ -1,4 +1,5 @@
-//! What backends get byte by byte, and what is made of the odd things that they send: as with a real KrakenD.
+//! Compares the engine with a real KrakenD on the wire: the bytes that backends receive, and the handling of unusual backend
+//! responses.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;
@@ -11,13 +12,13 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::reference::{KrakendProcess, find_krakend};
 use crate::support::*;
 
-/// `{"a":"b"}`, packed.
+/// `{"a":"b"}`, compressed with gzip.
 const GZIPPED_BODY: &[u8] = &[
     31, 139, 8, 0, 0, 0, 0, 0, 2, 3, 171, 86, 74, 84, 178, 82, 74, 82, 170, 5, 0, 156, 92, 246,
     107, 9, 0, 0, 0,
 ];
 
-/// An endpoint, its backends' number, and its options.
+/// Each entry is an endpoint's path, its number of backends, and its additional options.
 const ENDPOINTS: [(&str, usize, &str); 23] = [
     ("/plain", 1, ""),
     ("/two", 2, ""),
@@ -48,7 +49,7 @@ const ENDPOINTS: [(&str, usize, &str); 23] = [
     ("/continue", 1, ""),
 ];
 
-/// What an endpoint is asked: method, body, more headers.
+/// The requests that are sent to each endpoint: method, body and additional headers.
 const REQUESTS: [RequestSpec; 4] = [
     ("GET", "", &[]),
     (
@@ -65,7 +66,7 @@ const REQUESTS: [RequestSpec; 4] = [
     ("POST", "", &[("range", "bytes=0-")]),
 ];
 
-/// Reads one request: its first line, its headers sorted, and its body without chunks.
+/// Reads one request, and returns its request line, its sorted headers, and its body with any chunked encoding removed.
 async fn read_request(stream: &mut BufReader<TcpStream>) -> std::io::Result<Vec<String>> {
     let mut lines = Vec::new();
     loop {
@@ -198,7 +199,7 @@ type RequestSpec = (
     &'static [(&'static str, &'static str)],
 );
 
-/// What a client and the backend see of one request.
+/// Sends a request, and returns the resulting backend requests and the response, for comparison.
 async fn observe_request(
     log: &RequestLog,
     url: String,
@@ -212,7 +213,7 @@ async fn observe_request(
     let mut backend_requests = std::mem::take(&mut *log.lock().unwrap());
     backend_requests.sort();
     for line in backend_requests.iter_mut().flatten() {
-        // The versions differ, and may.
+        // Strip the version number, which may differ between the gateways.
         if let Some(index) = line.find("KrakenD Version ") {
             line.truncate(index + 16);
         }
@@ -244,7 +245,7 @@ async fn backends_cannot_tell_the_engine_from_a_real_krakend() {
         let krakend = KrakendProcess::with_document(&binary, &document).await;
         for (path, backends, _) in ENDPOINTS {
             for request in REQUESTS {
-                // An empty body for several backends goes in chunks with KrakenD.
+                // Skip a known difference: with several backends, KrakenD sends an empty body with chunked encoding.
                 if backends > 1 && request.0 == "POST" && request.1.is_empty() {
                     continue;
                 }

@@ -1,4 +1,4 @@
-//! Scripts, and the files that a document names.
+//! Tests of checking scripts and the other files that a document refers to.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// The severities of a check of files, under strict and under lenient rules, and the strict report.
+/// Checks the files strictly and leniently. Returns the severity of the first finding of each check, and the strict report.
 fn check_with_files(
     text: &str,
     files: &[(&str, &str)],

@@ -1,4 +1,4 @@
-//! Every refusal of, or warning about, a value or key, with its code and its place.
+//! Tests the code and position of each error or warning about a value or key.
 
 use super::*;
 
@@ -167,7 +167,7 @@ fn an_endpoint_needs_a_path_and_a_backend_and_better_has_a_host() {
         single_finding(&no_host, CheckStrictness::Strict).0,
         "no-host"
     );
-    // KrakenD starts with it, and so does the engine.
+    // KrakenD starts with a backend that has no host, and so does the engine.
     assert!(parse(no_host.as_bytes(), CheckStrictness::Strict).is_ok());
     let dns_without_host = no_host.replace("\"/\"", "\"/\", \"sd\": \"dns\"");
     assert_error(&dns_without_host, "no-host", "/endpoints/0/backend/0", 3, 1);

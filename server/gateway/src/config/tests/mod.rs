@@ -1,4 +1,4 @@
-//! Documents as a whole; the single refusals are in `places`.
+//! Tests of whole documents. Tests of individual findings are in `finding_positions`.
 
 mod files;
 mod finding_positions;
@@ -68,7 +68,7 @@ fn assert_error(document: &str, code: &str, pointer: &str, line: usize, column: 
     assert!(parse(document.as_bytes(), CheckStrictness::Strict).is_err());
 }
 
-/// As [`refused`], for a mistake that KrakenD starts with.
+/// Like [`assert_error`], for a mistake that does not prevent KrakenD from starting.
 #[track_caller]
 fn assert_warning(document: &str, code: &str, pointer: &str, line: usize, column: usize) {
     let expected = (code, pointer.to_owned(), line, column);
@@ -284,7 +284,7 @@ fn checking_a_document_without_line_breaks_takes_time_in_proportion_to_its_lengt
         );
         started.elapsed()
     };
-    // The shortest of some: whoever else runs here must not count.
+    // Take the fastest of several runs, so that other load on the machine does not count.
     let fastest = |endpoints| (0..3).map(|_| measure(endpoints)).min().unwrap_or_default();
     let (few, many) = (fastest(1_000), fastest(16_000));
     assert!(
@@ -311,7 +311,7 @@ fn no_document_makes_the_check_fail_or_point_outside_the_text() {
     println!("seed {seed}");
     let mut state = seed;
     let mut random = |bound: usize| {
-        // xorshift64
+        // The xorshift64 generator.
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;

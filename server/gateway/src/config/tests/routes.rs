@@ -1,4 +1,4 @@
-//! Routes of documents with mistakes.
+//! Tests of building route tables from documents that have errors.
 
 use super::*;
 

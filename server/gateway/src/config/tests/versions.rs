@@ -1,4 +1,4 @@
-//! What differs between syntax versions 3 and 4, and values that still hold a template.
+//! Tests of the differences between syntax versions 3 and 4, and of values that still hold a template.
 
 use krakend_document::SyntaxVersion;
 
@@ -34,7 +34,7 @@ fn versions_3_and_4_are_read_and_name_their_endpoints_in_logs() {
 
 #[test]
 fn the_strategy_beats_sequential_in_version_4_only() {
-    // Whether it is sequential, and whether there is a warning: in version 3, and in version 4.
+    // Each expected pair is (is sequential, has a warning), first for version 3 and then for version 4.
     for (options, expected) in [
         (r#""sequential": true"#, [(true, false), (true, false)]),
         (

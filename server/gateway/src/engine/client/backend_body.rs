@@ -1,4 +1,4 @@
-//! A backend's answer as it comes, unpacked where the gateway had asked for gzip.
+//! The streamed body of a backend's response, which is decompressed if the gateway requested gzip.
 
 use std::io::{self, Write as _};
 use std::pin::Pin;
@@ -14,31 +14,31 @@ use super::outgoing::OutgoingBody;
 use crate::engine::body::BodyError;
 use crate::server::UpgradedConnection;
 
-/// What is unpacked at a time: what comes out may be a thousand times larger.
+/// The compressed bytes that are decoded in one step. This is small, because the output may be a thousand times larger.
 const DECOMPRESS_CHUNK_BYTES: usize = 4 * 1024;
 
-/// The body of a backend's answer.
+/// The body of a backend's response.
 #[derive(Debug)]
 pub enum BackendBody {
     Plain(ResponseBody<OutgoingBody>),
     Gzip(Box<GzipDecoder>),
-    /// From a cache.
+    /// A body that is served from the cache.
     Cached(Option<Bytes>),
-    /// Somebody else hears it as well.
+    /// A body whose data is also passed to an observer.
     Observed(Box<(BackendBody, Box<dyn BodyObserver>)>),
 }
 
-/// Hears an answer's body go by.
+/// Observes a response body while it is streamed.
 pub trait BodyObserver: std::fmt::Debug + Send + Sync {
     fn on_data(&mut self, data: &Bytes);
-    /// Whether it is whole; also told more than once.
+    /// Called when the body has ended, either completely or with an error. It may be called more than once.
     fn on_end(&mut self, is_complete: bool);
 }
 
 #[derive(Debug)]
 pub struct GzipDecoder {
     inner: ResponseBody<OutgoingBody>,
-    /// Read and not unpacked yet.
+    /// Data that has been received but not yet decompressed.
     compressed: Bytes,
     decoder: MultiGzDecoder<Vec<u8>>,
     state: GzipDecoderState,
@@ -46,7 +46,7 @@ pub struct GzipDecoder {
 
 #[derive(Debug, PartialEq, Eq)]
 enum GzipDecoderState {
-    /// Nothing has come yet. Nothing at all is an empty body, as with Go.
+    /// No data has arrived yet. As in Go, a stream that ends in this state is an empty body, not invalid gzip.
     Empty,
     Decoding,
     Done,
@@ -75,7 +75,7 @@ impl BackendBody {
         }
     }
 
-    /// Unpacks it in any case.
+    /// Decompresses the body even if the gateway did not request gzip itself.
     pub fn decompressed(self) -> Self {
         match self {
             BackendBody::Plain(inner) => BackendBody::from_gzip(inner),
@@ -83,13 +83,13 @@ impl BackendBody {
                 let (inner, observer) = *observed;
                 inner.decompressed().observed(observer)
             }
-            // What was packed is not any more.
+            // These variants already yield decompressed data.
             other => other,
         }
     }
 }
 
-/// Whether headers say that their body is packed.
+/// Whether the headers declare a gzip-compressed body.
 pub fn is_gzip(headers: &HeaderMap) -> bool {
     let encoding = headers.get(header::CONTENT_ENCODING);
     encoding.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"gzip"))
@@ -121,7 +121,7 @@ impl Body for BackendBody {
                     Some(Err(_)) => observer.on_end(false),
                     None => observer.on_end(true),
                 }
-                // Nobody may ask again after the last frame.
+                // Report the end now, because the body may not be polled again after its last frame.
                 if matches!(frame, Some(Ok(_))) && inner.is_end_stream() {
                     observer.on_end(true);
                 }
@@ -181,7 +181,7 @@ impl GzipDecoder {
         }
     }
 
-    /// What can be had without reading more.
+    /// Returns the next decompressed data that is available without reading from the backend.
     fn next_chunk(&mut self) -> io::Result<Bytes> {
         while !self.compressed.is_empty() && self.decoder.get_ref().is_empty() {
             let chunk = self
@@ -189,7 +189,7 @@ impl GzipDecoder {
                 .split_to(self.compressed.len().min(DECOMPRESS_CHUNK_BYTES));
             self.state = GzipDecoderState::Decoding;
             self.decoder.write_all(&chunk)?;
-            // The decoder would hold a stream's latest event back until the next one.
+            // Without a flush, the decoder would hold back a stream's latest event until the next one arrives.
             self.decoder.flush()?;
         }
         Ok(std::mem::take(self.decoder.get_mut()).into())

@@ -1,4 +1,4 @@
-//! Calls through a backend's cache.
+//! Sends backend requests through the backend's HTTP cache.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,12 +16,12 @@ use crate::layers::qos_http_cache::{
     BackendCache, CacheFreshness, CacheKey, CachedResponse, HttpCache, has_directive,
 };
 
-/// Marks a response that says nothing about the health of the backend's host.
+/// Marks a response that the cache produced, and which therefore says nothing about the health of the backend's host.
 #[derive(Clone, Copy, Debug)]
 pub struct ServedByCache;
 
 impl HttpClient {
-    /// As [`HttpClient::send`], unless the cache has the response.
+    /// Like [`HttpClient::send`], but returns a cached response if there is a usable one.
     pub(super) async fn send_cached(
         &self,
         cache: &BackendCache,
@@ -84,7 +84,8 @@ impl HttpClient {
         }
         let mut response = result?;
         if response.status() == StatusCode::NOT_MODIFIED {
-            // It is judged like a new response: the 304 may set a cookie, or make it private.
+            // The revalidated response must pass the same checks as a new one before it is stored: the 304 may set a cookie, or
+            // make it private.
             response = from_cache(&stale, stale.validated_headers(response.headers()));
         }
         Ok(store(cache, key, &hop.headers, response))
@@ -105,7 +106,7 @@ fn from_cache(cached: &CachedResponse, headers: HeaderMap) -> Response<BackendBo
     response
 }
 
-/// Stores a response once all of it has passed by, if it may be stored.
+/// Stores a cacheable response once its whole body has been streamed.
 fn store(
     cache: &BackendCache,
     key: CacheKey,
@@ -113,12 +114,13 @@ fn store(
     response: Response<BackendBody>,
 ) -> Response<BackendBody> {
     let (mut parts, mut body) = response.into_parts();
-    // Ranges bypass the cache and come compressed, and many clients resume without comparing validators.
+    // Do not decompress or cache this response: range requests bypass the cache and return compressed bytes, and many clients
+    // resume a download without comparing validators.
     if is_gzip(&parts.headers) && content_coding::offers_ranges(&parts.headers) {
         cache.store.remove(&key);
         return Response::from_parts(parts, body);
     }
-    // It is stored decompressed, so that every client can get it.
+    // The body is stored decompressed, so that it can be served to every client.
     if is_gzip(&parts.headers) {
         content_coding::mark_decompressed(&mut parts.headers);
         body = body.decompressed();
@@ -147,7 +149,7 @@ fn store(
 /// Copies a body for the cache while it streams.
 struct BodyRecorder {
     cache: Arc<HttpCache>,
-    /// `None` once it is stored, or there is no memory to spare for it.
+    /// The cache entry under construction. `None` once it is stored, or if there is no memory to spare for it.
     pending: Option<(CacheKey, CachedResponse, BodyBuffer)>,
 }
 

@@ -1,4 +1,4 @@
-//! New connections to backends: directly or through a proxy, with TLS or without.
+//! Opens connections to backends, directly or through a proxy, with or without TLS.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -30,12 +30,12 @@ use super::tls;
 use crate::config::{ClientTlsConfig, TransportConfig};
 use crate::layers::BackendCallContext;
 
-/// As with KrakenD, whatever the configuration says.
+/// As in KrakenD, this timeout is fixed: the configuration does not affect it.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Makes connections. Clones share what they know of TLS.
+/// Opens connections to backends. Clones share the TLS configuration.
 #[derive(Clone)]
 pub struct BackendConnector {
     tcp: HttpConnector<TimedDnsResolver>,
@@ -43,7 +43,7 @@ pub struct BackendConnector {
     proxies: Arc<ForwardProxies>,
 }
 
-/// Read when the first backend needs it: most have no TLS.
+/// The TLS client configuration. It is loaded on first use, because most backends do not use TLS.
 struct LazyTlsConfig {
     settings: Option<ClientTlsConfig>,
     config: OnceCell<Arc<ClientConfig>>,
@@ -108,7 +108,7 @@ impl BackendConnector {
 
     async fn connect_directly(&mut self, uri: Uri) -> Result<BackendStream, BoxError> {
         let stream = self.tcp.call(uri.clone()).await?;
-        // The connection works without it.
+        // Ignore a failure: the connection also works without this socket option.
         let _ = crate::send_buffer::limit_unsent(stream.inner());
         let stream = BackendStream::Tcp(stream);
         match uri.scheme() == Some(&Scheme::HTTPS) {
@@ -168,12 +168,13 @@ impl Service<Uri> for BackendConnector {
 pub enum BackendStream {
     Tcp(TokioIo<TcpStream>),
     Tls(Box<TokioIo<TlsStream<TokioIo<BackendStream>>>>),
-    /// To a proxy, which is told the whole address with each request.
+    /// A connection to an HTTP proxy, which needs the absolute URL in each request.
     Proxied(Box<BackendStream>),
 }
 
 impl BackendStream {
-    /// Whether the kernel has neither data nor a close for it. Reading would only ask Tokio, which learns of both between tasks.
+    /// Whether the kernel has received neither data nor a close on this socket. A normal read would only consult Tokio's
+    /// readiness state, which is updated between tasks.
     pub fn has_no_pending_input(&self) -> bool {
         match self {
             BackendStream::Tcp(io) => {

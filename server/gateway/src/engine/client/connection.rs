@@ -1,5 +1,5 @@
-//! One connection to a backend. Whoever waits for its answer drives it: it has no task of its own, and nothing is handed from one
-//! thread to another. A bare proxy serves half as many requests again this way as with a task for each connection.
+//! One connection to a backend. It has no task of its own: the task that awaits the response drives it, so nothing moves between
+//! threads. This way a bare proxy serves 50% more requests than with a task for each connection.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -19,10 +19,10 @@ use super::pool::{PoolShard, RequestBody};
 use crate::http1::{self, BodyDecoder, BodyFraming, BodyWriter, ResponseHead, WriteBuffer};
 use crate::server::UpgradedConnection;
 
-/// More than this is no head of an answer any more. Go takes ten times as much as of a request.
+/// The maximum size of a response head. As in Go, it is ten times the limit for a request head.
 const MAX_HEAD_BYTES: usize = 10 * 1024 * 1024;
 
-/// Where a connection leads.
+/// The scheme and authority that a connection leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackendOrigin {
     pub is_tls: bool,
@@ -38,24 +38,24 @@ impl BackendOrigin {
     }
 }
 
-/// Why a connection gave no answer.
+/// The reason why a request on a connection got no response.
 #[derive(Debug)]
 pub enum SendRequestError<B> {
-    /// The other end had closed it, and cannot have understood what little it got.
+    /// The backend had closed the connection, and cannot have received a complete request. The body is returned for a retry.
     Unsent(B),
-    /// It ended before the answer began. The other end may have closed it before it saw the request.
+    /// The connection closed before the first byte of the response. The backend may have closed it before it saw the request.
     ClosedBeforeResponse(io::Error),
     Broken(io::Error),
 }
 
-/// A connection that takes one request at a time.
+/// An HTTP/1.1 connection that carries one request at a time.
 pub struct BackendConnection<B: RequestBody> {
     pub origin: BackendOrigin,
-    /// What the header says of it.
+    /// The default value of the `Host` header.
     host: HeaderValue,
-    /// To a proxy, which is told the whole address.
+    /// Whether the connection leads to an HTTP proxy, which needs the absolute URL in each request.
     is_proxied: bool,
-    /// Where it waits between two requests.
+    /// The pool shard to which the connection returns between requests.
     shard: Weak<PoolShard<B>>,
     stream: TokioIo<BackendStream>,
     read_buffer: BytesMut,
@@ -80,7 +80,7 @@ impl<B: RequestBody> BackendConnection<B> {
         }
     }
 
-    /// Sends a request, and waits for the head of its answer.
+    /// Sends a request, and waits for the response head.
     pub async fn send(
         mut self: Box<Self>,
         request: &request::Parts,
@@ -101,7 +101,7 @@ impl<B: RequestBody> BackendConnection<B> {
                 body_writer = None;
                 match result {
                     Ok(()) => unsent = None,
-                    // It may have answered before all of the request was there.
+                    // Keep reading: the backend may have responded before it received the whole request.
                     Err(error) if is_closed(&error) => write_error = Some(error),
                     Err(error) => return Poll::Ready(Err(error)),
                 }
@@ -165,7 +165,7 @@ impl<B: RequestBody> BackendConnection<B> {
         framing
     }
 
-    /// The head of the answer. `seen` stays 0 until something of it has come.
+    /// Reads the response head. `scanned` stays 0 until a part of the head has arrived.
     fn poll_head(
         &mut self,
         method: &Method,
@@ -193,7 +193,7 @@ impl<B: RequestBody> BackendConnection<B> {
         }
     }
 
-    /// Whether it can take a request, as far as this side has heard.
+    /// Whether the connection can carry another request, as far as Tokio's readiness state shows.
     pub fn is_open(&mut self) -> bool {
         let mut noop_context = Context::from_waker(Waker::noop());
         self.read_buffer.is_empty()
@@ -206,7 +206,7 @@ impl<B: RequestBody> BackendConnection<B> {
             .is_pending()
     }
 
-    /// As [`Stream::is_silent`].
+    /// See [`BackendStream::has_no_pending_input`].
     pub fn has_no_pending_input(&self) -> bool {
         self.stream.inner().has_no_pending_input()
     }
@@ -215,7 +215,7 @@ impl<B: RequestBody> BackendConnection<B> {
         http1::release_if_large(&mut self.read_buffer);
     }
 
-    /// Waits at home for the next request.
+    /// Returns the connection to its pool for the next request.
     fn release(self: Box<Self>) {
         if let Some(shard) = self.shard.upgrade() {
             shard.put(self);
@@ -223,7 +223,7 @@ impl<B: RequestBody> BackendConnection<B> {
     }
 }
 
-/// Whether the other end has closed the connection.
+/// Whether the error means that the peer has closed the connection.
 fn is_closed(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(
@@ -232,14 +232,14 @@ fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-/// The body of an answer, which brings its connection on.
+/// The body of a response. It owns the connection, and drives it when polled.
 pub struct ResponseBody<B: RequestBody> {
     decoder: BodyDecoder,
-    /// What came with the head.
+    /// The body data that arrived together with the head.
     first_chunk: Option<io::Result<Bytes>>,
-    /// `None` once it is not needed any more.
+    /// `None` once the body has been read or has failed, and the connection is no longer needed.
     connection: Option<Box<BackendConnection<B>>>,
-    /// The rest of a request whose answer came before its end.
+    /// Writes the rest of the request body, if the response began before that was sent completely.
     body_writer: Option<Box<BodyWriter<B>>>,
     keep_alive: bool,
 }
@@ -269,11 +269,11 @@ impl<B: RequestBody> ResponseBody<B> {
         })
     }
 
-    /// Gives the connection up once all has come.
+    /// Once the whole body has arrived, returns the connection to the pool, or closes it if it cannot be reused.
     fn release_if_complete(&mut self) {
         if self.decoder.is_done()
             && let Some(connection) = self.connection.take()
-            // Whatever else has come belongs to no request.
+            // Bytes after the end of the body belong to no request, so such a connection is not reused.
             && self.keep_alive
             && self.body_writer.is_none()
             && connection.read_buffer.is_empty()
@@ -309,7 +309,8 @@ impl<B: RequestBody> ResponseBody<B> {
                 cx
             )) {
                 Ok(bytes_read) => bytes_read == 0,
-                // TLS without `close_notify`, which Go accepts as the end of a body without a length.
+                // The backend closed TLS without `close_notify`. Go accepts that as the end of a body that has no declared
+                // length.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => true,
                 Err(error) => return Poll::Ready(Err(error)),
             };

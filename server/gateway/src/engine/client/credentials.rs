@@ -21,7 +21,7 @@ pub(super) fn basic_authorization(uri: &Uri) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// The URL for logs and error messages.
+/// Formats the URL without its user and password, for logs and error messages.
 pub fn without_credentials(uri: &Uri) -> String {
     match user_info(uri) {
         Some(user_info) => uri.to_string().replacen(&format!("{user_info}@"), "", 1),

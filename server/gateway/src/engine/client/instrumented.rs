@@ -1,4 +1,4 @@
-//! Exchanges that telemetry is told of.
+//! Sends backend requests and reports them to telemetry.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::engine::body::ClientBody;
 use crate::layers::HttpClientTelemetry;
 
 impl HttpClient {
-    /// The same, with every exchange told.
+    /// Returns a clone of this client that reports every request to `telemetry`.
     pub fn with_telemetry(&self, telemetry: Option<&Arc<HttpClientTelemetry>>) -> Self {
         HttpClient {
             telemetry: telemetry.cloned(),
@@ -27,7 +27,7 @@ impl HttpClient {
         hop: &'h mut RequestHop,
         body: ClientBody,
     ) -> BoxFuture<'h, Result<Response<BackendBody>, BackendCallError>> {
-        // A body that goes in chunks has no length for KrakenD.
+        // KrakenD reports a length of 0 for a chunked body.
         let size = match hop.headers.contains_key(TRANSFER_ENCODING) {
             true => Some(0),
             false => hyper::body::Body::size_hint(&body).exact(),
@@ -49,7 +49,7 @@ impl HttpClient {
         response.boxed()
     }
 
-    /// One request. Whoever asks follows redirects, or does not.
+    /// Sends a single request. Following redirects is left to the caller.
     pub async fn send_once(
         &self,
         method: Method,

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::engine::body::ClientBody;
 
-/// Tells when it has been sent: it is dropped then.
+/// A request body that signals when it has been sent: the connection then drops it, which closes the `sent` channel.
 #[derive(Debug)]
 pub struct OutgoingBody {
     pub body: ClientBody,

@@ -1,14 +1,14 @@
-//! Public keys of which a server must show one.
+//! Public key pinning: a server's certificate chain must contain one of the pinned keys.
 
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Certificates that a server may show beside its own.
+/// The maximum number of certificates that are considered in addition to the server's own.
 const MAX_INTERMEDIATES: usize = 16;
 
-/// Whether the SHA-256 of the server's own key is pinned, or that of an authority which certified it. Whatever else it shows,
-/// anybody can show.
+/// Whether `pins` contains the SHA-256 of the server's own key, or of the key of a CA that certified it. Other presented
+/// certificates do not count, because any server can present them.
 pub fn match_chain(
     pins: &[Vec<u8>],
     leaf: &CertificateDer<'_>,
@@ -66,7 +66,7 @@ mod tests {
         };
         let [leaf_key, key, other_key] = [(); 3].map(|()| KeyPair::generate().unwrap());
         let (real_ca, issuer) = make_ca("known", &key);
-        // Of the same name, as a forger would choose it.
+        // A second CA with the same name, as a forger would create it.
         let (forged_ca, _) = make_ca("known", &other_key);
         let leaf = params("server");
         let leaf = leaf

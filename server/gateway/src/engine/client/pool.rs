@@ -1,4 +1,4 @@
-//! The connections to backends that wait for their next request: each core has its own.
+//! The pool of idle backend connections. Each core has its own shard.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -21,68 +21,69 @@ use crate::server::RequestBodyError;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How often waiting connections are looked at: the other end may have closed them.
+/// How often idle connections are checked, because the backend may have closed them.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A connection that was idle for less is reused without a system call. A backend's close can be under way for as long anyway.
+/// A connection that has been idle for less than this is reused without a system call to check it. A backend's close can be in
+/// transit for that long anyway.
 const MAX_UNCHECKED_IDLE_TIME: Duration = Duration::from_millis(1);
 
-/// A body that can be sent.
+/// A body that can be sent in a request through a [`ConnectionPool`].
 pub trait RequestBody: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static {}
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin + Send + 'static> RequestBody for B {}
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpExchangeError {
-    /// Nothing was sent.
+    /// No connection could be established, so nothing was sent.
     #[error("no connection to {to}")]
     Connect {
-        /// Name and port, without a login.
+        /// The host and port, without credentials.
         to: String,
         #[source]
         cause: BoxError,
     },
-    /// A kept connection ended without a word: perhaps it was closed before the request came.
+    /// A reused connection closed without any response. The server may have closed it before the request arrived.
     #[error("the connection was closed")]
     Stale(#[source] io::Error),
-    /// Whether the other end has seen the request, nobody knows.
+    /// The connection failed, and it is unknown whether the server received the request.
     #[error("the connection broke")]
     Broken(#[source] io::Error),
-    /// It lacks a scheme or a host, or has one that leads nowhere.
+    /// The URI lacks a scheme or a host, or has an unusable scheme or port.
     #[error("{0} is not a valid address")]
     NoAddress(Uri),
 }
 
 impl HttpExchangeError {
-    /// Whether the other end has seen nothing of the request.
+    /// Whether it is certain that the server received no part of the request.
     pub fn is_unsent(&self) -> bool {
         !matches!(self, Self::Broken(_) | Self::Stale(_))
     }
 
-    /// The cause, if it is the client's body.
+    /// Returns the error of the client's request body, if that caused the failure.
     pub fn request_body_error(&self) -> Option<RequestBodyError> {
         find_cause(self).copied()
     }
 }
 
-/// Asks other servers over HTTP/1.1, on connections that are kept.
+/// Sends HTTP/1.1 requests to other servers, and reuses the connections.
 pub struct ConnectionPool<B: RequestBody> {
     connector: BackendConnector,
-    /// One for each core, and one for all other threads.
+    /// One shard for each core, and one for all other threads.
     shards: Box<[Arc<PoolShard<B>>]>,
 }
 
-/// The connections that wait on one core.
+/// The idle connections of one core.
 pub struct PoolShard<B: RequestBody> {
     connections: Mutex<IdleConnections<B>>,
-    /// For each address.
+    /// The maximum number of idle connections to each origin in this shard.
     max_idle_per_host: AtomicUsize,
     idle_timeout: Duration,
     has_reaper: AtomicBool,
 }
 
-/// By authority, first those without TLS, then those with it.
+/// Idle connections by authority. Index 0 has those without TLS, index 1 those with TLS.
 type IdleConnections<B> = [FxHashMap<String, Vec<IdleConnection<B>>>; 2];
 
 struct IdleConnection<B: RequestBody> {
@@ -108,7 +109,7 @@ impl<B: RequestBody> ConnectionPool<B> {
         }
     }
 
-    /// For servers on this machine, without TLS and proxies.
+    /// Creates a pool for servers on this machine, without TLS or proxies.
     pub fn local(connect_timeout: Duration, idle_timeout: Duration) -> Self {
         let transport = TransportConfig {
             dialer_timeout: Some(connect_timeout),
@@ -120,7 +121,8 @@ impl<B: RequestBody> ConnectionPool<B> {
         Self::new(&transport, connector)
     }
 
-    /// Asks, and waits for the head of the answer. A kept connection that turns out to be closed is exchanged for another one.
+    /// Sends a request, and waits for the response head. If a pooled connection turns out to be closed before the request is
+    /// sent, another one is used.
     pub async fn request(
         &self,
         request: Request<B>,
@@ -180,7 +182,7 @@ impl<B: RequestBody> ConnectionPool<B> {
         self.shards.iter().for_each(|it| it.close_all());
     }
 
-    /// From now on no connection outlives its request.
+    /// Closes all idle connections, and from now on closes every connection after its request.
     pub fn disable_reuse(&self) {
         for shard in &self.shards {
             shard.max_idle_per_host.store(0, Ordering::Relaxed);
@@ -205,7 +207,7 @@ impl<B: RequestBody> PoolShard<B> {
         idle >= self.idle_timeout
     }
 
-    /// The connection that was used last, if it is still good.
+    /// Takes the most recently used connection to `origin` that is still usable.
     fn take(&self, origin: &BackendOrigin) -> Option<Box<BackendConnection<B>>> {
         loop {
             let by_authority = &mut self.lock()[usize::from(origin.is_tls)];
@@ -220,11 +222,12 @@ impl<B: RequestBody> PoolShard<B> {
         }
     }
 
-    /// Lets a connection wait, if there is room.
+    /// Adds an idle connection to the shard, or closes it if the shard is full.
     pub fn put(self: Arc<Self>, connection: Box<BackendConnection<B>>) {
         let idle_since = Instant::now();
         let mut connections = self.lock();
-        // Set to none before the rest is dropped: whoever comes later sees it.
+        // Read the limit under the lock. `disable_reuse` sets it to 0 before it empties the shard, so no connection can be added
+        // afterwards.
         let max_idle_per_host = self.max_idle_per_host.load(Ordering::Relaxed);
         let BackendOrigin { is_tls, authority } = &connection.origin;
         let by_authority = &mut connections[usize::from(*is_tls)];
@@ -249,14 +252,14 @@ impl<B: RequestBody> PoolShard<B> {
         drop(connections);
         if !has_reaper {
             let guard = IdleReaperGuard(Arc::downgrade(&self));
-            // Without a runtime nobody sends anything, either.
+            // Outside a runtime no requests are sent either, so no reaper is needed.
             if let Ok(runtime) = Handle::try_current() {
                 runtime.spawn(run_reaper(guard));
             }
         }
     }
 
-    /// Closes what is too old, and what the other end has closed. False when nothing is left.
+    /// Drops the idle connections that have expired or that the backend has closed. Returns false if none are left.
     fn reap_idle(&self) -> bool {
         let mut connections = self.lock();
         for by_authority in &mut *connections {
@@ -276,7 +279,7 @@ impl<B: RequestBody> PoolShard<B> {
     }
 }
 
-/// Whoever looks after a shard, until it ends in whatever way.
+/// Owned by the task that reaps a shard's idle connections. Clears `has_reaper` even if that task is cancelled.
 struct IdleReaperGuard<B: RequestBody>(Weak<PoolShard<B>>);
 
 impl<B: RequestBody> Drop for IdleReaperGuard<B> {
@@ -291,14 +294,14 @@ async fn run_reaper<B: RequestBody>(mut guard: IdleReaperGuard<B>) {
     loop {
         tokio::time::sleep(REAP_INTERVAL).await;
         if !guard.0.upgrade().is_some_and(|shard| shard.reap_idle()) {
-            // Another one may have begun already.
+            // Disarm the guard, because another reaper may already have started.
             guard.0 = Weak::new();
             return;
         }
     }
 }
 
-/// What the `Host` header says of an address; `None` where no connection leads.
+/// The `Host` header for a URI. `None` if its scheme, host or port is unusable.
 fn host(uri: &Uri) -> Option<HeaderValue> {
     let default_port = match uri.scheme_str()? {
         "http" => 80,
@@ -308,7 +311,7 @@ fn host(uri: &Uri) -> Option<HeaderValue> {
     let (host, authority) = (uri.host()?, uri.authority()?.as_str());
     let port = authority.rsplit('@').next()?.strip_prefix(host)?;
     let host = match uri.port_u16() {
-        // Above 65535.
+        // The URI has a port, but it is above 65535.
         None if port.len() > 1 => return None,
         Some(port) if port != default_port => HeaderValue::try_from(format!("{host}:{port}")),
         _ => HeaderValue::from_str(host),

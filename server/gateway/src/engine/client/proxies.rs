@@ -1,4 +1,4 @@
-//! The proxies that the environment names, read as Go reads them.
+//! The forward proxies that environment variables configure, parsed as in Go.
 
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
@@ -10,7 +10,7 @@ use http::{HeaderValue, Uri};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 
-/// `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
+/// The parsed values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
 #[derive(Debug, Default, PartialEq)]
 pub struct ForwardProxies {
     http: Option<ForwardProxy>,
@@ -21,11 +21,11 @@ pub struct ForwardProxies {
 #[derive(Debug, PartialEq)]
 pub struct ForwardProxy {
     pub kind: ProxyScheme,
-    /// With its port, and without a login.
+    /// The proxy's URL, always with a port and never with credentials.
     pub address: Uri,
-    /// Name and password.
+    /// The user name and password for the proxy.
     pub credentials: Option<(String, String)>,
-    /// The same as a header.
+    /// The credentials as a `Proxy-Authorization` header value.
     pub authorization: Option<HeaderValue>,
 }
 
@@ -35,23 +35,23 @@ pub enum ProxyScheme {
     Socks,
 }
 
-/// Whom `NO_PROXY` excludes.
+/// One entry of `NO_PROXY`: the hosts that it matches are reached without a proxy.
 #[derive(Debug, PartialEq)]
 enum NoProxyRule {
     All,
     Network(IpNet),
     Address(IpAddr, Option<u16>),
     Domain {
-        /// With a dot before it.
+        /// The domain, with a leading dot.
         suffix: String,
-        /// Whether the domain itself is meant beside the names in it.
+        /// Whether the domain itself matches, in addition to its subdomains.
         includes_apex: bool,
         port: Option<u16>,
     },
 }
 
 impl ForwardProxies {
-    /// Those of this process, which are read once.
+    /// The proxies from this process's environment, which is read only once.
     pub fn from_environment() -> Arc<Self> {
         static PROXIES: LazyLock<Arc<ForwardProxies>> = LazyLock::new(|| {
             Arc::new(ForwardProxies::from_variables(|name| {
@@ -77,7 +77,7 @@ impl ForwardProxies {
         }
     }
 
-    /// The proxy that calls to this address go through.
+    /// The proxy that requests to `uri` go through, if any.
     pub fn for_uri(&self, uri: &Uri) -> Option<&ForwardProxy> {
         let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
         let proxy = if is_tls { &self.https } else { &self.http };
@@ -91,7 +91,8 @@ impl ForwardProxies {
         (!is_local && !self.no_proxy.iter().any(is_excluded)).then_some(proxy)
     }
 
-    /// What a request for this address must show to its proxy. Where there is TLS, the connection has shown it.
+    /// The `Proxy-Authorization` header that a request to `uri` needs. `None` for HTTPS, where the credentials were sent when the
+    /// tunnel was opened.
     pub fn authorization(&self, uri: &Uri) -> Option<&HeaderValue> {
         self.http.as_ref()?.authorization.as_ref()?;
         let is_plain = uri.scheme() == Some(&Scheme::HTTP);

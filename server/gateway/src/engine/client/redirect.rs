@@ -1,4 +1,4 @@
-//! Redirects, followed as Go's client does.
+//! Follows redirects by the rules of Go's client.
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Uri};
@@ -6,10 +6,10 @@ use url::Url;
 
 use super::BackendCallError;
 
-/// How many requests one call may become.
+/// The maximum number of requests in one backend call, including those that follow redirects.
 pub const MAX_REQUESTS: usize = 10;
 
-/// Describe a body, and go with it.
+/// Headers that describe the request body, and are removed when a redirect drops the body.
 const BODY_HEADERS: [HeaderName; 5] = [
     header::TRANSFER_ENCODING,
     header::CONTENT_TYPE,
@@ -17,7 +17,7 @@ const BODY_HEADERS: [HeaderName; 5] = [
     header::CONTENT_LANGUAGE,
     header::CONTENT_LOCATION,
 ];
-/// Are for the first host alone.
+/// Headers with credentials, which are sent only to the original host and its subdomains.
 const SENSITIVE_HEADERS: [HeaderName; 6] = [
     header::AUTHORIZATION,
     header::WWW_AUTHENTICATE,
@@ -27,7 +27,7 @@ const SENSITIVE_HEADERS: [HeaderName; 6] = [
     header::PROXY_AUTHENTICATE,
 ];
 
-/// The next request of a call.
+/// One request of a backend call, without its body: either the first, or one that follows a redirect.
 #[derive(Debug)]
 pub struct RequestHop {
     pub method: Method,
@@ -35,12 +35,13 @@ pub struct RequestHop {
     pub headers: HeaderMap,
 }
 
-/// Whether the next request is the same, with its body; otherwise none after it has one, either.
+/// Whether a redirect with this status repeats the request with its body. Otherwise the body is dropped for all later hops too.
 pub fn keeps_body(status: StatusCode) -> bool {
     matches!(status.as_u16(), 307 | 308)
 }
 
-/// Where an answer sends its reader. `is_gone` is whether there was a body that cannot be sent again.
+/// The `Location` of a redirect that can be followed. `is_body_consumed` means that the request had a body that cannot be sent
+/// again.
 pub fn location(
     status: StatusCode,
     headers: &HeaderMap,
@@ -53,7 +54,7 @@ pub fn location(
 }
 
 impl RequestHop {
-    /// Follows a redirect. `first` is the address that the call began with.
+    /// Builds the request that follows a redirect. `original_uri` is the URI of the call's first request.
     pub fn follow(
         mut self,
         status: StatusCode,
@@ -93,7 +94,7 @@ impl RequestHop {
         Ok(self)
     }
 
-    /// Names the page that led to the next one.
+    /// Sets `Referer` to the URL that redirected, unless the header exists or the redirect goes from HTTPS to HTTP.
     fn set_referer(&mut self, from: Option<Url>, to: &Uri) {
         if self.uri.scheme_str() == Some("https") && to.scheme_str() == Some("http") {
             return;
@@ -101,7 +102,7 @@ impl RequestHop {
         let Some(mut from) = from.filter(|_| !self.headers.contains_key(header::REFERER)) else {
             return;
         };
-        // An http address can always lose them.
+        // Removing the credentials cannot fail for an HTTP URL.
         let _ = from.set_username("");
         let _ = from.set_password(None);
         if let Ok(from) = HeaderValue::from_str(from.as_str()) {
@@ -110,7 +111,7 @@ impl RequestHop {
     }
 }
 
-/// What is no ASCII comes in whatever encoding the backend has, and goes back in it.
+/// Percent-encodes non-ASCII bytes one by one, so that the backend gets them back in whichever character encoding it used.
 fn encode_non_ascii(location: &HeaderValue) -> String {
     let mut text = String::with_capacity(location.len());
     for byte in location.as_bytes() {
@@ -122,7 +123,7 @@ fn encode_non_ascii(location: &HeaderValue) -> String {
     text
 }
 
-/// Whether a host is another one or a name below it.
+/// Whether `host` equals `domain` or is a subdomain of it.
 fn is_same_or_subdomain(host: Option<&str>, domain: Option<&str>) -> bool {
     let (Some(host), Some(domain)) = (host, domain) else {
         return false;

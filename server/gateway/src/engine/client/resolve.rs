@@ -1,4 +1,4 @@
-//! Names of backends, found as the machine finds them.
+//! Resolves the host names of backends with the system's resolver.
 
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -10,7 +10,7 @@ use tower_service::Service;
 
 use crate::layers::BackendCallContext;
 
-/// Tells how long it takes where somebody wants to know.
+/// Wraps the system's resolver, and reports the duration of each lookup to telemetry, if that is enabled.
 #[derive(Clone)]
 pub struct TimedDnsResolver(GaiResolver);
 

@@ -1,4 +1,4 @@
-//! Calls through proxies, which no test can name in the environment.
+//! Tests requests through forward proxies. These are unit tests, because a test cannot set the process's proxy variables.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-/// Answers everything with 200, and tells what it was asked.
+/// Starts a fake proxy that responds to everything with 200, and reports the request heads that it receives.
 async fn start_proxy() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -74,7 +74,7 @@ async fn a_proxy_receives_the_target_address_and_the_credentials() {
         plain.contains("Proxy-Authorization: Basic YTpi\r\n"),
         "{plain}"
     );
-    // What is behind the tunnel speaks no TLS.
+    // The call fails, because there is no TLS server behind the fake tunnel.
     call(&variables, "https://backend.test/x")
         .await
         .expect_err("no TLS");

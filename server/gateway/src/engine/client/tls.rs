@@ -1,4 +1,4 @@
-//! TLS towards backends: what is trusted, and how the gateway shows who it is.
+//! TLS for backend connections: verifies the backend's certificate, and presents the gateway's client certificate.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::config::ClientTlsConfig;
 use crate::tls::certificate::{self, CertificateUsage};
 use crate::tls::{TlsProtocols, load_certificates, load_certified_key};
 
-/// Reads the files that the settings name. As with KrakenD, one that cannot be had is told of and left out.
+/// Builds the client configuration from the files that the settings name. As in KrakenD, a file that cannot be loaded is logged
+/// and skipped.
 pub fn config(tls: Option<&ClientTlsConfig>) -> Result<ClientConfig, Error> {
     let protocols = match tls {
         Some(tls) => tls.protocols.clone(),
@@ -40,12 +41,12 @@ pub fn config(tls: Option<&ClientTlsConfig>) -> Result<ClientConfig, Error> {
     )
 }
 
-/// Trusts as Go does.
+/// Verifies a backend's certificate by the same rules as Go.
 #[derive(Debug)]
 struct BackendCertVerifier {
-    /// Whatever a backend shows is good.
+    /// Whether any certificate is accepted without verifying its chain or name.
     allow_insecure: bool,
-    /// `None` without any authority.
+    /// Verifies certificate chains. `None` if there is no trusted CA.
     chain_verifier: Option<Arc<WebPkiServerVerifier>>,
     /// The trust anchors, which backends may also present as their own certificate.
     trust_anchors: Vec<CertificateDer<'static>>,
@@ -79,7 +80,7 @@ impl BackendCertVerifier {
         }
     }
 
-    /// A certificate that signed itself and is trusted as it is.
+    /// Whether the backend's certificate is itself a trust anchor, as a self-signed one can be, and is valid for `name`.
     fn is_trust_anchor(
         &self,
         leaf: &CertificateDer<'_>,
@@ -138,7 +139,7 @@ impl ServerCertVerifier for BackendCertVerifier {
     }
 }
 
-/// The gateway's own certificates, for backends that want one.
+/// The gateway's client certificates, for backends that request one.
 #[derive(Debug)]
 struct ClientCertResolver(Vec<Arc<CertifiedKey>>);
 
@@ -160,7 +161,8 @@ impl ClientCertResolver {
 }
 
 impl ResolvesClientCert for ClientCertResolver {
-    /// The first that the backend's authorities signed; any where it names none.
+    /// Chooses the first certificate that was issued by a CA that the backend accepts. If the backend names no CA, any
+    /// certificate qualifies.
     fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let is_signed = |it: &&Arc<CertifiedKey>| {
             let mut chain = it.cert.iter();

@@ -17,7 +17,7 @@ use crate::engine::exchange::{ProxyRequest, ProxyResponse};
 /// How far the exchange with the host got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AttemptStage {
-    /// A layer has ended the call, such as an open circuit breaker or the cache.
+    /// The host was not contacted, because a layer such as an open circuit breaker or the cache ended the call.
     #[default]
     NotStarted,
     Waiting,
@@ -26,7 +26,8 @@ pub enum AttemptStage {
     Responded(u16),
 }
 
-/// The stage of an attempt. The innermost layer sets it, because the others turn statuses and errors into one another.
+/// A shared handle to the stage of an attempt. The innermost layer sets it, because outer layers convert statuses to errors and
+/// back, so the call's result does not show what the host did.
 #[derive(Clone, Debug)]
 pub struct AttemptProgress(Arc<Mutex<AttemptState>>);
 
@@ -35,7 +36,7 @@ struct AttemptState {
     stage: AttemptStage,
     /// Whether the client's body has failed, or is being waited for.
     is_blocked_on_client: bool,
-    /// Whether the host gets a request that must not be sent twice. A script or a modifier can make one of a GET.
+    /// Whether the host gets a request that must not be sent twice. A script or a modifier can turn a GET into such a request.
     is_unsafe: bool,
     retry: RetryConditions,
 }
@@ -44,7 +45,7 @@ struct AttemptState {
 #[derive(Debug, Default)]
 pub struct RetryConditions {
     pub if_unsent: bool,
-    /// After a broken connection, or one of `statuses`.
+    /// Whether to retry after a broken connection, or after a response with one of `statuses`.
     pub if_sent: bool,
     pub statuses: Vec<u16>,
 }
@@ -57,7 +58,8 @@ impl AttemptProgress {
         })))
     }
 
-    /// Gives a request with a streamed body a progress even without failover, so that a slow upload can be told from a slow backend.
+    /// Tracks the progress of a request with a streamed body even without failover, so that a slow upload can be distinguished
+    /// from a slow backend.
     pub fn track_upload(request: Box<ProxyRequest>) -> Box<ProxyRequest> {
         if request.progress.is_some() || !matches!(request.body, ClientBody::Stream(_)) {
             return request;
@@ -69,7 +71,7 @@ impl AttemptProgress {
         lock(&self.0).is_blocked_on_client
     }
 
-    /// Notes the request as it goes to the host.
+    /// Records that the request is being sent to the host, and whether it is safe to repeat.
     pub fn begin_exchange(&self, method: &Method, body: &ClientBody) {
         let mut progress = lock(&self.0);
         progress.stage = AttemptStage::Waiting;
@@ -80,13 +82,13 @@ impl AttemptProgress {
         lock(&self.0).is_unsafe
     }
 
-    /// Whether the host, and not the client's body, is being waited for.
+    /// Whether the attempt is waiting for the host, rather than for the client's body.
     pub fn is_waiting_for_host(&self) -> bool {
         let progress = lock(&self.0);
         progress.stage == AttemptStage::Waiting && !progress.is_blocked_on_client
     }
 
-    /// Whether the attempt has failed in a way that makes another host decide the request's outcome.
+    /// Whether the attempt has failed in a way that will be retried, so that another host decides the request's outcome.
     pub fn will_be_retried(&self) -> bool {
         let progress = lock(&self.0);
         let may_repeat = progress.retry.if_sent && !progress.is_unsafe;
@@ -132,7 +134,7 @@ impl AttemptProgress {
 
 /// A request that can be sent again, unless an attempt has streamed a part of its body.
 pub struct RetryableRequest {
-    /// Without a streamed body.
+    /// The request, from which a streamed body has been moved to `streamed_body`.
     request: Box<ProxyRequest>,
     streamed_body: Option<SharedBody>,
 }

@@ -18,7 +18,7 @@ const MAX_CONCURRENT_CHECKS: usize = 32;
 /// A body up to this size is read, so that the connection can be reused.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// Ends with the pool.
+/// Checks all hosts at intervals, until the pool is dropped.
 pub async fn run(pool: Weak<HostPool>) {
     while let Some(pool) = pool.upgrade() {
         check_all(&pool).await;
@@ -36,7 +36,7 @@ async fn check_all(pool: &HostPool) {
     else {
         return;
     };
-    // DNS lists a host as often as its weight says.
+    // Deduplicate the hosts, because DNS discovery repeats each in proportion to its weight.
     let distinct: BTreeMap<_, _> = hosts.iter().map(|it| (it.address.as_str(), it)).collect();
     pool.state().retain(&distinct.keys().copied().collect());
     let checks = distinct.into_values().map(|host| async {

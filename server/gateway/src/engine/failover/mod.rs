@@ -28,18 +28,18 @@ use pool_state::{HostFailure, PoolState};
 /// A backend host that gets no requests because it fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EjectedHost {
-    /// As in the statistics, such as `http://10.0.0.1:8000`.
+    /// The host's address as it appears in the statistics, such as `http://10.0.0.1:8000`.
     pub host: String,
-    /// The failure that ejected it, in words.
+    /// A description of the failure that caused the ejection.
     pub reason: String,
-    /// When it was first ejected, if it has not recovered since.
+    /// When the host was first ejected. Further ejections without a recovery in between do not change this.
     pub since: SystemTime,
 }
 
 /// The health of one list of hosts.
 pub struct HostPool {
     pub options: FailoverOptions,
-    /// For the health checks.
+    /// The hosts that the health checks probe.
     hosts: BackendHosts,
     client: HttpClient,
     state: Mutex<PoolState>,
@@ -47,7 +47,7 @@ pub struct HostPool {
 }
 
 impl HostPool {
-    /// `None` for a backend without failover.
+    /// Returns the shared pool for the backend's hosts, or `None` if the backend has no failover.
     pub fn for_backend(backend: &BackendConfig, context: &BuildContext<'_>) -> Option<Arc<Self>> {
         let options = FailoverOptions::for_backend(context.service, backend)?;
         let settings = (
@@ -75,7 +75,7 @@ impl HostPool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has no effect the second time, or outside a runtime.
+    /// Starts the active health checks, if they are configured. Has no effect the second time, or outside a runtime.
     pub fn start_health_checks(self: &Arc<Self>) {
         if let (Some(_), Ok(runtime)) = (
             &self.options.health_path,
@@ -86,8 +86,9 @@ impl HostPool {
         }
     }
 
-    /// The next host in turn that is not in `tried`. It is an ejected one only if no other is left, or if all hosts fail:
-    /// one that was ejected earlier may have recovered, and the last one could not bear all requests.
+    /// Chooses the next host by round robin, excluding those in `tried`. An ejected host is chosen only if no other is left, or
+    /// if all hosts are failing: one that was ejected earlier may have recovered, and the last host could not handle all requests
+    /// alone.
     pub fn choose(
         &self,
         hosts: &[Arc<BackendHost>],
@@ -112,7 +113,7 @@ impl HostPool {
         self.state().deposit()
     }
 
-    /// Whether the budget allows a retry after this failure.
+    /// Charges a retry after this failure to the retry budget, and returns whether the budget allowed it.
     fn withdraw(&self, host: &BackendHost, failure: HostFailure) -> bool {
         self.state()
             .withdraw(&host.address, failure, Instant::now())

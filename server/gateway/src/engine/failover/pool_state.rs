@@ -13,13 +13,14 @@ const INITIAL_BUDGET: u64 = 10 * RETRY_COST;
 const MAX_BUDGET: u64 = 100 * RETRY_COST;
 /// Each further ejection lasts twice as long, up to this power of two.
 const MAX_DOUBLINGS: u32 = 3;
-/// A host whose ejection is over stays listed until it responds, or gets no request for this long.
+/// After its ejection has expired, a host is still reported as ejected until it responds, or until it has had no request for this
+/// long.
 const PROBATION_PERIOD: Duration = Duration::from_secs(60);
 
-/// How a host failed.
+/// The way in which a backend host failed a request or a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostFailure {
-    /// Nothing was sent.
+    /// No connection could be established, so nothing was sent.
     #[error("no connection")]
     Unreachable,
     #[error("the connection broke")]
@@ -33,7 +34,7 @@ pub enum HostFailure {
 }
 
 impl HostFailure {
-    /// Overload looks like this too, and ejecting most hosts would make it worse.
+    /// Whether overload could have caused this failure. Ejecting most hosts would then make the overload worse.
     pub fn may_be_overload(self) -> bool {
         matches!(self, Self::Timeout | Self::Status(_))
     }
@@ -44,7 +45,7 @@ pub struct HostEjection {
     pub since: SystemTime,
     began: Instant,
     until: Instant,
-    /// It lasts beyond `until`, up to the next health check that passes.
+    /// Whether the ejection lasts beyond `until`, up to the next health check that passes.
     awaits_check: bool,
     repeats: u32,
 }
@@ -53,13 +54,13 @@ pub struct HostEjection {
 struct HostState {
     failed_requests: u64,
     failed_checks: u64,
-    /// Stays until the host has recovered.
+    /// The latest ejection. It is retained after it expires, until the host has recovered.
     ejection: Option<HostEjection>,
 }
 
 pub struct PoolState {
     options: FailoverOptions,
-    /// Only those that have failed.
+    /// The state of each host that has failed, by address. Other hosts have no entry.
     hosts: HashMap<String, HostState>,
     budget: u64,
 }
@@ -78,7 +79,7 @@ impl PoolState {
         ejection.is_some_and(|it| it.awaits_check || now < it.until)
     }
 
-    /// Whether a host is ejected, or would be if others were not.
+    /// Whether a host is ejected, or has failed often enough but was spared because too many others are ejected.
     pub fn is_failing(&self, address: &str, now: Instant) -> bool {
         let max_failures = self.options.max_failures;
         let is_due = |it: &HostState| {
@@ -101,7 +102,8 @@ impl PoolState {
         self.budget >= RETRY_COST
     }
 
-    /// A retry is free if it adds no load: nothing was sent, or it is one of those that an ejected host had in flight.
+    /// Charges one retry to the budget, and returns whether it is allowed. A retry is free if it adds no load: nothing was sent,
+    /// or the request was in flight on a host that is now ejected.
     pub fn withdraw(&mut self, address: &str, failure: HostFailure, now: Instant) -> bool {
         if failure == HostFailure::Unreachable
             || (failure == HostFailure::Broken && self.is_ejected(address, now))
@@ -113,7 +115,8 @@ impl PoolState {
         remaining.is_some()
     }
 
-    /// Returns whether the host has recovered. A response to a request from before its ejection does not end that.
+    /// Records a successful request, and returns whether the host has recovered. A request that was sent before the ejection does
+    /// not end the ejection.
     pub fn record_success(&mut self, address: &str, sent_at: Instant) -> bool {
         let Some(host) = self.hosts.get_mut(address) else {
             return false;
@@ -123,7 +126,8 @@ impl PoolState {
         host.ejection.take_if(has_recovered).is_some()
     }
 
-    /// Returns whether the host has recovered. A check does not speak for requests that got a status or a timeout.
+    /// Records a passed health check, and returns whether the host has recovered. The check does not end an ejection that failure
+    /// statuses or timeouts of real requests caused.
     pub fn record_passed_check(&mut self, address: &str) -> bool {
         let Some(host) = self.hosts.get_mut(address) else {
             return false;
@@ -142,13 +146,13 @@ impl PoolState {
         has_recovered
     }
 
-    /// Forgets the hosts that DNS names no more.
+    /// Drops the state of hosts that DNS no longer returns.
     pub fn retain(&mut self, addresses: &BTreeSet<&str>) {
         self.hosts
             .retain(|address, _| addresses.contains(address.as_str()));
     }
 
-    /// Returns whether this ejects a host that was healthy. `all` are the hosts of the pool.
+    /// Records a failure, and returns whether it ejects a host that was healthy. `addresses` lists all hosts of the pool.
     pub fn record_failure(
         &mut self,
         address: &str,

@@ -1,18 +1,20 @@
-//! Tells a host that hangs from a client that is impatient, by the time that a backend's recent responses took.
+//! Distinguishes a host that hangs from a client that gives up early, by comparing the wait with the backend's recent response
+//! times.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A response is overdue after this multiple of the recent peak, and no sooner than a pause for garbage collection may last.
+/// A response is overdue after this multiple of the recent peak, but never before `MIN_OVERDUE_TIME`, which allows for a garbage
+/// collection pause.
 const OVERDUE_FACTOR: u32 = 4;
 const MIN_OVERDUE_TIME: Duration = Duration::from_millis(250);
-/// Each faster response lowers the peak by this part, so that it halves in about 45 responses.
+/// Each faster response lowers the peak by `1 / DECAY_DIVISOR`, so that it halves in about 45 responses.
 const DECAY_DIVISOR: u64 = 64;
 
 /// The decaying peak of one backend's response times, over all its hosts.
 #[derive(Debug, Default)]
 pub struct PeakResponseTime {
-    /// 0 before the first response.
+    /// The peak in microseconds; 0 before the first response.
     peak_us: AtomicU64,
 }
 
@@ -25,7 +27,8 @@ impl PeakResponseTime {
             .store(decayed_us.max(time.as_micros() as u64).max(1), Relaxed);
     }
 
-    /// False for a backend that has never responded, such as a long poll.
+    /// Whether `waited` is far longer than recent responses took. Always false for a backend that has never responded, such as a
+    /// long poll.
     pub fn is_overdue(&self, waited: Duration) -> bool {
         let peak = Duration::from_micros(self.peak_us.load(Relaxed));
         !peak.is_zero() && waited >= MIN_OVERDUE_TIME.max(peak * OVERDUE_FACTOR)

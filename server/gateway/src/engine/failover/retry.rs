@@ -23,7 +23,7 @@ pub struct RetryState<'p> {
     /// The attempt at the last host of `tried`, until it has a result.
     in_flight: Option<AttemptProgress>,
     tried: Vec<Arc<BackendHost>>,
-    /// Failures that the request itself may have caused. They count once another host has served it.
+    /// Failures that the request itself may have caused. They count against their hosts once another host has served the request.
     suspects: Vec<(Arc<BackendHost>, HostFailure)>,
 }
 
@@ -77,8 +77,8 @@ impl<'p> RetryState<'p> {
         (progress, deadline)
     }
 
-    /// Called at an attempt's deadline. Returns a later one unless another host is sure to get the request: giving up would only fail
-    /// it sooner.
+    /// Called when an attempt's deadline expires. Returns a later deadline unless a retry on another host is certain, because
+    /// giving up would only fail the request sooner.
     pub fn extend_attempt(&mut self) -> Option<Instant> {
         let (now, timeout) = (Instant::now(), self.pool.options.attempt_timeout?);
         let (attempt, host) = (self.in_flight.as_ref()?, self.tried.last()?);
@@ -131,7 +131,8 @@ impl<'p> RetryState<'p> {
     }
 }
 
-/// Clients often give up before the endpoint's timeout, and a host that hangs would then never fail.
+/// Records a timeout if the request is cancelled while its response is overdue. Clients often give up before the endpoint's
+/// timeout, so a host that hangs would otherwise never be ejected.
 impl Drop for RetryState<'_> {
     fn drop(&mut self) {
         // If an earlier host has failed this request too, the request is the likely cause.

@@ -22,12 +22,12 @@ const VERSION: HeaderValue = HeaderValue::from_static("13");
 
 static OPEN_WEBSOCKETS: AtomicU64 = AtomicU64::new(0);
 
-/// The WebSockets that this process relays.
+/// The number of WebSockets that this process is relaying.
 pub fn open_websockets() -> u64 {
     OPEN_WEBSOCKETS.load(Ordering::Relaxed)
 }
 
-/// Counts in [`open_websockets`] until it is dropped.
+/// Counts one WebSocket in [`open_websockets`] until it is dropped.
 struct OpenWebSocketGuard;
 
 impl OpenWebSocketGuard {
@@ -43,7 +43,7 @@ impl Drop for OpenWebSocketGuard {
     }
 }
 
-/// A client's valid request to open a socket.
+/// A client's valid request to open a WebSocket.
 pub struct WebSocketHandshake {
     /// The `Sec-WebSocket-Accept` that the backend must send.
     accept_key: String,
@@ -51,7 +51,7 @@ pub struct WebSocketHandshake {
 }
 
 impl WebSocketHandshake {
-    /// `None` for any other request. Leaves only the allowed subprotocols in it.
+    /// Returns `None` if the request is not a valid handshake. Removes the subprotocols that are not allowed from the request.
     pub fn from_request(request: &mut ClientRequest, options: &WebSocketOptions) -> Option<Self> {
         let headers = &mut request.parts.headers;
         let is_upgrade = request.parts.version == Version::HTTP_11
@@ -105,7 +105,7 @@ impl WebSocketHandshake {
     }
 }
 
-/// The response to a request that is no handshake.
+/// The 426 response for a request to a WebSocket endpoint that is not a handshake.
 pub fn upgrade_required() -> Response<GatewayBody> {
     let message = "this endpoint takes WebSocket connections, of version 13 over HTTP/1.1";
     let mut response = render::rejection(StatusCode::UPGRADE_REQUIRED, message);
@@ -115,7 +115,7 @@ pub fn upgrade_required() -> Response<GatewayBody> {
     response
 }
 
-/// Makes a backend request a handshake. It offers no compression, which would hide the size of messages.
+/// Turns a backend request into a WebSocket handshake. It offers no compression, which would hide the size of messages.
 pub fn request_upgrade(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, WEBSOCKET);

@@ -25,10 +25,11 @@ use crate::server::{UpgradedConnection, UpgradedStream};
 const PING_PAYLOAD: &[u8] = b"krakend-node";
 const MAX_CONTROL_BYTES: u64 = 125;
 const MAX_READ_BYTES: usize = 64 * 1024;
-/// For the other direction to end once one has, and then for both peers to disconnect. A slow peer may still be reading the last
-/// messages, and loses them to a reset if it sends anything to a closed socket. As nginx's `lingering_time`.
+/// How long to wait for the second direction to end after the first, and then again for both peers to disconnect. A slow peer may
+/// still be reading the last messages, and loses them to a reset if it sends anything to a closed socket. This corresponds to
+/// nginx's `lingering_time`.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same two waits at a shutdown, and when the client is lost.
+/// Shorter timeouts for the two waits of [`LINGER_TIMEOUT`], used at shutdown and when the client's connection is lost.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -42,18 +43,18 @@ enum CloseReason {
     MessageTooLarge,
 }
 
-/// Lets either direction make both send a close frame.
+/// Shared by both directions, so that either can request that both send a close frame.
 #[derive(Default)]
 struct CloseSignal {
     reason: OnceLock<CloseReason>,
     token: CancellationToken,
 }
 
-/// When a peer last showed that it is there: it sent something, or took data that was waiting for it. The pong of a peer that is
-/// catching up comes late, because the ping waits behind that data.
+/// When a peer last showed that it is alive, by sending something or by reading data that was queued for it. Reading counts
+/// because a peer that is catching up sends its pong late: the ping is queued behind that data.
 struct LastActivity(Mutex<Instant>);
 
-/// One direction.
+/// Relays the frames of a WebSocket in one direction.
 struct FrameRelay<'r> {
     reader: ReadHalf<UpgradedStream>,
     buffer: BytesMut,
@@ -61,9 +62,9 @@ struct FrameRelay<'r> {
     is_from_client: bool,
     sender_activity: &'r LastActivity,
     receiver_activity: &'r LastActivity,
-    /// The part of the current message that has passed.
+    /// The bytes of the current message that have been relayed so far.
     message_bytes: u64,
-    /// Whether the writer's peer has a part of a frame, so that no other may be written.
+    /// Whether a frame has been written only in part, in which case no other frame may be written.
     is_inside_frame: bool,
     options: &'r WebSocketOptions,
     close: &'r CloseSignal,
@@ -143,7 +144,7 @@ impl CloseReason {
 }
 
 impl CloseSignal {
-    /// The first reason counts.
+    /// Requests that both directions close. Only the first reason is retained.
     fn request(&self, reason: CloseReason) {
         let _ = self.reason.set(reason);
         self.token.cancel();
@@ -172,7 +173,7 @@ impl LastActivity {
 }
 
 impl FrameRelay<'_> {
-    /// Returns when it has relayed or sent a close frame, or cannot.
+    /// Relays frames until a close frame has been relayed or sent, or until none can be sent.
     async fn run(&mut self) {
         let Err(reason) = self.relay_until_close().await else {
             return;
@@ -207,7 +208,7 @@ impl FrameRelay<'_> {
         }
     }
 
-    /// Reads until the buffer begins with a data frame's header, or a whole control frame. It may be cancelled.
+    /// Reads until the buffer begins with a data frame's header, or a whole control frame. This method is cancel-safe.
     async fn read_head(&mut self) -> Result<FrameHead, CloseReason> {
         loop {
             let mut cursor = Cursor::new(&self.buffer[..]);
@@ -256,7 +257,7 @@ impl FrameRelay<'_> {
             if self.buffer.is_empty() {
                 self.read(needed.clamp(http1::HEAD_BUFFER_BYTES, MAX_READ_BYTES))
                     .await?;
-                // No ping fits into a frame, so the receiver has nothing to respond to.
+                // No ping can be sent in the middle of a frame, so the receiver's silence must not count as inactivity.
                 self.receiver_activity.touch();
             }
             let chunk = self.buffer.split_to(needed.min(self.buffer.len()));
@@ -287,7 +288,7 @@ impl FrameRelay<'_> {
         Ok(())
     }
 
-    /// Writes a frame of the gateway's own.
+    /// Writes a frame that the gateway itself originates: a ping or a close frame.
     async fn send(&mut self, mut frame: Frame) -> Result<(), CloseReason> {
         frame.header_mut().mask = self.is_from_client.then(rand::random);
         let mut bytes = Vec::new();
@@ -327,7 +328,7 @@ async fn write_with_timeout<T>(
     limit: Duration,
     receiver: &LastActivity,
 ) -> Option<T> {
-    // Without the scheduler's budget, only a full socket makes it wait.
+    // Opt out of Tokio's cooperative budget, so that the write is pending only if the socket is full.
     let mut write = pin!(tokio::task::unconstrained(write));
     if let Some(result) = write.as_mut().now_or_never() {
         return result.ok();

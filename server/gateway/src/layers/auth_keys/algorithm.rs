@@ -1,6 +1,6 @@
-//! The algorithms that KrakenD knows.
+//! The token signature algorithms that KrakenD supports.
 
-/// How a token is signed (RFC 7518, section 3.1, and RFC 8037).
+/// A token's signature algorithm (RFC 7518, section 3.1, and RFC 8037).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JwsAlgorithm {
     EdDsa,
@@ -35,7 +35,7 @@ const NAMES: [(&str, JwsAlgorithm); 13] = [
 ];
 
 impl JwsAlgorithm {
-    /// `none` is not among them.
+    /// Looks up an algorithm by its `alg` name. `none` is not accepted.
     pub fn from_name(name: &str) -> Option<Self> {
         let found = NAMES.iter().find(|(known, _)| *known == name);
         found.map(|(_, algorithm)| *algorithm)
@@ -46,7 +46,7 @@ impl JwsAlgorithm {
         found.map_or("", |(name, _)| *name)
     }
 
-    /// All names, for messages.
+    /// A comma-separated list of all algorithm names, for error messages.
     pub fn names() -> String {
         NAMES.map(|(name, _)| name).join(", ")
     }

@@ -1,7 +1,7 @@
-//! Keys in an encrypted file: `secret_url` and `cypher_key`.
+//! Decrypts key files with the options `secret_url` and `cypher_key`.
 //!
-//! As krakend-jose has it, `cypher_key` is the file's password, itself encrypted by the vault that `secret_url` names. The one vault
-//! that is no service is `base64key://`, with the vault's own key behind it: a secret box of NaCl.
+//! As in krakend-jose, `cypher_key` is the file's password, itself encrypted by the key manager that `secret_url` names. The only
+//! scheme that needs no external service is `base64key://`, which is followed by the key of a NaCl secret box.
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
@@ -12,15 +12,16 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, UnboundKey};
 
 use crate::layers::Diagnostics;
 
-/// Vaults that a real KrakenD asks over the network.
+/// URL schemes of key management services, which a real KrakenD calls over the network.
 const KMS_SCHEMES: [&str; 4] = ["awskms", "azurekeyvault", "gcpkms", "hashivault"];
 const NONCE_BYTES: usize = 24;
 
-/// Opens files of keys.
+/// Decrypts an encrypted key file.
 pub struct KeyFileCipher(LessSafeKey);
 
 impl KeyFileCipher {
-    /// `None` with a note where KrakenD would not open anything either, or only with a service.
+    /// Reports a diagnostic and returns `None` if KrakenD could not decrypt with these options either, or would need an external
+    /// service.
     pub fn from_options(
         secret_url: &str,
         cypher_key: &str,
@@ -55,14 +56,14 @@ impl KeyFileCipher {
             diagnostics.error("/cypher_key", message);
             return None;
         };
-        // KrakenD's key are the hexadecimal digits of a hash.
+        // KrakenD uses the hexadecimal digits of the password's MD5 hash as the AES key.
         let digest = Md5::digest(password);
         let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         let key = UnboundKey::new(&AES_256_GCM, digits.as_bytes()).ok()?;
         Some(KeyFileCipher(LessSafeKey::new(key)))
     }
 
-    /// What a file holds; `None` where it was encrypted with another key.
+    /// Returns the file's plaintext, or `None` if it was encrypted with another key.
     pub fn decrypt(&self, mut file: Vec<u8>) -> Option<Vec<u8>> {
         let (nonce, ciphertext) = file.split_at_mut_checked(NONCE_LEN)?;
         let nonce = ring::aead::Nonce::try_assume_unique_for_key(nonce).ok()?;
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
     use crate::layers::DiagnosticSeverity;
 
-    /// What krakend-jose's own code encrypted.
+    /// Returns a member of the fixture that was encrypted by krakend-jose itself.
     fn fixture(member: &str) -> String {
         let text = include_str!("../../../tests/keys/sealed.json");
         let all: serde_json::Value = serde_json::from_str(text).unwrap();

@@ -1,10 +1,10 @@
-//! One key as it is written (RFC 7517).
+//! The JSON representation of a single key (RFC 7517).
 
 use serde::Deserialize;
 
 use super::decode;
 
-/// The members that count, still encoded.
+/// The JWK members that the gateway uses, still base64url-encoded.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Jwk {
@@ -24,14 +24,14 @@ pub struct Jwk {
     pub q: Option<String>,
 }
 
-/// The bytes of a member.
+/// Decodes a required base64url member of a key.
 pub fn decode_bytes(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
     let text = member.as_deref().filter(|text| !text.is_empty());
     let text = text.ok_or_else(|| format!("the key has no {name:?}"))?;
     decode(text).ok_or_else(|| format!("{name:?} of the key is not valid base64url"))
 }
 
-/// The same for a number, without leading zeros.
+/// Decodes a required member that holds a big-endian integer, and strips its leading zeros.
 pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, String> {
     let bytes = decode_bytes(member, name)?;
     let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
@@ -39,7 +39,7 @@ pub fn decode_integer(member: &Option<String>, name: &str) -> Result<Vec<u8>, St
 }
 
 impl Jwk {
-    /// The point of an elliptic curve, uncompressed (SEC 1, section 2.3.3).
+    /// The key's elliptic curve point in uncompressed form (SEC 1, section 2.3.3).
     pub fn ec_point(&self, coordinate_bytes: usize) -> Result<Vec<u8>, String> {
         let (x, y) = (decode_bytes(&self.x, "x")?, decode_bytes(&self.y, "y")?);
         if x.len() != coordinate_bytes || y.len() != coordinate_bytes {

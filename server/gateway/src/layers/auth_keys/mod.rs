@@ -1,4 +1,4 @@
-//! Keys for tokens (RFC 7517): where they come from, and how they sign and verify.
+//! JSON Web Keys (RFC 7517): loading them, and signing and verifying tokens with them.
 
 mod algorithm;
 mod encrypted_file;
@@ -24,7 +24,7 @@ use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-/// As Go reads and writes it: no padding, and the last bits count for nothing.
+/// Base64url as Go implements it: encodes without padding, and ignores trailing bits when decoding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &URL_SAFE,
     GeneralPurposeConfig::new()
@@ -33,12 +33,12 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// The bytes of a base64url text.
+/// Decodes a base64url string.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// Bytes as base64url.
+/// Encodes bytes as base64url.
 pub fn encode(bytes: impl AsRef<[u8]>) -> String {
     BASE64.encode(bytes)
 }

@@ -1,4 +1,4 @@
-//! Reading options as Go's decoder does.
+//! Decodes the options of the `auth/*` namespaces as Go's JSON decoder does.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::layers::{Diagnostics, OptionNames};
 /// The effect of a validator or signer whose options KrakenD cannot decode.
 pub const REJECTS_ALL_REQUESTS: &str = "KrakenD starts, but responds to every request with 401";
 
-/// The options without which a validator, a signer or a revoker lets more through.
+/// The options that restrict access: omitting one makes a validator, signer or revoker more permissive.
 const RESTRICTING_OPTIONS: [&str; 11] = [
     "audience",
     "issuer",
@@ -24,8 +24,8 @@ const RESTRICTING_OPTIONS: [&str; 11] = [
     "token_keys",
 ];
 
-/// Reads options whose names count in any case; `null` is as good as nothing. Options that cannot be decoded are
-/// an error, whose message names their `effect` in KrakenD.
+/// Decodes options with case-insensitive names, treating `null` as absent. Options that cannot be decoded are reported as an
+/// error, whose message names their `effect` in KrakenD.
 pub fn decode_options<O: DeserializeOwned>(
     options: &Value,
     known: &[&str],

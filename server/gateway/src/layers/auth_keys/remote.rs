@@ -1,7 +1,7 @@
-//! Sets of keys that a server gives out.
+//! Key sets that are fetched from a JWKS server.
 //!
-//! A request whose key is known never waits: halfway to their end keys are fetched anew beside the requests. All others share
-//! one fetch, so that no stream of unknown names becomes a stream of fetches.
+//! A request whose key is cached never waits, because keys are refreshed in the background halfway through their lifetime. All
+//! other requests share one fetch, so that a flood of unknown key IDs does not cause a flood of fetches.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -21,19 +21,20 @@ use crate::layers::PrefixedLog;
 use crate::layers::auth_refresh::RefreshableValue;
 use crate::tls::TlsProtocols;
 
-/// Between the beginnings of two fetches from one server.
+/// Minimum time between the starts of two fetches from one server.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Largest set of keys: some thousand of them.
+/// Maximum size of a key set, enough for a few thousand keys.
 const MAX_KEY_SET_BYTES: usize = 4 * 1024 * 1024;
 
-/// Where a set is, and whom its server must be certified by. KrakenD takes nothing else of the service's settings.
+/// The URL of a key set and the settings for verifying its server's certificate. As in KrakenD, the service's transport settings
+/// do not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct JwksEndpoint {
     pub uri: Uri,
     pub allow_insecure: bool,
-    /// Beside those that the machine trusts.
+    /// A CA certificate to trust in addition to the system's CAs.
     pub ca_file: Option<PathBuf>,
-    /// SHA-256 of public keys, of which its server must have one, where there are any.
+    /// SHA-256 hashes of pinned public keys. Unless the list is empty, the server must present one of these keys.
     pub pins: Vec<Vec<u8>>,
 }
 
@@ -54,14 +55,14 @@ impl JwksEndpoint {
     }
 }
 
-/// The sets of all configurations, one for each address.
+/// The remote key sets of all configurations, one for each JWKS endpoint.
 #[derive(Default)]
 pub struct RemoteKeySets {
     by_endpoint: Mutex<HashMap<JwksEndpoint, Weak<RemoteKeySet>>>,
 }
 
 impl RemoteKeySets {
-    /// The set at an address. It lives as long as somebody has it.
+    /// Returns the shared key set for an endpoint. The set is dropped when its last user is.
     pub fn get(&self, endpoint: JwksEndpoint) -> Arc<RemoteKeySet> {
         let by_endpoint = self.by_endpoint.lock();
         let mut by_endpoint = by_endpoint.unwrap_or_else(PoisonError::into_inner);
@@ -79,7 +80,7 @@ impl RemoteKeySets {
     }
 }
 
-/// One server's keys.
+/// The cached keys of one JWKS server.
 pub struct RemoteKeySet {
     uri: Uri,
     client: HttpClient,
@@ -87,7 +88,7 @@ pub struct RemoteKeySet {
 }
 
 impl RemoteKeySet {
-    /// What `find` finds among keys that are not older than `lifetime`.
+    /// Looks up a key with `find`. Fetches the set first if the key is missing or the cached set is older than `lifetime`.
     pub async fn find<K>(
         &self,
         lifetime: Duration,
@@ -102,7 +103,7 @@ impl RemoteKeySet {
         if let Some(found) = self.find_cached(lifetime, log, &find) {
             return Some(found);
         }
-        // It failed only when the gateway ends.
+        // Joining the fetch task fails only when the gateway shuts down.
         let _ = self.keys.fetch(requested_at, self.download(log), log).await;
         self.find_cached(lifetime, log, &find)
     }

@@ -1,4 +1,4 @@
-//! A set of keys (RFC 7517, section 5), and how a token names its key.
+//! A JWK set (RFC 7517, section 5), and the strategies by which a token identifies its key.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::verify::VerifyingKey;
 use super::{JwsAlgorithm, decode, encode};
 use crate::layers::PrefixedLog;
 
-/// Which member of a key a token names it by (`key_identify_strategy`).
+/// The JWK member by which a token identifies its key (`key_identify_strategy`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyIdStrategy {
     #[default]
@@ -29,7 +29,8 @@ impl KeyIdStrategy {
         ("kid_x5t", KeyIdStrategy::KidAndX5t),
     ];
 
-    /// The name that a token's header gives. Without a thumbprint its `kid` counts, and without that the empty name.
+    /// Returns the key identifier in a token's header. A missing thumbprint falls back to `kid`, and a missing `kid` to the empty
+    /// string.
     pub fn id_in_header<'h>(self, header: &'h serde_json::Map<String, Value>) -> Cow<'h, str> {
         let text = |name| header.get(name).and_then(Value::as_str);
         let kid = text("kid").unwrap_or_default();
@@ -53,7 +54,7 @@ impl KeyIdStrategy {
     }
 }
 
-/// A certificate's hash in one form: some encode its hexadecimal digits instead of its bytes.
+/// Normalizes a certificate thumbprint, because some issuers encode the hash's hexadecimal digits instead of its bytes.
 fn normalize_thumbprint(encoded: &str, hash_length: usize) -> String {
     let Some(decoded) = decode(encoded) else {
         return String::new();
@@ -72,14 +73,14 @@ fn normalize_thumbprint(encoded: &str, hash_length: usize) -> String {
         .unwrap_or_default()
 }
 
-/// Keys that can be looked up.
+/// A parsed JWK set in which keys are looked up by identifier.
 #[derive(Default)]
 pub struct KeySet {
     keys: Vec<(Jwk, Option<Arc<VerifyingKey>>)>,
 }
 
 impl KeySet {
-    /// Reads a set. Keys of a kind that nobody here knows are left out, as the RFC asks.
+    /// Parses a key set. Keys of an unsupported type are ignored, as the RFC recommends.
     pub fn parse(text: &[u8], log: &PrefixedLog) -> Result<Self, String> {
         #[derive(serde::Deserialize)]
         struct RawKeySet {
@@ -104,7 +105,7 @@ impl KeySet {
         })
     }
 
-    /// The key that a token names; of equal names the last.
+    /// Returns the verifying key with this identifier. If several keys match, the last one wins.
     pub fn verifying_key(&self, strategy: KeyIdStrategy, id: &str) -> Option<Arc<VerifyingKey>> {
         let has_id = |jwk: &Jwk| match strategy {
             KeyIdStrategy::Kid => jwk.kid == id,
@@ -114,7 +115,7 @@ impl KeySet {
         found.and_then(|(_, key)| key.clone())
     }
 
-    /// The key with this `kid`, to sign with, or why it cannot.
+    /// Returns the signing key with this `kid`: `None` if there is no such key, and an error if it cannot sign with `algorithm`.
     pub fn signing_key(
         &self,
         kid: &str,

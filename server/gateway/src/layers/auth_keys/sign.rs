@@ -8,7 +8,7 @@ use ring::{hmac, rsa, signature};
 use super::algorithm::JwsAlgorithm;
 use super::jwk::{Jwk, decode_bytes, decode_integer};
 
-/// A key that signs, bound to its algorithm.
+/// A private or symmetric key, bound to the algorithm that it signs with.
 pub enum SigningKey {
     Secret(hmac::Key),
     Rsa(Box<rsa::KeyPair>, &'static dyn signature::RsaEncoding),
@@ -18,7 +18,7 @@ pub enum SigningKey {
 }
 
 impl SigningKey {
-    /// Fails with the reason when the key does not fit the algorithm.
+    /// Fails with the reason if the key cannot be used with the algorithm.
     pub fn new(jwk: &Jwk, algorithm: JwsAlgorithm) -> Result<Self, String> {
         use JwsAlgorithm::*;
         let key_error = |reason: &dyn std::fmt::Display| format!("the key cannot sign: {reason}");

@@ -1,4 +1,4 @@
-//! Where the keys of a validator or a signer come from.
+//! The source of a validator's or signer's keys: a local file or a JWKS server.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::sign::SigningKey;
 use super::verify::VerifyingKey;
 use crate::layers::{BuildContext, Diagnostics, GatewayLog, PrefixedLog, ReadFileFn};
 
-/// Keys for whoever does not ask for a cache. KrakenD fetches them for every request then.
+/// How long keys are reused when `cache` is off. KrakenD fetches them for every request in that case.
 const UNCACHED_KEY_LIFETIME: Duration = Duration::from_secs(10);
 /// KrakenD's own default for `cache_duration`.
 const DEFAULT_CACHE_DURATION: Duration = Duration::from_secs(15 * 60);
@@ -55,7 +55,7 @@ impl KeySourceOptions {
         self.jwk_url.starts_with("https://") || self.disable_jwk_security
     }
 
-    /// Notes whatever is wrong with them.
+    /// Reports any problems with these options.
     pub fn validate(&self, diagnostics: &mut Diagnostics) {
         let is_local = !self.jwk_local_path.is_empty();
         if !self.is_source_allowed() {
@@ -113,7 +113,7 @@ impl KeySourceOptions {
         pins
     }
 
-    /// What opens the file of keys, where it is encrypted.
+    /// Returns the cipher for the key file, if the file is encrypted.
     fn file_cipher(&self, diagnostics: &mut Diagnostics) -> Option<KeyFileCipher> {
         let is_encrypted = !self.secret_url.is_empty();
         is_encrypted
@@ -132,7 +132,7 @@ impl KeySourceOptions {
         }
     }
 
-    /// Notes missing and broken files, and returns the local key set if there is a usable one.
+    /// Reports missing and invalid files, and returns the local key set if there is a usable one.
     pub fn check_files(
         &self,
         read_file: ReadFileFn<'_>,
@@ -166,7 +166,7 @@ impl KeySourceOptions {
             &PrefixedLog::new(&Arc::new(GatewayLog::disabled()), ""),
         );
         if set.is_err() {
-            // The parser's own message could quote a key.
+            // The parser's own error message is not used, because it could quote key material.
             let message =
                 format!("{path} is not a key set; it must hold JSON such as {{\"keys\": […]}}");
             match serde_json::from_slice::<serde_json::Value>(&text) {
@@ -181,7 +181,8 @@ impl KeySourceOptions {
         set.ok()
     }
 
-    /// Opens the source; a file is read here, once. Where KrakenD finds no keys, none is known, and nobody gets in.
+    /// Opens the key source. A local file is read once, here. If KrakenD would find no keys with these options, the set is empty
+    /// and every request is rejected.
     pub fn open(&self, context: &BuildContext<'_>) -> Result<KeySource, String> {
         let (path, log) = (&self.jwk_local_path, context.layer_log("JWK"));
         let is_secure = self.disable_jwk_security || self.jwk_url.starts_with("https://");
@@ -219,10 +220,10 @@ impl KeySourceOptions {
     }
 }
 
-/// Keys of a file or of a server.
+/// Keys from a local file or from a JWKS server.
 pub enum KeySource {
     Local(Arc<KeySet>),
-    /// With the age at which a key counts no more.
+    /// A remote key set, with the age at which its cached keys expire.
     Remote(Arc<RemoteKeySet>, Duration, PrefixedLog),
 }
 
@@ -234,7 +235,7 @@ impl KeySource {
         }
     }
 
-    /// The key that a token names.
+    /// Returns the verifying key with the identifier from a token's header.
     pub async fn verifying_key(
         &self,
         strategy: KeyIdStrategy,
@@ -243,14 +244,14 @@ impl KeySource {
         self.find(|set| set.verifying_key(strategy, id)).await
     }
 
-    /// The key with this `kid`, or why there is none to sign with.
+    /// Returns the signing key with this `kid`, or an error if it is missing or cannot sign.
     pub async fn signing_key(
         &self,
         kid: &str,
         algorithm: JwsAlgorithm,
     ) -> Result<SigningKey, String> {
         let missing = || Err(format!("there is no key {kid:?}"));
-        // One that is there and unfit is no reason to fetch again.
+        // A key that exists but cannot sign counts as found, so it does not trigger another fetch.
         let found = self.find(|set| set.signing_key(kid, algorithm)).await;
         found.unwrap_or_else(missing)
     }

@@ -1,3 +1,5 @@
+//! Tests signing, verification and key lookup against the examples in the RFCs.
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -14,7 +16,7 @@ const ALGORITHMS: [&str; 13] = [
     "PS256", "PS384", "PS512",
 ];
 
-/// The keys and tokens that the RFCs print.
+/// The example keys and tokens from the RFCs.
 fn examples() -> Vec<Value> {
     serde_json::from_str(include_str!("../../../tests/keys/rfc.json")).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Verifying signatures. A key fits the algorithms of its own kind and no other, whatever a token says.
+//! Signature verification. A key is only used with the algorithms of its own key type, whichever algorithm a token declares.
 
 use p521::ecdsa::signature::Verifier as _;
 use ring::{hmac, signature};
@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 use super::algorithm::JwsAlgorithm;
 use super::jwk::{Jwk, decode_bytes, decode_integer};
 
-/// A key that verifies.
+/// A public or symmetric key that verifies signatures.
 pub enum VerifyingKey {
     Secret(Zeroizing<Vec<u8>>),
     Rsa(signature::RsaPublicKeyComponents<Vec<u8>>),
@@ -18,7 +18,7 @@ pub enum VerifyingKey {
 }
 
 impl VerifyingKey {
-    /// Private keys verify nothing, as with KrakenD: whoever hands them out should notice.
+    /// Rejects private keys, as KrakenD does, so that an operator who publishes them by mistake notices.
     pub fn new(jwk: &Jwk) -> Result<Self, String> {
         if jwk.d.is_some() {
             return Err("the key is a private key".to_owned());
@@ -41,7 +41,7 @@ impl VerifyingKey {
         }
     }
 
-    /// Whether this key signed the message so.
+    /// Whether `signature` is a valid signature of `message` for this key and algorithm.
     pub fn verify(&self, algorithm: JwsAlgorithm, message: &[u8], signature: &[u8]) -> bool {
         use JwsAlgorithm::*;
         let asymmetric = |scheme: &'static dyn signature::VerificationAlgorithm, key: &[u8]| {

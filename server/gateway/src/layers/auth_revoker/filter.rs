@@ -1,5 +1,5 @@
-//! A Bloom filter of three parts, as KrakenD's: what is revoked goes into the last two, and each time its `ttl` has passed the first
-//! is given up. So a revocation counts at least twice that long, and what it costs does not grow.
+//! A rotating Bloom filter with three partitions, like KrakenD's. A revocation is added to the last two partitions, and the first
+//! is dropped each time `ttl` elapses. A revocation therefore lasts at least twice the `ttl`, and memory use stays constant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,10 +10,10 @@ use arc_swap::ArcSwap;
 use super::gob;
 use super::hashing::BloomHashScheme;
 
-/// Of one part: 4 GiB.
+/// Maximum size of one partition: 4 GiB.
 const MAX_PARTITION_BITS: f64 = (1_u64 << 35) as f64;
 
-/// What a filter is made for.
+/// A filter's size, hash functions and rotation period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BloomFilterParams {
     pub bits: u64,
@@ -23,7 +23,7 @@ pub struct BloomFilterParams {
 }
 
 impl BloomFilterParams {
-    /// For `tokens`, of which so large a share may be taken for revoked ones by mistake.
+    /// Sizes the Bloom filter for `tokens` entries at this false-positive rate.
     pub fn new(
         tokens: u64,
         false_positive_rate: f64,
@@ -42,7 +42,7 @@ impl BloomFilterParams {
         })
     }
 
-    /// After this nothing is revoked any more.
+    /// The time after which a revocation has certainly been rotated out.
     pub fn retention(&self) -> Duration {
         3 * self.ttl
     }
@@ -53,7 +53,7 @@ impl BloomFilterParams {
             .collect()
     }
 
-    /// The words and bits of a claim.
+    /// The word index and bit mask of each bit that represents a claim.
     fn bit_positions(self, claim: &[u8]) -> impl Iterator<Item = (usize, u64)> {
         let bit_positions = self.hashing.bit_positions(claim, self.hashes);
         bit_positions.map(move |position| {
@@ -63,25 +63,25 @@ impl BloomFilterParams {
     }
 }
 
-/// See the module.
+/// A Bloom filter of revoked claims, whose entries expire as its partitions rotate.
 pub struct RotatingBloomFilter {
     pub params: BloomFilterParams,
     partitions: ArcSwap<FilterPartitions>,
-    /// Of other sizes, and when they may be forgotten.
+    /// Earlier filters with other parameters, each with the time at which it can be dropped.
     predecessors: ArcSwap<Vec<(Arc<RotatingBloomFilter>, Instant)>>,
 }
 
 #[derive(Clone)]
 struct FilterPartitions {
     rotated_at: Instant,
-    /// The previous one, the current one, and the next.
+    /// The previous, current and next partition.
     bits: [AtomicBitSet; 3],
 }
 
 type AtomicBitSet = Arc<[AtomicU64]>;
 
 impl RotatingBloomFilter {
-    /// One that asks those before it as well, until they would have forgotten everything.
+    /// Creates a filter that also consults its `predecessors` until all their entries have expired.
     pub fn new(
         params: BloomFilterParams,
         predecessors: Vec<Arc<RotatingBloomFilter>>,
@@ -105,11 +105,11 @@ impl RotatingBloomFilter {
         }
     }
 
-    /// Revokes a claim that was revoked `age` before `now`.
+    /// Adds a claim that was revoked `age` before `now`.
     pub fn add(&self, claim: &[u8], age: Duration, now: Instant) {
         let partitions = self.partitions_at(now);
         let rotations = self.rotations(age);
-        // What is revoked goes into the last two, which have moved on since.
+        // A revocation goes into the last two partitions, shifted by the rotations that have happened since.
         for index in [1_usize, 2] {
             let Some(partition) = index
                 .checked_sub(rotations)
@@ -123,7 +123,7 @@ impl RotatingBloomFilter {
         }
     }
 
-    /// Revokes what another filter of this size does, which came `age` before `now`. Gives how full this one is.
+    /// Merges another filter with the same parameters, which was received `age` before `now`. Returns this filter's fill ratio.
     pub fn merge(&self, other: &gob::PartitionBits, age: Duration, now: Instant) -> f64 {
         let partitions = self.partitions_at(now);
         for (partition, other) in partitions
@@ -170,13 +170,13 @@ impl RotatingBloomFilter {
             .any(|(filter, until)| *until >= now && filter.contains(claim, now))
     }
 
-    /// How often the parts move on in so long a time.
+    /// The number of rotations within `time`.
     fn rotations(&self, time: Duration) -> usize {
         let rotations = time.as_secs() / self.params.ttl.as_secs().max(1);
         usize::try_from(rotations).unwrap_or(usize::MAX)
     }
 
-    /// The parts of this moment: whoever comes first after a part's time moves them on.
+    /// Returns the partitions at `now`. Rotation is lazy: the first caller after the `ttl` has elapsed performs it.
     fn partitions_at(&self, now: Instant) -> Arc<FilterPartitions> {
         let partitions = self.partitions.load_full();
         let rotations = self.rotations(now.saturating_duration_since(partitions.rotated_at));
@@ -218,7 +218,7 @@ mod tests {
         let old = Arc::new(RotatingBloomFilter::new(params(10), Vec::new(), now));
         old.add(b"jti-old", Duration::ZERO, now);
         let filter = RotatingBloomFilter::new(params(1_000), vec![old], now);
-        // Also those that were revoked before, and are told of later.
+        // Include claims that were revoked earlier and are only added now.
         for (claim, times) in [(b"jti-0", 0), (b"jti-1", 1), (b"jti-2", 2), (b"jti-3", 3)] {
             filter.add(claim, times * TTL, now + TTL / 2);
         }
@@ -241,7 +241,7 @@ mod tests {
     fn a_filter_has_few_false_positives() {
         let now = Instant::now();
         let params = BloomFilterParams::new(10_000, 0.01, BloomHashScheme::Optimal, TTL).unwrap();
-        // As KrakenD computes them.
+        // KrakenD computes the same numbers of bits and hashes.
         assert_eq!((params.bits, params.hashes), (95_851, 7));
         let filter = RotatingBloomFilter::new(params, Vec::new(), now);
         let claims = |range: std::ops::Range<u32>| range.map(|index| format!("jti-{index}"));
@@ -252,7 +252,8 @@ mod tests {
         assert!(false_positives < 200, "{false_positives}");
     }
 
-    /// Made by KrakenD's own package for 10 tokens, of which 0.01 may be mistaken, with `jti-a` and `jti-b` revoked.
+    /// Filters serialized by KrakenD's own package for 10 tokens and a false-positive rate of 0.01, with `jti-a` and `jti-b`
+    /// revoked.
     const OPTIMAL: &[u8] = include_bytes!("../../../tests/revoked/optimal.gob.gz");
     const DEFAULT: &[u8] = include_bytes!("../../../tests/revoked/default.gob.gz");
 
@@ -268,7 +269,7 @@ mod tests {
             let merged = RotatingBloomFilter::new(params, Vec::new(), now);
             let fill_ratio = merged.merge(&partitions, Duration::ZERO, now);
             assert!(fill_ratio > 0.0 && fill_ratio < 0.2, "{fill_ratio}");
-            // The same bits as those that claims set.
+            // Merging must set the same bits as adding the claims directly.
             let expected = RotatingBloomFilter::new(params, Vec::new(), now);
             expected.add(b"jti-a", Duration::ZERO, now);
             expected.add(b"jti-b", Duration::ZERO, now);

@@ -1,4 +1,4 @@
-//! Whole filters as KrakenD's tools send them (`BloomfilterRPC.Union`): packed, in Go's gob encoding.
+//! Decodes whole filters as KrakenD's tools send them (`BloomfilterRPC.Union`): in Go's gob encoding, compressed with gzip.
 
 use std::io::Read as _;
 
@@ -7,13 +7,13 @@ use flate2::read::GzDecoder;
 use super::filter::BloomFilterParams;
 use super::hashing::BloomHashScheme;
 
-/// What a filter has beside its bits.
+/// Upper bound on an encoded filter's size apart from its bits.
 const MAX_OVERHEAD_BYTES: u64 = 64 * 1024;
 
-/// The bits of the three parts, from the lowest of each byte on.
+/// The bits of the three partitions, with the least significant bit of each byte first.
 pub type PartitionBits = [Vec<u8>; 3];
 
-/// Reads a filter, which must be of this size.
+/// Decodes a filter, which must have these parameters.
 pub fn decode_filter(
     compressed: &[u8],
     params: &BloomFilterParams,
@@ -69,22 +69,22 @@ impl DecodedPartition {
     }
 }
 
-/// What is left of a stream or a value.
+/// Reads from the remaining bytes of a gob stream or value.
 struct GobReader<'g>(&'g [u8]);
 
 impl<'g> GobReader<'g> {
-    /// The fields of the first value; definitions of types come before it.
+    /// Returns a reader for the fields of the first value, skipping the type definitions before it.
     fn value(&mut self) -> Option<GobReader<'g>> {
         loop {
             let mut message = GobReader(self.bytes()?);
-            // The lowest bit is the sign, and types below zero are defined.
+            // The lowest bit is the sign of the type ID, and a negative ID marks a type definition.
             if message.uint()? & 1 == 0 {
                 return Some(message);
             }
         }
     }
 
-    /// The next field, none being left out between.
+    /// Advances to the next field. Returns `None` if the encoder omitted that field.
     fn field(&mut self) -> Option<&mut Self> {
         (self.uint()? == 1).then_some(self)
     }
@@ -95,7 +95,7 @@ impl<'g> GobReader<'g> {
         if first < 0x80 {
             return Some(first.into());
         }
-        // Larger numbers begin with how many bytes they have, negated.
+        // Larger numbers are prefixed with their negated byte count.
         let count = usize::from(first.wrapping_neg());
         let (number, rest) = self.0.split_at_checked(count).filter(|_| count <= 8)?;
         self.0 = rest;

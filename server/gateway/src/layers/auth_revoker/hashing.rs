@@ -1,14 +1,15 @@
-//! Where a filter notes a claim: as KrakenD's does, so that it takes whole filters of KrakenD's, and is wrong where that one is.
+//! Maps a claim to its bit positions in the Bloom filter. The hashing matches KrakenD's, so that KrakenD's filters can be merged
+//! and both have the same false positives.
 
 use md5::{Digest as _, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// `hash_name`.
+/// The hash scheme that the `hash_name` option selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BloomHashScheme {
-    /// One hash gives all places.
+    /// Derives all bit positions from one hash, by double hashing.
     Optimal,
-    /// Several hashes, each with one place or two.
+    /// Uses several hash functions, each of which yields one or two bit positions.
     Default,
 }
 
@@ -21,7 +22,8 @@ impl BloomHashScheme {
         }
     }
 
-    /// The places of a claim, for a filter that takes `hashes` of them. They are to be taken modulo its length.
+    /// Returns a claim's bit positions for a filter with `hashes` hash functions. The caller reduces them modulo the filter's
+    /// length.
     pub fn bit_positions(self, claim: &[u8], hashes: u64) -> impl Iterator<Item = u64> {
         let (first, step) = match self {
             BloomHashScheme::Optimal => {
@@ -55,13 +57,13 @@ fn multi_hash_positions(claim: &[u8], hashes: u64) -> Vec<u64> {
     hashers.flat_map(|(hash, _)| hash(claim)).collect()
 }
 
-/// What is left over at the end is in none.
+/// Splits a hash into little-endian 64-bit words, discarding any remaining bytes.
 fn words(hash: &[u8]) -> Vec<u64> {
     let (words, _) = hash.as_chunks();
     words.iter().copied().map(u64::from_le_bytes).collect()
 }
 
-/// FNV-1 with 128 bits.
+/// The 128-bit FNV-1 hash.
 fn fnv128(claim: &[u8]) -> [u64; 2] {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
@@ -74,7 +76,7 @@ fn fnv128(claim: &[u8]) -> [u64; 2] {
     ]
 }
 
-/// FNV-1 with 64 bits.
+/// The 64-bit FNV-1 hash.
 fn fnv64(claim: &[u8]) -> u64 {
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;
@@ -83,7 +85,7 @@ fn fnv64(claim: &[u8]) -> u64 {
     })
 }
 
-/// With the polynomial of ECMA-182.
+/// CRC-64 with the ECMA-182 polynomial.
 fn crc64(claim: &[u8]) -> u64 {
     const POLYNOMIAL: u64 = 0xc96c_5795_d787_0f42;
     let sum = claim.iter().fold(!0, |sum, byte| {
@@ -101,7 +103,7 @@ mod tests {
 
     #[test]
     fn bit_positions_match_those_of_krakend() {
-        // As KrakenD's own functions give them.
+        // The expected values come from KrakenD's own hash functions.
         let (first, step) = (5_753_774_045_521_591_537, 5_060_068_897_998_798_960);
         let optimal: Vec<_> = BloomHashScheme::Optimal
             .bit_positions(b"jti-a", 2)

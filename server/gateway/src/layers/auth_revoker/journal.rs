@@ -1,7 +1,7 @@
-//! The file that keeps what is revoked, for the configurations and the processes to come. One process at a time has it.
+//! The journal file that persists revocations across configurations and restarts. Only one process uses it at a time.
 //!
-//! After its first line come records: length and checksum of the rest, the time, and the claim or filter that was revoked then.
-//! What has ended is left out whenever the file is written anew.
+//! A header line is followed by records. Each has the length and checksum of its payload, then the payload: a timestamp and the
+//! revoked claim or filter. Expired records are dropped whenever the file is compacted.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -12,17 +12,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const FILE_HEADER: &[u8] = b"krakend revoked tokens, version 1\n";
 const MAX_FILE_BYTES: u64 = 256 << 20;
-/// A smaller file is not worth looking for what has ended.
+/// A file below this size is not worth compacting.
 const MIN_COMPACTION_BYTES: u64 = 1 << 20;
-/// Of a record: length and checksum; time and kind.
+/// A record's header holds its length and checksum, and its metadata holds its timestamp and kind.
 const RECORD_HEADER_BYTES: usize = 8;
 const RECORD_METADATA_BYTES: usize = 9;
 
-/// What is revoked at once.
+/// One revocation: a single claim or a whole filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevocationRecord<'r> {
     Claim(&'r [u8]),
-    /// Many, as KrakenD's tools send them.
+    /// A serialized filter of many claims, as KrakenD's tools send it.
     Filter(&'r [u8]),
 }
 
@@ -45,24 +45,24 @@ fn crc32(bytes: &[u8]) -> u32 {
     crc32.sum()
 }
 
-/// See the module.
+/// An append-only file of revocations, which is compacted as it grows.
 pub struct RevocationJournal {
     path: PathBuf,
     state: Mutex<JournalState>,
 }
 
 struct JournalState {
-    /// `None` after a failure.
+    /// The open file, or `None` after a failed write.
     file: Option<File>,
     bytes: u64,
-    /// From this size on it is written anew.
+    /// The file is compacted when it would grow beyond this size.
     compaction_threshold: u64,
-    /// What is older has ended; `None` as long as nobody has said.
+    /// Records older than this have expired. `None` until the first replay sets it.
     retention: Option<Duration>,
 }
 
 impl RevocationJournal {
-    /// Fails where nothing can be kept.
+    /// Opens or creates the journal. Fails if the file cannot be written or is not a journal.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         let mut state = JournalState {
             file: None,
@@ -77,7 +77,7 @@ impl RevocationJournal {
         })
     }
 
-    /// Tells what was revoked within a time, with how long ago that was.
+    /// Calls `on_record` with each revocation that is younger than `retention`, and with its age.
     pub fn replay(
         &self,
         retention: Duration,
@@ -92,7 +92,7 @@ impl RevocationJournal {
         })
     }
 
-    /// Comes back when the disk has them all.
+    /// Appends the revocations, and returns once they are all synced to disk.
     pub fn append(&self, revocations: &[RevocationRecord<'_>]) -> io::Result<()> {
         let now = seconds_now();
         let records: Vec<u8> = revocations.iter().flat_map(|it| it.encode(now)).collect();
@@ -107,7 +107,8 @@ impl RevocationJournal {
                 format!("{} would be larger than 256 MiB", self.path.display()),
             ));
         }
-        // Whoever fails has written anything: then the file is read again.
+        // A failed write may leave a partial record. The handle then stays `None`, so the next append rereads and rewrites the
+        // file.
         let Some(mut file) = state.file.take() else {
             return Err(ErrorKind::NotFound.into());
         };
@@ -124,7 +125,7 @@ impl RevocationJournal {
 }
 
 impl JournalState {
-    /// Writes the file anew, without what has ended, and tells of the rest.
+    /// Rewrites the file without the expired records, and calls `on_record` for each remaining one.
     fn compact(
         &mut self,
         path: &Path,
@@ -158,7 +159,7 @@ impl JournalState {
     }
 }
 
-/// Tells of each record, up to one that was not written to its end.
+/// Calls `on_record` for each record, stopping at the first truncated or corrupt one.
 fn read_records(
     path: &Path,
     on_record: &mut dyn FnMut(u64, RevocationRecord<'_>) -> io::Result<()>,
@@ -250,7 +251,7 @@ mod tests {
         journal.append(&all[1..]).unwrap();
         let expected = all.map(|it| format!("{it:?}"));
         assert_eq!(claims(&path), expected);
-        // A crash while the next one is written.
+        // Simulate a crash in the middle of writing the next record.
         let intact = std::fs::read(&path).unwrap();
         let torn = [&intact[..], &intact[FILE_HEADER.len()..][..20]].concat();
         std::fs::write(&path, &torn).unwrap();

@@ -1,4 +1,4 @@
-//! `auth/revoker`: tokens that count no more, although they would be good for a while.
+//! `auth/revoker`: rejects tokens that were revoked before their expiry.
 
 mod filter;
 mod gob;
@@ -20,7 +20,7 @@ use filter::{BloomFilterParams, RotatingBloomFilter};
 use hashing::BloomHashScheme;
 use journal::{RevocationJournal, RevocationRecord};
 
-/// More than a century, in seconds.
+/// Upper bound on the `TTL` option: more than a century.
 const MAX_TTL_SECONDS: u64 = 1 << 32;
 const OPTION_NAMES: [&str; 7] = [
     "n",
@@ -93,7 +93,8 @@ fn parse_options(
     Some((params?, config.token_keys))
 }
 
-/// Whoever checks tokens asks the filter: see [`Revoker::of`].
+/// Only validates the options and adds no layer, because the token validators query the filter themselves: see
+/// [`RevocationChecker::for_service`].
 pub fn wrap(
     options: &Value,
     next: NextResponder,
@@ -104,14 +105,14 @@ pub fn wrap(
     diagnostics.ensure_no_errors().map(|()| next)
 }
 
-/// The revoked tokens, as a configuration's checks see them.
+/// Checks a token's claims against the revocation filter of one configuration.
 pub struct RevocationChecker {
     filter: Arc<RotatingBloomFilter>,
     claims: Vec<String>,
 }
 
 impl RevocationChecker {
-    /// `None` for a service that has none.
+    /// Returns `None` if the service has no usable `auth/revoker`.
     pub fn for_service(context: &BuildContext<'_>) -> Option<Self> {
         let options = context.service.extra.get("auth/revoker")?;
         let (params, claims) = parse_options(options, &mut Diagnostics::default())?;
@@ -119,7 +120,7 @@ impl RevocationChecker {
         Some(RevocationChecker { filter, claims })
     }
 
-    /// Whether one of the claims was revoked: by its name, a hyphen, and its value.
+    /// Whether any of the configured claims was revoked. The filter's key for a claim is `<name>-<value>`.
     pub fn is_revoked(&self, claims: &serde_json::Map<String, Value>) -> bool {
         self.claims.iter().any(|name| {
             let value = claims.get(name).and_then(Value::as_str);
@@ -131,36 +132,37 @@ impl RevocationChecker {
     }
 }
 
-/// Why something was not revoked.
+/// Why a revocation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RevokeError {
     /// No configuration that is in use has `auth/revoker`.
     #[error("the configuration has no auth/revoker; add it, and revoke again")]
     NoRevoker,
-    /// Nothing changed.
+    /// The submitted filter is malformed or has different parameters. Nothing was revoked.
     #[error("{0}; send single tokens, or a filter with the same N, P and hash_name")]
     IncompatibleFilter(&'static str),
-    /// Revoked until the process ends, and perhaps longer.
+    /// The revocation is in effect but could not be saved, so it may be lost on restart.
     #[error("revoked only until the gateway restarts, because saving failed: {0}; revoke again")]
     NotPersisted(#[from] io::Error),
 }
 
-/// The filters of all configurations that are in use, and the file that keeps what they hold.
+/// The revocation filters of all configurations in use, and the journal file that persists their contents.
 #[derive(Default)]
 pub struct RevocationStore {
     filters: Mutex<Vec<Weak<RotatingBloomFilter>>>,
     file: OnceLock<PathBuf>,
-    /// Opened for the first filter.
+    /// The journal is opened when the first filter is created.
     journal: OnceLock<RevocationJournal>,
 }
 
 impl RevocationStore {
-    /// The file that keeps what is revoked. The first one counts.
+    /// Sets the file in which revocations are persisted. Only the first call has an effect.
     pub fn persist_to(&self, file: PathBuf) {
         self.file.get_or_init(|| file);
     }
 
-    /// The filter of this size. A new one knows what the file has, and asks those before it as well.
+    /// Returns the filter with these parameters, creating it if needed. A new filter is loaded from the journal and also consults
+    /// its predecessors.
     fn filter(&self, params: BloomFilterParams) -> Arc<RotatingBloomFilter> {
         let mut filters = self.filters.lock().unwrap_or_else(PoisonError::into_inner);
         filters.retain(|filter| filter.strong_count() > 0);
@@ -177,7 +179,7 @@ impl RevocationStore {
         filter
     }
 
-    /// Tells a new filter what the file has.
+    /// Loads the journal's revocations into a new filter.
     fn replay_journal(&self, filter: &RotatingBloomFilter, now: Instant) -> io::Result<()> {
         let journal = match (self.journal.get(), self.file.get()) {
             (Some(journal), _) => journal,
@@ -222,10 +224,10 @@ impl RevocationStore {
         self.persist(&claims)
     }
 
-    /// Revokes what a whole filter does. Gives how full that of the configuration is, from 0 to 1.
+    /// Merges a serialized filter into the current configuration's filter. Returns the resulting fill ratio, from 0 to 1.
     pub fn merge(&self, encoded: &[u8]) -> Result<f64, RevokeError> {
         let now = Instant::now();
-        // The newest is the configuration's own.
+        // The newest filter belongs to the current configuration.
         let filter = self.live_filters().pop().ok_or(RevokeError::NoRevoker)?;
         let partitions =
             gob::decode_filter(encoded, &filter.params).map_err(RevokeError::IncompatibleFilter)?;

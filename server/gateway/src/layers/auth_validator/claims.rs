@@ -1,4 +1,4 @@
-//! What a token claims (RFC 7519), and whether that is enough.
+//! Looks up, validates and formats a token's claims (RFC 7519).
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::json::LazyJson;
 
 pub type JwtClaims = Map<String, Value>;
 
-/// Where a claim is: a name, or one in each object on the way.
+/// The path to a claim: a single name, or one name for each level of nesting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimPath {
     steps: Vec<String>,
@@ -33,7 +33,7 @@ impl ClaimPath {
         }
     }
 
-    /// The path as a document of this syntax version means it.
+    /// Interprets the path by the rules of this syntax version.
     pub fn with_syntax(self, syntax: SyntaxVersion) -> Self {
         ClaimPath {
             has_selectors: syntax == SyntaxVersion::V4,
@@ -86,19 +86,19 @@ fn select_members<'c>(members: &'c JwtClaims, step: &str) -> Vec<&'c Value> {
     }
 }
 
-/// What every token must claim.
+/// The requirements on every token's registered claims.
 #[derive(Debug, Default)]
 pub struct ExpectedClaims {
-    /// Empty for any.
+    /// The required issuer. If empty, any issuer is accepted.
     pub issuer: String,
-    /// All of them.
+    /// The token must list all of these audiences.
     pub audience: Vec<String>,
-    /// How far clocks may be apart.
+    /// The tolerated clock skew.
     pub leeway: Duration,
 }
 
 impl ExpectedClaims {
-    /// `now` is the time since 1970.
+    /// Validates the issuer, audience and validity period. `now` is the time since the Unix epoch.
     pub fn check(&self, claims: &JwtClaims, now: Duration) -> Result<(), TokenError> {
         for name in ["sub", "jti"] {
             string_claim(claims, name)?;
@@ -149,20 +149,20 @@ fn string_claim<'c>(claims: &'c JwtClaims, name: &'static str) -> Result<&'c str
     }
 }
 
-/// Nanoseconds since 1970; fractions of a second are cut off.
+/// Reads a date claim as nanoseconds since the Unix epoch, truncated to whole seconds.
 fn date_claim(claims: &JwtClaims, name: &'static str) -> Result<Option<i128>, TokenError> {
     let number = match claims.get(name) {
         None | Some(Value::Null) => return Ok(None),
         Some(value) => value.as_f64().ok_or(TokenError::ClaimType(name))?,
     };
-    // Beyond that Go's clock overflows.
+    // Larger values overflow Go's time type.
     match number.abs() < 1e17 {
         true => Ok(Some(i128::from(number as i64) * 1_000_000_000)),
         false => Err(TokenError::ClaimType(name)),
     }
 }
 
-/// What a claim must hold some of.
+/// The roles or scopes that a claim must contain.
 #[derive(Debug)]
 pub struct RequiredClaimValues {
     pub path: ClaimPath,
@@ -170,7 +170,7 @@ pub struct RequiredClaimValues {
 }
 
 impl RequiredClaimValues {
-    /// Whether one of the names is there. The claim is a list, or a text with blanks between its items.
+    /// Whether the claim contains any of the names. The claim is a list or a space-separated string.
     pub fn has_any(&self, claims: &JwtClaims) -> bool {
         self.items(claims)
             .is_some_and(|items| self.names.iter().any(|name| items.contains(&name.as_str())))
@@ -181,7 +181,8 @@ impl RequiredClaimValues {
             .is_some_and(|items| self.names.iter().all(|name| items.contains(&name.as_str())))
     }
 
-    /// `None` also where an item is no text: KrakenD fails on that.
+    /// Returns the claim's items, or `None` if it is missing. An item that is not a string also gives `None`, because KrakenD
+    /// fails on it.
     fn items<'c>(&self, claims: &'c JwtClaims) -> Option<Vec<&'c str>> {
         match self.path.find(claims)? {
             Value::String(text) => Some(text.split(' ').collect()),
@@ -191,7 +192,8 @@ impl RequiredClaimValues {
     }
 }
 
-/// The values that a header gets for a claim; an absent one is an empty text, so that no client's own value stays.
+/// Returns the header values for a claim. A missing claim yields an empty string, so that a value sent by the client never
+/// remains.
 pub fn header_values(claims: &JwtClaims, path: &ClaimPath) -> Vec<String> {
     match path.find(claims) {
         None => vec![String::new()],
@@ -200,7 +202,7 @@ pub fn header_values(claims: &JwtClaims, path: &ClaimPath) -> Vec<String> {
     }
 }
 
-/// A claim as a single text, as KrakenD puts it into headers and paths.
+/// Formats a claim as a single string, as KrakenD does for headers and paths.
 pub fn claim_text(claims: &JwtClaims, path: &ClaimPath) -> Option<String> {
     let value = path.find(claims)?;
     Some(match value {
@@ -226,7 +228,7 @@ fn format_claim(value: &Value) -> String {
     }
 }
 
-/// As Go prints any value.
+/// Formats a value like Go's `%v`.
 fn format_like_go(value: &Value) -> String {
     let joined = |items: Vec<String>| items.join(" ");
     match value {

@@ -1,10 +1,10 @@
-//! Why somebody does not get in.
+//! The reasons for which token validation rejects a request.
 
 use http::{Response, StatusCode};
 
 use crate::engine::GatewayBody;
 
-/// For the log alone: clients learn the status and nothing else.
+/// Why a token was rejected. The reason is only logged: clients get nothing but the status.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     #[error("there is no token")]
@@ -44,7 +44,7 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// KrakenD's answer: an empty one.
+    /// Builds the 401 or 403 response. Its body is empty, as in KrakenD.
     pub fn response(&self) -> Response<GatewayBody> {
         let mut response = Response::new(GatewayBody::full(""));
         *response.status_mut() = match self {

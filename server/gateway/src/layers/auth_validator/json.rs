@@ -1,11 +1,12 @@
-//! JSON in which no name comes twice: what two readers could read differently is nobody's claim.
+//! A JSON parser that rejects duplicate keys, because two parsers could read different claims from such a token.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-/// The members of an object. Integers of up to 64 bits stay exact: Go's float64 would make one user's id of another's.
+/// Parses a JSON object. Integers of up to 64 bits stay exact, because rounding them to Go's float64 could turn one user's ID
+/// into another's.
 pub fn parse_object(text: &[u8]) -> Result<Map<String, Value>, serde_json::Error> {
     match serde_json::from_slice(text)? {
         UniqueKeyJson(Value::Object(members)) => Ok(members),

@@ -1,4 +1,4 @@
-//! `auth/validator`: only who brings a good token gets to the backends.
+//! `auth/validator`: only requests with a valid JWT reach the backends.
 
 mod claims;
 mod error;
@@ -28,16 +28,16 @@ use error::TokenError;
 use options::ValidatorSettings;
 use token::UnverifiedToken;
 
-/// What begins the parameters that a token fills.
+/// The prefix of URL parameters that are filled from a token's claims.
 const CLAIM_PARAM_PREFIX: &str = "JWT.";
 
 struct JwtValidator {
     settings: ValidatorSettings,
     keys: KeySource,
     revoker: Option<RevocationChecker>,
-    /// Expressions of `validation/cel` that speak of the token.
+    /// The `validation/cel` expressions that refer to the token.
     expressions: Option<CelTokenRules>,
-    /// The claims that backends' addresses hold, with their parameters.
+    /// The claims that the backends' URL patterns use, each with its parameter name.
     claim_params: Vec<(ClaimPath, String)>,
     log: PrefixedLog,
     next: NextResponder,
@@ -79,7 +79,8 @@ pub fn wrap(
     }))
 }
 
-/// The service's own options tune a cache that all endpoints share; here they always do.
+/// At the service level, the options only tune a key cache that all endpoints share. The embedded gateway always shares that
+/// cache.
 pub fn check_service(options: &Value, diagnostics: &mut Diagnostics) {
     let endpoint_options = ["alg", "jwk_url", "jwk_local_path", "roles", "scopes"];
     if endpoint_options
@@ -114,7 +115,8 @@ pub fn token_headers(endpoint: &EndpointConfig) -> Vec<HeaderName> {
     propagated.chain([settings.header]).collect()
 }
 
-/// CGI, PHP and WSGI backends read `X_Role` as `X-Role`.
+/// Removes a header whether it is spelled with hyphens or underscores, because CGI, PHP and WSGI backends read `X_Role` as
+/// `X-Role`.
 fn remove_in_any_spelling(headers: &mut HeaderMap, name: &HeaderName) {
     fn normalized(name: &HeaderName) -> impl Iterator<Item = u8> {
         name.as_str()
@@ -188,7 +190,7 @@ impl JwtValidator {
         }
     }
 
-    /// Replaces whatever the client sent in these headers.
+    /// Copies claims into their configured headers, replacing any values that the client sent.
     fn propagate_to_headers(
         &self,
         claims: &JwtClaims,

@@ -13,7 +13,7 @@ use crate::layers::auth_keys::{
     JwsAlgorithm, KeyIdStrategy, KeySourceOptions, REJECTS_ALL_REQUESTS, decode_options,
 };
 
-/// KrakenD takes no less.
+/// KrakenD raises any smaller `leeway` to this value.
 const MIN_LEEWAY: Duration = Duration::from_secs(1);
 
 const OPTION_NAMES: [&str; 20] = [
@@ -62,7 +62,7 @@ struct RawValidatorOptions {
     keys: KeySourceOptions,
 }
 
-/// Who gets in, and what the backends learn of them.
+/// Which tokens are accepted, and which of their claims are propagated to the backends.
 pub struct ValidatorSettings {
     pub algorithm: JwsAlgorithm,
     pub keys: KeySourceOptions,
@@ -79,14 +79,14 @@ pub struct ValidatorSettings {
 }
 
 impl ValidatorSettings {
-    /// `None` where there is no algorithm; whatever is wrong is noted.
+    /// Parses the options and reports any problems. Returns `None` if they name no valid algorithm.
     pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<Self> {
         let known = [&OPTION_NAMES[..], &KeySourceOptions::NAMES[..]].concat();
         let raw: RawValidatorOptions =
             decode_options(options, &known, REJECTS_ALL_REQUESTS, diagnostics)?;
         let algorithm = JwsAlgorithm::from_name(&raw.alg);
         if algorithm.is_none() {
-            // KrakenD gives up on an insecure key source before it looks at the algorithm.
+            // KrakenD rejects an insecure key source before it checks the algorithm.
             let problem = if raw.keys.is_source_allowed() {
                 "does not start with"
             } else {
@@ -212,7 +212,7 @@ fn parse_propagated_claims(
             diagnostics.unprotected(format!("/propagate_claims/{index}"), message);
             continue;
         };
-        // KrakenD 3.0 splits a URL at its dots too, and then sends an empty header.
+        // A claim name that is a URL is kept whole. KrakenD 3.0 splits it at its dots, and then sends an empty header.
         let path = match claim.starts_with("http") {
             true => ClaimPath::flat(claim),
             false => ClaimPath::nested(claim).with_syntax(diagnostics.syntax),

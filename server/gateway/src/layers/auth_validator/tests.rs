@@ -1,3 +1,5 @@
+//! Tests token parsing, claim validation and the diagnostics for the validator's options.
+
 use std::time::Duration;
 
 use serde_json::json;
@@ -26,7 +28,7 @@ fn registered_claims_are_validated_as_in_krakend() {
         };
         let base = claims(r#"{"iss": "me", "aud": ["b", "a", "c"]}"#);
         let claims = base.into_iter().chain(claims(text)).collect();
-        // Half a second past the full one.
+        // Use a time halfway between two whole seconds.
         let now = Duration::from_secs(NOW) + Duration::from_millis(500);
         expected
             .check(&claims, now)

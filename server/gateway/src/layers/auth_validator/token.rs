@@ -8,17 +8,17 @@ use super::json::parse_object;
 use crate::header_values;
 use crate::layers::auth_keys::{JwsAlgorithm, decode};
 
-/// A token that nobody has verified yet.
+/// A parsed token whose signature has not been verified yet.
 pub struct UnverifiedToken<'t> {
     pub header: Map<String, Value>,
-    /// Header and payload as they were signed.
+    /// The encoded header and payload, which the signature covers.
     pub signing_input: &'t [u8],
     payload: Vec<u8>,
     pub signature: Vec<u8>,
 }
 
 impl<'t> UnverifiedToken<'t> {
-    /// Takes a token apart that says to be signed with this algorithm.
+    /// Parses a token, whose header must declare this algorithm.
     pub fn parse(text: &'t str, algorithm: JwsAlgorithm) -> Result<Self, TokenError> {
         let (signing_input, signature) = text.rsplit_once('.').ok_or(TokenError::Malformed)?;
         let (header, payload) = signing_input.split_once('.').ok_or(TokenError::Malformed)?;
@@ -27,7 +27,7 @@ impl<'t> UnverifiedToken<'t> {
         }
         let decode_part = |text| decode(text).ok_or(TokenError::Malformed);
         let header = parse_object(&decode_part(header)?).map_err(TokenError::Json)?;
-        // Extensions change what was signed, or what it means (RFC 7515, section 4.1.11).
+        // Reject extensions, because they change the signing input or its meaning (RFC 7515, section 4.1.11).
         if header.contains_key("crit") || header.contains_key("b64") {
             return Err(TokenError::Extension);
         }
@@ -42,13 +42,13 @@ impl<'t> UnverifiedToken<'t> {
         })
     }
 
-    /// What it claims; for tokens whose signature is right.
+    /// Parses the claims. Call this only after the signature has been verified.
     pub fn claims(&self) -> Result<Map<String, Value>, TokenError> {
         parse_object(&self.payload).map_err(TokenError::Json)
     }
 }
 
-/// The client's token: in the header, and only where that has none, in the cookie.
+/// Extracts the client's token from the header, or from the cookie if the header has none.
 pub fn from_headers<'h>(
     headers: &'h HeaderMap,
     header: &HeaderName,

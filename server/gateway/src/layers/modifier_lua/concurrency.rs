@@ -9,11 +9,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::errors::SEPARATOR;
 use crate::cores::MAX_BLOCKING_THREADS;
 
-/// The slots of one script, so that one that never ends leaves threads to all others.
+/// The number of slots (concurrent runs) per script, so that a script that never ends leaves threads for the others.
 pub const MAX_RUNNING: usize = 64;
-/// While [`WAITING`] is used up, so many runs of each script may wait in their slots. A script whose server is healthy needs few.
+/// While [`IO_WAIT_PERMITS`] is exhausted, this many runs of each script may wait for I/O without releasing their slots. A script
+/// whose server is healthy needs few.
 const MAX_WAITING_IN_SLOTS: usize = 8;
-/// The waiting runs of all scripts together, which must leave threads to DNS and to large bodies.
+/// Limits the runs that wait for I/O across all scripts, to leave blocking threads for DNS lookups and large bodies.
 static IO_WAIT_PERMITS: Semaphore = Semaphore::const_new(MAX_BLOCKING_THREADS / 2);
 
 thread_local!(static SLOT: RefCell<Option<OwnedSemaphorePermit>> = const { RefCell::new(None) });

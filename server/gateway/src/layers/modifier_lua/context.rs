@@ -1,4 +1,4 @@
-//! What a script can reach of one exchange, and how long it may take.
+//! The per-request data that a script can access, and the script's deadline.
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -12,7 +12,7 @@ use super::value_tree::{ValueNode, ValueTree, ValueTreeError};
 use crate::engine::{ClientRequest, GatewayBody, HttpClient, ProxyRequest, ProxyResponse};
 use crate::json::LazyJson;
 
-/// One exchange. It lies in the Lua state while a script runs, and is taken out afterwards.
+/// The context of one request. It is stored in the Lua VM while a script runs, and taken out afterwards.
 pub struct ScriptContext {
     pub tree: ValueTree,
     pub request: Option<Box<ProxyRequest>>,
@@ -20,7 +20,7 @@ pub struct ScriptContext {
     pub client_request: Option<Box<ClientRequest>>,
     pub http_responses: Vec<ScriptHttpResponse>,
     pub client: HttpClient,
-    /// For what a script waits for: it has a thread of its own.
+    /// Lets the script block on I/O, which is safe because it runs on its own thread.
     pub runtime: Handle,
     pub deadline: Instant,
 }
@@ -43,27 +43,27 @@ impl ScriptContext {
         Instant::now() >= self.deadline
     }
 
-    /// The exchange that a state works on.
+    /// Returns the context of the request that this VM is serving.
     pub fn current(lua: &Lua) -> mlua::Result<AppDataRefMut<'_, ScriptContext>> {
         let context = lua.app_data_mut::<ScriptContext>();
         context.ok_or_else(|| script_error(lua, "the request has ended"))
     }
 }
 
-/// The backends' answer as scripts see it.
+/// The backends' response as scripts see it.
 pub struct ScriptResponse {
     pub is_complete: bool,
-    /// Zero where KrakenD has none: what is decoded has no status.
+    /// Zero for a decoded response, which has no status in KrakenD.
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Option<GatewayBody>,
     data: LazyJson,
-    /// The data, once a script has asked for it.
+    /// The root of `data` in the script's value tree, once the script has accessed it.
     data_node: Option<ValueNode>,
     original: ProxyResponse,
 }
 
-/// What Go's server takes a body for that has no type; it knows more of them.
+/// Guesses the type of a body without a `Content-Type`, as Go's server does. Go recognizes more types.
 fn sniff_content_type(body: &[u8]) -> HeaderValue {
     let prefix = body.trim_ascii_start();
     let prefix = prefix.get(..prefix.len().min(14)).unwrap_or_default();
@@ -78,9 +78,9 @@ fn sniff_content_type(body: &[u8]) -> HeaderValue {
 }
 
 impl ScriptResponse {
-    /// Gives it another body.
+    /// Replaces the response body.
     pub fn set_body(&mut self, body: Vec<u8>) {
-        // The old one's length; the server writes the new one's.
+        // Remove the old body's length. The server writes the new one.
         self.headers.remove(CONTENT_LENGTH);
         if !self.headers.contains_key(CONTENT_TYPE) && !body.is_empty() {
             self.headers.insert(CONTENT_TYPE, sniff_content_type(&body));
@@ -107,7 +107,7 @@ impl ScriptResponse {
         }
     }
 
-    /// What `skip_next` gives instead of the backends' answer.
+    /// The empty response that `skip_next` yields instead of the backends' response.
     pub fn empty() -> Self {
         let mut response = ProxyResponse::from_data(LazyJson::empty_object());
         response.is_complete = false;

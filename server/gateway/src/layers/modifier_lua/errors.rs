@@ -1,4 +1,4 @@
-//! What a script's error means for the client.
+//! Converts a script's error into the error response for the client.
 
 use http::{HeaderValue, StatusCode};
 use mlua::Error;
@@ -6,10 +6,10 @@ use mlua::Error;
 use super::options::LuaScriptOptions;
 use crate::engine::RejectionError;
 
-/// Stands between the parts of a `custom_error`, as in KrakenD: scripts may catch one and raise it again.
+/// Separates the fields of a `custom_error`. It matches KrakenD's, because scripts may catch such an error and raise it again.
 pub const SEPARATOR: &str = " || ";
 
-/// The part of a script that ran.
+/// The section of a script that was running: `sources`, `pre` or `post`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptSection {
     Sources,
@@ -17,7 +17,7 @@ pub enum ScriptSection {
     Post,
 }
 
-/// An error as scripts see it, without what only a developer of this program reads.
+/// Returns an error's message as scripts see it, without the stack traceback and mlua's wrappers.
 pub fn error_text(error: &Error) -> String {
     match error {
         Error::CallbackError { cause, .. } => error_text(cause),
@@ -30,7 +30,7 @@ pub fn error_text(error: &Error) -> String {
     }
 }
 
-/// The answer instead of the backends'.
+/// Converts a script error into the rejection that the client gets instead of the backends' response.
 pub fn rejection(
     error: &Error,
     section: ScriptSection,
@@ -55,7 +55,7 @@ pub fn rejection(
     rejection
 }
 
-/// `<string>:3: text` as 3 and the text.
+/// Splits `<string>:3: text` into the line number and the text.
 pub fn split_line_number(text: &str) -> (Option<usize>, &str) {
     let after = text.strip_prefix("<string>:");
     match after.and_then(|after| after.split_once(':')) {

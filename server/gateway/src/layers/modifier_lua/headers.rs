@@ -1,4 +1,4 @@
-//! The headers of a request or an answer, as scripts see them.
+//! The Lua methods that read and change the headers of a request or response.
 
 use http::HeaderMap;
 use http::header::{HOST, HeaderName, HeaderValue};
@@ -9,7 +9,8 @@ use super::value_tree::ValueTree;
 use super::values::{bytes_arg, string_arg, strings, to_lua};
 use crate::layers::go_names;
 
-/// `headers()`: all of them, the first value of one, or one's new value, where `nil` removes it.
+/// Implements `headers()`. Without arguments it returns all headers, and with a name that header's first value. A second argument
+/// sets the header, or removes it if `nil`.
 pub fn headers(
     lua: &Lua,
     headers: &mut HeaderMap,
@@ -17,7 +18,7 @@ pub fn headers(
     args: &[Value],
 ) -> mlua::Result<Value> {
     if args.is_empty() {
-        // Go keeps the host elsewhere.
+        // Go does not store `Host` in the header map.
         let names = headers.keys().filter(|name| **name != HOST);
         let members = names.map(|name| {
             let values = headers.get_all(name).iter().map(HeaderValue::as_bytes);
@@ -47,7 +48,7 @@ pub fn headers(
     }
 }
 
-/// `headerList()`: all values of one, or its new ones.
+/// Implements `headerList()`, which returns all values of a header or replaces them.
 pub fn header_list(
     lua: &Lua,
     headers: &mut HeaderMap,
@@ -84,7 +85,7 @@ fn header_value(lua: &Lua, name: &HeaderName, header_value: &[u8]) -> mlua::Resu
     HeaderValue::from_bytes(header_value).map_err(invalid)
 }
 
-/// Whether the script named a header as Go keeps it: an answer's headers are found under no other spelling.
+/// Whether the script spelled the header name in Go's canonical form. KrakenD finds response headers only under that spelling.
 pub fn is_canonical(args: &[Value]) -> bool {
     match args.first() {
         Some(Value::String(name)) => {

@@ -1,4 +1,4 @@
-//! `http_response`: requests of a script's own.
+//! The `http_response` global, with which a script sends its own HTTP requests.
 
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue, USER_AGENT};
@@ -14,10 +14,10 @@ use super::values::{LuaArgs, bytes_arg, string_arg, strings, to_lua};
 use crate::body_buffer::read_body;
 use crate::engine::{BackendBody, ClientBody, GATEWAY_VERSION, exchange};
 
-/// Far above what a script asks for one client.
+/// Limits a script's HTTP requests for one client request. Far more than real scripts need.
 const MAX_HTTP_REQUESTS: usize = 1_000;
 
-/// An answer that a script got.
+/// The response to an HTTP request that a script sent.
 pub struct ScriptHttpResponse {
     status: u16,
     headers: HeaderMap,

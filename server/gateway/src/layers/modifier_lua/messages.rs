@@ -1,4 +1,4 @@
-//! `request`, `response` and `ctx`: what a script reads and changes of an exchange.
+//! The `request`, `response` and `ctx` globals, through which a script reads and changes the request and response.
 
 use http::header::{CONTENT_LENGTH, HOST};
 use http::{HeaderValue, Method, Uri};
@@ -23,13 +23,13 @@ struct LuaRequest;
 struct LuaResponse;
 struct LuaGinContext;
 
-/// The globals of scripts around the backends.
+/// Registers the globals of `modifier/lua-proxy` and `modifier/lua-backend` scripts.
 pub fn register_request_and_response(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     globals.set("request", loader_table(lua, || LuaRequest)?)?;
     globals.set("response", loader_table(lua, || LuaResponse)?)
 }
 
-/// The global of scripts before an endpoint.
+/// Registers `ctx`, the global of `modifier/lua-endpoint` scripts.
 pub fn register_context(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     globals.set("ctx", loader_table(lua, || LuaGinContext)?)
 }
@@ -265,7 +265,7 @@ impl UserData for LuaResponse {
                 response.set_body(text);
                 return Ok(Value::Nil);
             }
-            // The body of a 101 is the WebSocket's connection.
+            // The body of a 101 response is the WebSocket connection, so it must not be read.
             let Some(body) = response.body.take_if(|_| response.status != 101) else {
                 return string(lua, "");
             };
@@ -349,7 +349,7 @@ fn client_body(
     }
     let result = block_on_io(runtime, body.read(deadline))?;
     let result = result.map_err(|error| match error.limit_status() {
-        // In the form of a `custom_error`, so that the client gets this status.
+        // Format the error like a `custom_error`, so that the client gets this status.
         Some(status) => format!("{error}{SEPARATOR}{}", status.as_u16()),
         None => error.to_string(),
     });

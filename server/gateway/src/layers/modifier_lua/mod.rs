@@ -1,7 +1,7 @@
-//! `modifier/lua-backend`, `modifier/lua-proxy` and `modifier/lua-endpoint`: scripts of the configuration.
+//! `modifier/lua-backend`, `modifier/lua-proxy` and `modifier/lua-endpoint`: runs the configuration's Lua scripts.
 //!
-//! Scripts find what KrakenD gives them. Each request has globals of its own, in a state that it shares with none while it is
-//! served; a script runs on a thread that may be blocked, and ends with its endpoint's time.
+//! Scripts get the same API as in KrakenD. Each request has its own globals, and exclusive use of a Lua VM while it is served. A
+//! script runs on a blocking thread and is stopped at its endpoint's timeout.
 
 mod concurrency;
 mod context;
@@ -41,12 +41,13 @@ use crate::engine::{
     ProxyRequest, ProxyResponse, Responder,
 };
 
-/// The service's script gets the longest timeout of any endpoint, because it may read that endpoint's uploads, and at least this.
+/// Lower bound on the timeout of the service's script. That script gets the longest timeout of any endpoint, because it may read
+/// that endpoint's request bodies.
 const MIN_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An error that a script can catch, as KrakenD words it.
+/// Creates an error that a script can catch, in KrakenD's format.
 fn script_error(lua: &mlua::Lua, message: &str) -> mlua::Error {
-    // Between a function and the script may be `pcall`.
+    // Search several stack frames, because `pcall` may be between this function and the script.
     let line = (1..=4).find_map(|level| {
         let line = lua.inspect_stack(level, |caller| {
             let is_script = caller.source().short_src.as_deref() != Some("prelude");
@@ -60,13 +61,13 @@ fn script_error(lua: &mlua::Lua, message: &str) -> mlua::Error {
 
 struct LuaProxyLayer {
     script: Arc<LuaScript>,
-    /// Whether the answer's script looks at the request.
+    /// Whether the `post` script may access the request, which must then be copied.
     needs_request: bool,
     client: HttpClient,
     next: NextProxy,
 }
 
-/// `modifier/lua-backend` and `modifier/lua-proxy`.
+/// Builds the layer for `modifier/lua-backend` and `modifier/lua-proxy`.
 pub fn wrap_proxy(
     options: &Value,
     next: NextProxy,
@@ -100,7 +101,7 @@ impl LuaProxyLayer {
             false => {
                 let response = self.next.call(request).await?;
                 if !response.errors.is_empty() {
-                    // KrakenD's scripts do not see an answer of which a part is missing.
+                    // KrakenD does not run the `post` script on a partial response.
                     return Ok(response);
                 }
                 ScriptResponse::new(response)
@@ -140,7 +141,7 @@ struct LuaEndpointLayer {
     next: NextResponder,
 }
 
-/// `modifier/lua-endpoint`. Only what stands before the backends runs, as with KrakenD.
+/// Builds the layer for `modifier/lua-endpoint`. As in KrakenD, only `sources` and `pre` run.
 pub fn wrap_responder(
     options: &Value,
     next: NextResponder,
@@ -176,7 +177,7 @@ impl LuaEndpointLayer {
         let mut response = Response::new(GatewayBody::full(""));
         AccessLogErrors::new([error]).attach_to(&mut response);
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-        // The service's scripts have no status of their own.
+        // A service-level script cannot set the status.
         if let BackendCallError::Rejected(rejection) = error
             && self.is_endpoint_level
         {
@@ -185,7 +186,7 @@ impl LuaEndpointLayer {
                 response.headers_mut().insert(CONTENT_TYPE, value.clone());
             }
         }
-        // Any other status is the script's own wish.
+        // Any other status was chosen by the script, so it is not logged as an error.
         if response.status() == StatusCode::INTERNAL_SERVER_ERROR {
             self.log.error(error);
         }

@@ -1,4 +1,4 @@
-//! The options of the three namespaces, and the files that they name.
+//! Parses the options of the three Lua namespaces, and loads the source files that they name.
 
 use std::path::Path;
 
@@ -9,14 +9,14 @@ use super::errors::ScriptSection;
 use super::syntax_check;
 use crate::layers::{Diagnostics, OptionNames};
 
-/// What a script of a configuration is.
+/// A configured script: its code and its flags.
 #[derive(Debug, Default)]
 pub struct LuaScriptOptions {
-    /// Names of files with their contents, in the configuration's order.
+    /// The names and contents of the source files, in the configuration's order.
     pub sources: Vec<(String, String)>,
     pub pre: String,
     pub post: String,
-    /// Read the files for each request.
+    /// Whether the source files are reread for each request.
     pub live: bool,
     pub opens_libraries: bool,
     pub skips_next: bool,
@@ -35,7 +35,7 @@ const OPTION_NAMES: OptionNames<'_> = OptionNames {
     restricting: &["md5", "post", "pre", "sources"],
 };
 
-/// KrakenD ignores what has the wrong type, and then a script that was meant to run does not.
+/// Validates the options. KrakenD ignores an option of the wrong type, so a script that was meant to run silently does not.
 pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     let Some(members) = options.as_object() else {
         return diagnostics.unprotected("", "no script runs: its options must be an object");
@@ -111,7 +111,7 @@ pub fn check_md5(file: &str, content: &[u8], expected: &Value) -> Result<(), Str
     }
 }
 
-/// The same for `modifier/lua-endpoint`.
+/// Like [`check`], but also warns about options that have no effect in `modifier/lua-endpoint`.
 pub fn check_endpoint(options: &Value, diagnostics: &mut Diagnostics) {
     check(options, diagnostics);
     for name in ["post", "skip_next"] {
@@ -125,7 +125,7 @@ pub fn check_endpoint(options: &Value, diagnostics: &mut Diagnostics) {
 }
 
 impl LuaScriptOptions {
-    /// Reads the files; fails with the reason when one is not there, or not the one that was meant.
+    /// Parses the options and reads the source files. Fails if a file is missing or does not match its checksum.
     pub fn load(options: &Value) -> Result<Self, String> {
         let text = |name: &str| {
             options
@@ -161,7 +161,7 @@ impl LuaScriptOptions {
         })
     }
 
-    /// All files as one text, as KrakenD runs them.
+    /// Concatenates all source files, because KrakenD runs them as one chunk.
     pub fn joined_sources(&self) -> Result<String, String> {
         let texts = self.sources.iter().map(|(name, content)| match self.live {
             true => read_file(name),
@@ -170,7 +170,7 @@ impl LuaScriptOptions {
         Ok(texts.collect::<Result<Vec<_>, _>>()?.join("\n"))
     }
 
-    /// A line as an error names it, such as `factorial.lua:L3`.
+    /// Formats a line number for an error message, such as `factorial.lua:L3`.
     pub fn format_location(&self, section: ScriptSection, mut line: usize) -> String {
         let name = match section {
             ScriptSection::Pre => "pre-script",
@@ -192,17 +192,17 @@ impl LuaScriptOptions {
         format!("{name}:L{line}")
     }
 
-    /// Whether something runs before the next layer is asked.
+    /// Whether any code runs before the next layer is called.
     pub fn has_pre_phase(&self) -> bool {
         !self.sources.is_empty() || !self.pre.trim().is_empty()
     }
 
-    /// Whether something runs on the answer.
+    /// Whether any code runs on the response.
     pub fn has_post_phase(&self) -> bool {
         !self.post.trim().is_empty()
     }
 
-    /// Whether the script may speak of this.
+    /// Whether the script's code may contain `name`. Always true with `live`, because the files can change.
     pub fn mentions(&self, name: &str) -> bool {
         let sources = self.sources.iter().map(|(_, content)| content);
         let mut all = sources.chain([&self.pre, &self.post]);

@@ -5,11 +5,11 @@
 use std::ops::Range;
 use std::time::Instant;
 
-/// As in Lua.
+/// The same limit on captures as in Lua.
 const MAX_CAPTURES: usize = 32;
 const STEPS_PER_DEADLINE_CHECK: usize = 1 << 16;
 
-/// Except for the timeout, the messages are Lua's, because scripts may compare them.
+/// Why a pattern match failed. Except for the timeout, the messages are Lua's, because scripts may compare them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LuaPatternError {
     #[error("malformed pattern (ends with '%')")]
@@ -62,7 +62,7 @@ enum PatternItem<'p> {
     },
     Frontier(ByteClass<'p>),
     EndAnchor,
-    /// Lua reports a mistake only when a match reaches it.
+    /// A malformed item. Lua reports the error only when a match reaches it.
     Invalid(LuaPatternError),
 }
 
@@ -194,7 +194,7 @@ impl PatternParser {
     }
 }
 
-/// A repetition that could match another number of bytes.
+/// A repetition that could match a different number of bytes on backtracking.
 struct BacktrackPoint {
     item: usize,
     end: usize,
@@ -214,7 +214,7 @@ pub struct PatternMatcher<'a> {
 }
 
 impl<'a> PatternMatcher<'a> {
-    /// A leading `^` is an ordinary byte here. Callers anchor a match with [`Matcher::match_at`].
+    /// A leading `^` is an ordinary byte here. Callers anchor a match with [`PatternMatcher::match_at`].
     pub fn new(subject: &'a [u8], mut pattern: &'a [u8], deadline: Instant) -> Self {
         let (mut parser, mut items) = (PatternParser::default(), Vec::new());
         while !pattern.is_empty() {
@@ -335,7 +335,7 @@ impl<'a> PatternMatcher<'a> {
         inner_length.map(|it| it + 2)
     }
 
-    /// Gives the latest repetition that has one its next length. Returns its item and its new end.
+    /// Moves the most recent repetition that has an untried length to that length. Returns its item index and its new end.
     fn backtrack(&mut self) -> Option<(usize, usize)> {
         loop {
             let last = self.repetitions.last_mut()?;

@@ -1,4 +1,4 @@
-//! A script of a configuration: its states, and the threads on which they run.
+//! A configured script, with its pool of Lua VMs and the blocking threads on which they run.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,7 +12,7 @@ use super::options::LuaScriptOptions;
 use super::vm::{LuaVm, ScriptKind};
 use crate::engine::{BackendCallError, RejectionError};
 
-/// States that wait for a request.
+/// Maximum number of idle VMs in a script's pool.
 const MAX_IDLE_VMS: usize = 64;
 
 pub struct LuaScript {
@@ -22,21 +22,21 @@ pub struct LuaScript {
     slots: Arc<Semaphore>,
 }
 
-/// When a script runs.
+/// Whether a script runs before or after the next layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptPhase {
     Pre,
     Post,
 }
 
-/// A state that serves a request. Goes back to the others when it is dropped.
+/// A VM that is serving a request. It returns to the pool when dropped.
 pub struct PooledLuaVm {
     script: Arc<LuaScript>,
     vm: Option<LuaVm>,
 }
 
 impl LuaScript {
-    /// Fails with the reason where a file is missing, or the script is no Lua.
+    /// Loads and compiles the script. Fails if a file is missing or the code is not valid Lua.
     pub fn load(options: &serde_json::Value, kind: ScriptKind) -> Result<Arc<Self>, String> {
         let options = LuaScriptOptions::load(options)?;
         let first = LuaVm::new(&options, kind)?;
@@ -48,7 +48,7 @@ impl LuaScript {
         }))
     }
 
-    /// Runs on a thread that may be blocked, until the exchange's time is up.
+    /// Runs one phase of the script on a blocking thread, at most until the request's deadline.
     pub async fn run(
         self: &Arc<Self>,
         vm: Option<PooledLuaVm>,
@@ -89,7 +89,7 @@ impl LuaScript {
     }
 }
 
-/// The script's thread gave nothing back.
+/// The error for a script whose thread returned no result.
 pub fn aborted_error() -> BackendCallError {
     internal_error("the script was aborted".to_owned())
 }

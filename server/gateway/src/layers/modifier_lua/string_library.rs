@@ -11,7 +11,7 @@ use super::script_error;
 use super::values::LuaArgs;
 use super::vm::MAX_MEMORY_BYTES;
 
-/// A pattern's items take 50 times its size, outside Lua's memory limit.
+/// Limits a pattern's length, because its parsed items take 50 times its size, outside Lua's memory limit.
 const MAX_PATTERN_BYTES: usize = 64 * 1024;
 /// Lua allows 200 nested calls, and so many of `gsub` would overflow a thread's stack.
 const MAX_NESTED_CALLS: usize = 64;
@@ -170,7 +170,7 @@ impl PatternSearch<'_> {
         Ok(found.map(|it| self.matched = it).is_some())
     }
 
-    /// An empty match must not be found again.
+    /// The offset for the next search. It skips a byte after an empty match, which would otherwise be found again.
     fn next_offset(&self) -> usize {
         self.matched.end + usize::from(self.matched.is_empty())
     }

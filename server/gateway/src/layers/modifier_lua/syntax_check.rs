@@ -1,4 +1,4 @@
-//! Compiles scripts without running them, and tells broken ones from those that only KrakenD's Lua (gopher-lua) accepts.
+//! Compiles scripts without running them, and distinguishes invalid ones from those that only KrakenD's Lua (gopher-lua) accepts.
 
 use std::sync::LazyLock;
 
@@ -24,7 +24,7 @@ const STRICTER_THAN_KRAKEND: [&str; 4] = [
 
 /// Why a script does not compile.
 pub struct LuaCompileError {
-    /// Begins with `<string>:LINE:`.
+    /// The compiler's message, which begins with `<string>:LINE:`.
     message: String,
     /// Whether KrakenD cannot compile the script either.
     is_broken: bool,
@@ -54,7 +54,7 @@ pub fn compile_error(code: &str) -> Option<LuaCompileError> {
 }
 
 impl LuaCompileError {
-    /// Notes the error. `script` names the code in the message.
+    /// Reports the error. `script` names the code in the message.
     pub fn report(&self, pointer: String, script: &str, diagnostics: &mut Diagnostics) {
         let (line, problem) = split_line_number(&self.message);
         let line = line.map_or(String::new(), |line| format!("line {line}: "));
@@ -72,7 +72,7 @@ impl LuaCompileError {
     }
 }
 
-/// Notes source files that are missing, do not compile, or do not match their checksums.
+/// Reports source files that are missing, do not compile, or do not match their checksums.
 pub fn check_files(options: &Value, read_file: ReadFileFn<'_>, diagnostics: &mut Diagnostics) {
     let mut sources = Vec::new();
     for (index, path) in source_paths(options) {

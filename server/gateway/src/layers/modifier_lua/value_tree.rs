@@ -1,6 +1,6 @@
-//! The data that a script works on, which behaves as Go's maps and slices do.
+//! The data that a script works on, with the semantics of Go's maps and slices.
 //!
-//! All of one exchange lies in one place and goes with it: scripts hold numbers, and nothing outlives its request.
+//! All data of one request lives in one arena and is dropped with it. Scripts hold only indexes, so nothing outlives its request.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use compact_str::CompactString;
 
 use crate::json::{JsonObject, LazyJson};
 
-/// What a script may add to its data.
+/// Maximum number of bytes that a script may add to its data.
 const MAX_ADDED_BYTES: usize = 256 * 1024 * 1024;
-/// Far above what people nest, and below what a thread's stack takes.
+/// Maximum nesting depth: far more than real data needs, and too little to overflow a thread's stack.
 const MAX_DEPTH: usize = 500;
-/// Values that are written; one that is in several places counts in each.
+/// Maximum number of values that are serialized. A value with several references counts once for each.
 const MAX_SERIALIZED_VALUES: usize = 20_000_000;
 
-/// A value. Objects and arrays of a backend's answer are opened when somebody asks for them.
+/// A value in the tree. The objects and arrays of a backend's response stay leaves until a script accesses them.
 #[derive(Clone, Debug)]
 pub enum ValueNode {
     Leaf(LazyJson),
@@ -23,12 +23,12 @@ pub enum ValueNode {
     ListSlice(ListSlice),
 }
 
-/// A part of an array, as Go's slices are: who holds another one does not see it grow.
+/// A view of an array, like a Go slice: when it grows, other views of the array keep their length.
 #[derive(Clone, Copy, Debug)]
 pub struct ListSlice {
     array: usize,
     length: usize,
-    /// Go writes a slice that was never made as `null`.
+    /// Whether this is a nil slice, which Go serializes as `null`.
     is_null: bool,
 }
 
@@ -75,7 +75,7 @@ impl ValueTree {
         ValueNode::ListSlice(self.array(items))
     }
 
-    /// What Go makes of an empty table within another one.
+    /// Creates a nil slice, which is what KrakenD converts a nested empty Lua table into.
     pub fn null_list(&mut self) -> ValueNode {
         let is_null = true;
         ValueNode::ListSlice(ListSlice {
@@ -145,7 +145,7 @@ impl ValueTree {
         }
     }
 
-    /// A list that grows leaves whoever else has it with what there was.
+    /// Sets an item, growing the list if needed. Other views of the array do not see the added items.
     pub fn set_item(
         &mut self,
         list: &mut ListSlice,
@@ -176,7 +176,7 @@ impl ValueTree {
         Ok(())
     }
 
-    /// What follows moves up, and `null` comes last for whoever else has the list.
+    /// Removes an item and shifts the following ones forward. Other views of the array see `null` in the last position.
     pub fn remove_item(&mut self, list: &mut ListSlice, index: usize) {
         let array = self.arrays.get_mut(list.array);
         let Some(items) = array.and_then(|array| array.get_mut(index..list.length)) else {

@@ -1,4 +1,4 @@
-//! `luaTable`, `luaList` and `luaNil`, and how values pass between Lua and data.
+//! The `luaTable`, `luaList` and `luaNil` types, and the conversions between Lua values and the value tree.
 
 use mlua::{Lua, Table, UserData, UserDataMethods, Value, Variadic};
 
@@ -7,7 +7,7 @@ use super::script_error;
 use super::value_tree::{ListSlice, ValueNode, ValueTree, ValueTreeError};
 use crate::json::LazyJson;
 
-/// Deeper tables are taken for ones that hold themselves.
+/// Tables that are nested more deeply are assumed to be cyclic.
 const MAX_DEPTH: usize = 100;
 
 pub type LuaArgs = Variadic<Value>;
@@ -16,7 +16,7 @@ pub struct LuaTable(usize);
 pub struct LuaList(ListSlice);
 pub struct LuaNil;
 
-/// `new` of each of them, as globals.
+/// Registers the globals `luaTable`, `luaList` and `luaNil`, each with a `new` function.
 pub fn register(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     let with_new = |new| {
         let table = lua.create_table()?;
@@ -37,7 +37,7 @@ pub fn register(lua: &Lua, globals: &Table) -> mlua::Result<()> {
     globals.set("luaNil", with_new(new_nil)?)
 }
 
-/// A value for the script.
+/// Converts a tree node into a Lua value.
 pub fn to_lua(lua: &Lua, node: ValueNode) -> mlua::Result<Value> {
     let json = match node {
         ValueNode::Table(table) => {
@@ -60,14 +60,14 @@ pub fn to_lua(lua: &Lua, node: ValueNode) -> mlua::Result<Value> {
     }
 }
 
-/// A list of texts, such as a header's values.
+/// Creates a list of strings, such as a header's values.
 pub fn strings<'t>(tree: &mut ValueTree, strings: impl Iterator<Item = &'t [u8]>) -> ValueNode {
     let items =
         strings.map(|text| ValueNode::Leaf(LazyJson::string(&String::from_utf8_lossy(text))));
     tree.list(items.collect())
 }
 
-/// The items of a list that a script gives, as texts; `None` for anything else.
+/// Returns the items of a `luaList` as strings, or `None` if the value is not a `luaList`.
 pub fn string_items(tree: &mut ValueTree, value: &Value) -> Option<Vec<String>> {
     let Value::UserData(data) = value else {
         return None;
@@ -84,7 +84,7 @@ pub fn string_items(tree: &mut ValueTree, value: &Value) -> Option<Vec<String>> 
     Some(items.collect())
 }
 
-/// The text that an argument must be; numbers are taken for theirs.
+/// Returns the bytes of a required string argument. A number is converted to a string.
 pub fn bytes_arg(lua: &Lua, args: &[Value], position: usize) -> mlua::Result<Vec<u8>> {
     let expected = |got: &str| {
         let message = format!(
@@ -125,7 +125,8 @@ fn index_arg(lua: &Lua, args: &[Value]) -> mlua::Result<Option<usize>> {
     Ok((position > -1.0).then_some(position as usize))
 }
 
-/// A script's value as data. `None` for what data cannot hold, such as a function, which is passed over.
+/// Converts a Lua value into a tree node. Returns `None` for a value that JSON cannot represent, such as a function, which
+/// callers skip.
 fn to_node(
     lua: &Lua,
     tree: &mut ValueTree,
@@ -157,7 +158,7 @@ fn to_node(
                     members.push((key, value));
                 }
             }
-            // What is set itself stays an object, with numbers for names.
+            // Only nested tables become lists. A top-level table stays an object, with its numeric keys as names.
             match depth > 0 && members.iter().all(|it| it.0.parse::<i64>().is_ok()) {
                 true if members.is_empty() => tree.null_list(),
                 true => {
@@ -178,7 +179,7 @@ fn to_node(
     }))
 }
 
-/// KrakenD's functions take as many values as they need and no more: `set("a", text:gsub("b", "c"))` gives one too many.
+/// KrakenD's functions reject surplus arguments. For example, `set("a", text:gsub("b", "c"))` passes one too many.
 fn require_arg_count(lua: &Lua, args: &[Value], count: usize) -> mlua::Result<()> {
     match args.len() == count {
         true => Ok(()),
@@ -286,7 +287,7 @@ fn number_json(number: f64) -> LazyJson {
     }
 }
 
-/// A number as text, as Go's Lua has it.
+/// Formats a number as KrakenD's Lua (gopher-lua) does.
 fn number_text(number: f64) -> String {
     let magnitude = number.abs();
     match magnitude == 0.0 || (1e-4..1e21).contains(&magnitude) || !number.is_finite() {

@@ -1,4 +1,4 @@
-//! A Lua state with the compiled script, which serves one request after the other.
+//! A Lua VM with the compiled script, which is reused for one request after another.
 
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
@@ -11,36 +11,36 @@ use super::values::{LuaArgs, number_arg, string_arg};
 use super::{http_response, messages, random, script_error, string_library, values};
 use crate::layers::LOG_TARGET;
 
-/// What the values of one script may take; a body of the largest size fits several times.
+/// The memory limit for one VM's values. A body of the maximum size fits several times.
 pub const MAX_MEMORY_BYTES: usize = 256 * 1024 * 1024;
-/// A state that has grown beyond this is not kept.
+/// A VM that has grown beyond this size is not returned to the pool.
 const MAX_REUSABLE_VM_BYTES: usize = 8 * 1024 * 1024;
-/// Often enough to end a script in time, and too seldom to be felt.
+/// Checks the deadline often enough to stop a script in time, and rarely enough to cost almost nothing.
 const INSTRUCTIONS_PER_DEADLINE_CHECK: u32 = 10_000;
 
 const PRELUDE: &str = include_str!("prelude.lua");
 
-/// Where a script stands, which says what it sees.
+/// The kind of layer that a script runs in, which determines its globals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptKind {
-    /// Before an endpoint.
+    /// Runs before an endpoint, and gets `ctx`.
     Endpoint,
-    /// Around the backends.
+    /// Runs around the backends, and gets `request` and `response`.
     Proxy,
 }
 
 pub struct LuaVm {
     lua: Lua,
-    /// Makes new globals.
+    /// The prelude's function that creates a fresh table of globals.
     new_globals: Function,
-    /// The globals of the request that is served.
+    /// The globals of the current request.
     globals: Option<Table>,
     sources: Option<Function>,
     pre: Option<Function>,
     post: Option<Function>,
 }
 
-/// Whether a text is Lua.
+/// Checks that `code` compiles, without running it.
 pub fn check_syntax(code: &str) -> Result<(), String> {
     let lua = Lua::new_with(StdLib::NONE, LuaOptions::default());
     let compiled = lua.and_then(|lua| compile(&lua, code).map(drop));
@@ -53,7 +53,7 @@ fn compile(lua: &Lua, code: &str) -> mlua::Result<Function> {
 }
 
 impl LuaVm {
-    /// Fails where a part of the script does not compile, and names it.
+    /// Fails if a section of the script does not compile. The error names that section.
     pub fn new(options: &LuaScriptOptions, kind: ScriptKind) -> Result<Self, String> {
         let libraries = match options.opens_libraries {
             true => StdLib::ALL_SAFE,
@@ -95,7 +95,7 @@ impl LuaVm {
         })
     }
 
-    /// Runs what stands before the next layer, with new globals.
+    /// Runs `sources` and `pre` with fresh globals.
     pub fn run_pre(&mut self, options: &LuaScriptOptions) -> Result<(), (Error, ScriptSection)> {
         if options.live {
             let source = options.joined_sources().map_err(Error::runtime);
@@ -108,7 +108,7 @@ impl LuaVm {
         self.call(self.pre.as_ref(), ScriptSection::Pre)
     }
 
-    /// Runs what stands after it, with the globals that are there.
+    /// Runs `post` with the globals that `pre` left, or with fresh ones if `pre` did not run.
     pub fn run_post(&mut self) -> Result<(), (Error, ScriptSection)> {
         if self.globals.is_none() {
             self.reset_globals()
@@ -137,7 +137,7 @@ impl LuaVm {
         result.map_err(|error| (error, section))
     }
 
-    /// Has a script work on an exchange, which comes back in any case.
+    /// Runs `work` with the request's context stored in the VM. The context is moved back afterwards, also if the script failed.
     pub fn with_context<T>(
         &mut self,
         context: &mut Option<ScriptContext>,
@@ -151,7 +151,7 @@ impl LuaVm {
         result
     }
 
-    /// Forgets its request; whether it is fit for another one.
+    /// Drops the request's globals, and returns whether the VM is small enough to be reused.
     pub fn recycle(&mut self) -> bool {
         self.globals = None;
         self.lua.used_memory() < MAX_REUSABLE_VM_BYTES
@@ -159,7 +159,7 @@ impl LuaVm {
 }
 
 fn is_past_deadline(lua: &Lua) -> bool {
-    // Without an exchange the state is only being made.
+    // A VM without a request context is still being initialized, and has no deadline.
     let context = lua.try_app_data_ref::<ScriptContext>();
     context.is_ok_and(|context| context.is_some_and(|context| context.is_past_deadline()))
 }
@@ -168,7 +168,7 @@ fn timeout_error() -> Error {
     Error::runtime("the script exceeded its endpoint's timeout")
 }
 
-/// Puts in what scripts find, and gives what makes new globals.
+/// Registers the API that scripts use, and returns the function that creates fresh globals.
 fn install_api(lua: &Lua, kind: ScriptKind, opens_libraries: bool) -> mlua::Result<Function> {
     let globals = lua.globals();
     values::register(lua, &globals)?;
@@ -195,7 +195,7 @@ fn install_api(lua: &Lua, kind: ScriptKind, opens_libraries: bool) -> mlua::Resu
         }
     })?;
     let log = lua.create_function(|_, text: mlua::LuaString| {
-        // As in KrakenD it goes to standard output, whatever `telemetry/logging` says.
+        // As in KrakenD, a script prints to standard output regardless of `telemetry/logging`.
         tracing::info!(target: LOG_TARGET, "{}", text.to_string_lossy());
         Ok(())
     })?;

@@ -1,4 +1,4 @@
-//! What the modifiers do.
+//! Applies the modifiers to requests and responses.
 
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HOST};
@@ -12,7 +12,7 @@ use crate::engine::{ClientBody, ProxyRequest, escape};
 use crate::layers::url_query;
 
 impl MartianModifier {
-    /// Changes what goes to the backend. What answers need to know of it comes back.
+    /// Modifies the backend request. Returns its URL and headers if they are needed to modify the response.
     pub fn modify_request(&self, request: &mut ProxyRequest) -> Option<BackendRequestHead> {
         let url = request.url.take()?;
         let mut request_head = BackendRequestHead {
@@ -100,7 +100,8 @@ impl MartianModifier {
         }
     }
 
-    /// Changes what came back; a new body lies beside the old one, as [`NewBody`].
+    /// Modifies the backend's response. A new body is attached as a [`ReplacementBody`] extension, and the original stays in
+    /// place.
     pub fn modify_response<B>(
         &self,
         response: &mut Response<B>,
@@ -169,7 +170,7 @@ impl ModifierAction {
                 }
             }
             ModifierAction::DropHeaders(names) => names.iter().for_each(|name| {
-                // There is no request without a host.
+                // `Host` is never removed, because every request needs one.
                 if *name != HOST {
                     headers.remove(name);
                 }
@@ -180,7 +181,7 @@ impl ModifierAction {
 }
 
 impl FilterCondition {
-    /// `headers` are those of the message that is changed.
+    /// Evaluates the condition. `headers` belong to the request or response that is being modified.
     fn matches(&self, headers: &HeaderMap, request_head: &BackendRequestHead) -> bool {
         match self {
             FilterCondition::Header(name, value) if name == HOST => {
@@ -258,7 +259,7 @@ fn random_uuid() -> String {
     .join("-")
 }
 
-/// A path as it is sent; Go's URLs hold it without its encoding.
+/// Percent-encodes a configured path, because Go's URLs store the path decoded.
 fn encoded_path(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len() + 1);
     if !path.starts_with('/') {
@@ -291,7 +292,7 @@ mod tests {
         }
     }
 
-    /// The address, and the headers as one text.
+    /// Applies the modifier to a sample request, and returns the resulting URL and the headers as one string.
     fn modified_request(options: Value) -> (String, String) {
         let modifier =
             MartianModifier::parse(&options).unwrap_or_else(|error| panic!("{options}: {error}"));

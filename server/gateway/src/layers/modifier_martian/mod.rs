@@ -1,6 +1,6 @@
-//! `modifier/martian`: changes to the request to a backend and to its answer, before that is decoded.
+//! `modifier/martian`: modifies the request to a backend, and the backend's response before it is decoded.
 //!
-//! The modifiers run where the backend is asked. What is not here is refused by its name.
+//! The modifiers run as part of the backend call. An unsupported modifier is rejected with an error that names it.
 
 mod apply;
 mod parse;
@@ -16,7 +16,7 @@ use super::{BuildContext, Diagnostics};
 use crate::engine::NextProxy;
 use parse::ModifierError;
 
-/// One modifier, with what it works on.
+/// One modifier, with its scope: requests, responses or both.
 #[derive(Debug)]
 pub struct MartianModifier {
     on_request: bool,
@@ -38,16 +38,16 @@ enum ModifierAction {
     SetQuery(String, String),
     SetUrl(UrlParts),
     SetPort(u16),
-    /// Keeps the address in a header.
+    /// Stores the request URL in a header.
     Stash(HeaderName),
     SetBody {
         content_type: HeaderValue,
         body: Bytes,
     },
     SetStatus(StatusCode),
-    /// All of them, in this order.
+    /// Applies all of these modifiers in order.
     Group(Vec<MartianModifier>),
-    /// The first where the condition holds, else the second.
+    /// Applies the first modifier if the condition holds, and the second otherwise.
     Filter(
         FilterCondition,
         Box<MartianModifier>,
@@ -55,7 +55,7 @@ enum ModifierAction {
     ),
 }
 
-/// Parts of an address; empty ones are not meant.
+/// Components of a URL to set or match. Empty components are ignored.
 #[derive(Debug)]
 struct UrlParts {
     scheme: String,
@@ -67,22 +67,22 @@ struct UrlParts {
 #[derive(Debug)]
 enum FilterCondition {
     Header(HeaderName, String),
-    /// Of the request in any case.
+    /// Always matches against the request's header, even when a response is being modified.
     HeaderMatches(HeaderName, Regex),
-    /// With any value where it is empty.
+    /// Matches a query parameter by name and value. An empty value matches any value.
     Query(String, String),
     Url(UrlParts),
     UrlMatches(Regex),
 }
 
-/// What was sent: conditions for the answer ask about it.
+/// The URL and headers sent to the backend, which conditions also need when the response is modified.
 #[derive(Clone, Debug)]
 pub struct BackendRequestHead {
     url: Uri,
     headers: HeaderMap,
 }
 
-/// What an answer's body becomes.
+/// A response extension with the body that replaces the backend's.
 #[derive(Clone, Debug)]
 pub struct ReplacementBody(pub Bytes);
 
@@ -97,7 +97,8 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// The modifiers are no layer: see [`Modifier::of`].
+/// Only rejects unsupported modifiers. It adds no layer, because the backend call applies the modifiers: see
+/// [`MartianModifier::for_backend`].
 pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<NextProxy, String> {
     match MartianModifier::parse(options) {
         Err(ModifierError::Unsupported(reason)) => Err(reason),
@@ -106,7 +107,7 @@ pub fn wrap(options: &Value, next: NextProxy, _: &BuildContext<'_>) -> Result<Ne
 }
 
 impl MartianModifier {
-    /// What a backend's configuration asks for.
+    /// Returns the modifier that a backend configures, if it has a valid one.
     pub fn for_backend(backend: &crate::config::BackendConfig) -> Option<Arc<Self>> {
         let options = backend.extra.get("modifier/martian")?;
         Self::parse(options).ok().map(Arc::new)

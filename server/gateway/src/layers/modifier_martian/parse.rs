@@ -1,4 +1,4 @@
-//! Reads the modifiers, each an object with its name as the only member.
+//! Parses the modifiers. Each is an object whose only key is the modifier's name.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use self::ModifierError::{Invalid, Unsupported};
 use super::{FilterCondition, MartianModifier, ModifierAction, UrlParts};
 
-/// Deeper ones are no configuration of a person.
+/// Maximum nesting of modifiers, more than any hand-written configuration needs.
 const MAX_DEPTH: usize = 50;
 
 /// Modifiers that KrakenD has and the embedded gateway lacks, besides the verifiers.
@@ -24,15 +24,15 @@ const UNSUPPORTED: [&str; 4] = [
 /// Why modifiers cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum ModifierError {
-    /// KrakenD cannot parse them either, and calls the backend without any of them.
+    /// KrakenD cannot parse the modifiers either, and calls the backend without any of them.
     #[error("{0}")]
     Invalid(String),
-    /// KrakenD may apply them.
+    /// The embedded gateway cannot apply the modifiers, but KrakenD may be able to.
     #[error("{0}")]
     Unsupported(String),
 }
 
-/// What a modifier can change.
+/// Whether a modifier can apply to requests, to responses, or to both.
 #[derive(Clone, Copy)]
 struct ModifierScope {
     request: bool,
@@ -203,7 +203,7 @@ impl ModifierOptions<'_> {
         })
     }
 
-    /// The highest first; of equal ones the last.
+    /// Returns the group's modifiers by descending priority. Among equal priorities, the one listed last comes first.
     fn by_priority(&self) -> Result<Vec<MartianModifier>, ModifierError> {
         let modifiers = self.list("modifiers")?.iter().rev().map(|item| {
             let priority = item.get("priority").and_then(Value::as_i64);

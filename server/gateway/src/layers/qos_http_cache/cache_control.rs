@@ -1,4 +1,4 @@
-//! Reads the directives of `Cache-Control`, over all its lines and in any case (RFC 9111, 5.2).
+//! Parses the directives of `Cache-Control`, case-insensitively and across all its header lines (RFC 9111, 5.2).
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub fn has_directive(headers: &HeaderMap, name: &str) -> bool {
     directive(headers, name).is_some()
 }
 
-/// The time that a directive names; zero if it cannot be read.
+/// Returns a directive's argument as a duration, which is zero if the argument is invalid.
 pub fn seconds(headers: &HeaderMap, name: &str) -> Option<Duration> {
     directive(headers, name).map(parse_seconds)
 }

@@ -12,45 +12,47 @@ use crate::content_coding;
 use crate::header_values::{self, detached};
 use crate::memory_budget::{MemoryReservation, UNCOUNTED_BYTES};
 
-/// Estimates of the memory beside the texts, for an entry and for each of its headers.
+/// Estimated memory overhead of an entry and of each of its headers, in addition to their bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 300;
 const HEADER_OVERHEAD_BYTES: usize = 150;
 /// The statuses that may be stored without an explicit permission (RFC 9110, 15.1).
 const CACHEABLE_BY_DEFAULT: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501];
 
-/// Whose `Authorization` a backend gets.
+/// Whether the `Authorization` header that a backend gets comes from the client or from the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialSource {
     Client,
-    /// The same for all clients, so its responses are no client's own.
+    /// The gateway's credentials are the same for all clients, so the responses are not private to one client.
     Gateway,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum CacheFreshness {
     Fresh,
-    /// The backend must validate it.
+    /// The cached response must be revalidated with the backend.
     Stale,
     /// The client demands a new response.
     Bypass,
 }
 
-/// Owns all its data: a slice of a head would keep that head alive, uncounted.
+/// A stored response. It owns all its data, because a slice of a received message head would keep that whole buffer alive without
+/// being counted.
 pub struct CachedResponse {
     pub status: StatusCode,
     headers: HeaderMap,
     pub body: Bytes,
-    /// That of the backend that has stored it: see [`super::BackendCache::scope`].
+    /// The scope of the backend that stored this response: see [`super::BackendCache::scope`].
     pub scope: Arc<str>,
     /// The request's values of the headers that the response depends on.
     varied: Vec<(HeaderName, Vec<HeaderValue>)>,
     received: SystemTime,
-    /// Shared by the responses that are sending the body.
+    /// The body's memory reservation, shared by all responses that are currently sending the body.
     in_use: Mutex<Weak<MemoryReservation>>,
 }
 
 impl CachedResponse {
-    /// Whether a shared cache may store it (RFC 9111, 3 and 3.5). Like nginx and Varnish, this one also spares responses with cookies.
+    /// Whether a shared cache may store the response (RFC 9111, 3 and 3.5). Like nginx and Varnish, this cache also does not
+    /// store responses that set cookies.
     pub fn is_storable(
         request: &HeaderMap,
         status: StatusCode,
@@ -99,8 +101,9 @@ impl CachedResponse {
         }
     }
 
-    /// Limits it to requests with the same `Host`, which a modifier can set, and from the same client unless it is marked for sharing.
-    /// RFC 9111 asks that only for `Authorization`, but backends seldom know that a shared cache is in front of them.
+    /// Restricts the entry to requests with the same `Host`, which a modifier can set, and to the same client unless the response
+    /// is marked as shareable. RFC 9111 requires that only for `Authorization`, but backends seldom know that a shared cache is
+    /// in front of them.
     pub fn vary_by_identity(&mut self, request: &HeaderMap, identity_headers: &[HeaderName]) {
         let is_shared = ["public", "s-maxage"]
             .iter()
@@ -128,10 +131,10 @@ impl CachedResponse {
         })
     }
 
-    /// Its headers, updated by those of a 304.
+    /// Returns the stored headers, updated with those of a 304 response.
     pub fn validated_headers(&self, not_modified: &HeaderMap) -> HeaderMap {
         let mut updates = not_modified.clone();
-        // The stored body may be decompressed.
+        // The stored body may have been decompressed, so ignore headers that describe the encoded bytes.
         content_coding::remove_byte_references(&mut updates);
         if self
             .headers
@@ -146,7 +149,7 @@ impl CachedResponse {
         headers
     }
 
-    /// Its headers for a client that gets it from the cache.
+    /// Returns the headers for a cache hit, with the current `Age`.
     pub fn headers_at(&self, now: SystemTime) -> HeaderMap {
         let mut headers = self.headers.clone();
         headers.insert(header::AGE, self.age(now).as_secs().into());
@@ -167,7 +170,7 @@ impl CachedResponse {
         ENTRY_OVERHEAD_BYTES + sizes.sum::<usize>() + self.body.len()
     }
 
-    /// Whether a request can get it without a call to the backend.
+    /// Decides whether this response can be served for a request without calling the backend.
     pub fn freshness(&self, request: &HeaderMap, now: SystemTime) -> CacheFreshness {
         if has_directive(request, "no-cache") {
             return CacheFreshness::Bypass;
@@ -188,7 +191,7 @@ impl CachedResponse {
         }
     }
 
-    /// Whether it may stand in for a failure of the backend (RFC 5861).
+    /// Whether this response may be served when the backend fails (`stale-if-error`, RFC 5861).
     pub fn is_usable_on_error(&self, request: &HeaderMap, now: SystemTime) -> bool {
         let tolerates = |headers| {
             directive(headers, "stale-if-error").is_some_and(|it| {
@@ -213,7 +216,8 @@ impl CachedResponse {
         }
     }
 
-    /// Otherwise its backend never allowed it to be shared, and no client's directive may do that.
+    /// If the response was never fresh, the backend never allowed it to be shared, and a client's directive must not override
+    /// that.
     fn was_ever_fresh(&self) -> bool {
         !self.lifetime().is_zero()
     }
@@ -239,7 +243,7 @@ impl CachedResponse {
             .unwrap_or_default()
     }
 
-    /// RFC 9111, 4.2.3.
+    /// The response's current age (RFC 9111, 4.2.3).
     fn age(&self, now: SystemTime) -> Duration {
         let since = |time| now.duration_since(time).unwrap_or_default();
         let upstream = header_values::items(&self.headers, header::AGE, b',').next();
@@ -266,7 +270,7 @@ mod tests {
     use super::CredentialSource::{Client, Gateway};
     use super::*;
 
-    /// Lines are separated by `|`. One without a name is a `Cache-Control`.
+    /// Parses header lines that are separated by `|`. A line without a name is a `Cache-Control` value.
     fn headers(lines: &str) -> HeaderMap {
         let lines = lines.split('|').filter(|it| !it.is_empty()).map(|line| {
             let (name, value) = line.split_once(": ").unwrap_or(("cache-control", line));

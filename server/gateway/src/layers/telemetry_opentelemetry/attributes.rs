@@ -1,4 +1,4 @@
-//! What metrics and spans say of a request, under the names of krakend-otel.
+//! The request attributes of metrics and spans, with the names that krakend-otel uses.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ pub const ROUTE: &str = "http.route";
 pub const STATUS: &str = "http.response.status_code";
 pub const STAGE: &str = "krakend.stage";
 
-/// Attributes of the author's own.
+/// Converts the configuration's static attributes, skipping those with an empty key or value.
 pub fn from_config(attributes: &[StaticAttribute]) -> impl Iterator<Item = KeyValue> + '_ {
     let is_complete = |it: &&StaticAttribute| !it.key.is_empty() && !it.value.is_empty();
     let attributes = attributes.iter().filter(is_complete);
     attributes.map(|it| KeyValue::new(it.key.clone(), it.value.clone()))
 }
 
-/// As series are told apart: sorted, each name once, the last one counts.
+/// Normalizes attributes into the set that identifies a series: sorted and with unique keys. The last value for a key wins.
 pub fn normalize(attributes: impl IntoIterator<Item = KeyValue>) -> Vec<KeyValue> {
     let attributes = attributes.into_iter().map(|it| (it.key, it.value));
     let attributes: BTreeMap<Key, Value> = attributes.collect();
@@ -50,7 +50,7 @@ pub fn for_backend(
     ]
 }
 
-/// A backend's pattern as krakend-otel writes it: parameters in small letters.
+/// Formats a backend's URL pattern as krakend-otel does, with parameters in lower case.
 pub fn backend_route(backend: &config::BackendConfig) -> String {
     let mut parts = backend.url_pattern.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
@@ -63,10 +63,10 @@ pub fn backend_route(backend: &config::BackendConfig) -> String {
     text
 }
 
-/// Go does not have these among the headers.
+/// These headers are not reported, because Go does not store them in its header map.
 const EXCLUDED_HEADERS: [HeaderName; 2] = [HOST, TRANSFER_ENCODING];
 
-/// One for each header that is not skipped. `kind` is `request` or `response`.
+/// Returns one attribute for each header that is not skipped. `kind` is `request` or `response`.
 pub fn headers<'h>(
     kind: &'static str,
     headers: &'h HeaderMap,

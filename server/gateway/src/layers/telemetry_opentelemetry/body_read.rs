@@ -1,4 +1,4 @@
-//! The reading of a backend's answer, from its head to its end.
+//! Metrics and spans for reading a backend's response body, from the arrival of the head to the end of the body.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -19,7 +19,7 @@ pub struct BodyReadSeries {
     times: BoundHistogram<f64>,
 }
 
-/// An answer's body, as it goes by.
+/// Measures a response body as it is streamed.
 pub struct BodyReadObserver {
     telemetry: Arc<HttpClientTelemetry>,
     context: Option<Context>,
@@ -32,7 +32,7 @@ pub struct BodyReadObserver {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyReadState {
-    /// Of some answers nobody wants more than the status.
+    /// No data has been read. Some responses stay in this state, because only their status is needed.
     Unread,
     InProgress,
     Finished,
@@ -45,7 +45,7 @@ impl std::fmt::Debug for BodyReadObserver {
 }
 
 impl BodyReadObserver {
-    /// Beginning now. The trace is told where there is a `context`.
+    /// Starts measuring now. A span is also recorded if there is a `context`.
     pub fn new(
         telemetry: Arc<HttpClientTelemetry>,
         context: Option<Context>,

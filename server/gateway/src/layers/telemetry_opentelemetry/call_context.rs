@@ -1,4 +1,4 @@
-//! What is known of a call to a backend while it is on its way: until when, and how long its connection took.
+//! The task-local context of an in-flight backend call: its deadline and its connection timings.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,11 +40,11 @@ pub struct BackendCallContext {
     tls: AtomicDuration,
 }
 
-/// A step of a new connection, in nanoseconds; zero where a connection was there already.
+/// The duration of one phase of connecting, in nanoseconds. Zero if an existing connection was reused.
 #[derive(Debug, Default)]
 struct AtomicDuration(AtomicU64);
 
-/// What the connection of one exchange took.
+/// How long it took to establish the connection for one HTTP request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnectionTimings {
     pub connect: Duration,
@@ -63,12 +63,12 @@ impl AtomicDuration {
 }
 
 impl BackendCallContext {
-    /// Of the call that is being polled; `None` where nobody wants to know.
+    /// Returns the context of the call that is being polled, or `None` if the call is not instrumented.
     pub fn current() -> Option<Arc<BackendCallContext>> {
         CALL_CONTEXT.try_with(Arc::clone).ok()
     }
 
-    /// Calls that are known of.
+    /// Wraps `next`, so that each call runs with its own context.
     pub fn wrap(next: NextProxy) -> NextProxy {
         Arc::new(CallContextLayer(next))
     }
@@ -77,7 +77,7 @@ impl BackendCallContext {
         Instant::now() >= self.deadline
     }
 
-    /// Each exchange of a call has its own.
+    /// Returns the timings and resets them, because a call can make several HTTP requests.
     pub fn take_timings(&self) -> ConnectionTimings {
         ConnectionTimings {
             connect: self.connect.take(),

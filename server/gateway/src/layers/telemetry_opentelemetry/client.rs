@@ -1,4 +1,4 @@
-//! Exchanges with a backend: each request, the head of its answer, and the reading of the rest.
+//! Metrics and spans for HTTP requests to a backend: the request, the response head, and the reading of the body.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -18,9 +18,9 @@ use super::server::common_attributes;
 use super::trace::RequestTracer;
 use crate::engine::{BackendBody, BackendCallError};
 
-/// Those with one backend.
+/// The instrumentation of HTTP requests to one backend.
 pub struct HttpClientTelemetry {
-    /// The backend's pattern.
+    /// The backend's URL pattern.
     pub name: String,
     pub metrics: Option<HttpClientMetrics>,
     pub traces: Option<HttpClientTracing>,
@@ -31,7 +31,7 @@ pub struct HttpClientMetrics {
     pub attributes: Vec<KeyValue>,
     pub options: BackendSignalOptions,
     pub series_cache: SeriesCache<HttpClientSeries>,
-    /// Of whole answers, and of those that broke off.
+    /// The series for bodies that were read completely, and for those that were cut short.
     pub body_read_series: [OnceLock<BodyReadSeries>; 2],
 }
 
@@ -41,7 +41,8 @@ pub struct HttpClientTracing {
     pub options: BackendSignalOptions,
 }
 
-/// Of exchanges with one host that gave one status; 0 where there was no answer. What may not come up is bound when it does.
+/// The series for one host and response status, which is 0 if there was no response. Instruments that may never be used are bound
+/// lazily.
 pub struct HttpClientSeries {
     status: u16,
     host: String,
@@ -49,7 +50,7 @@ pub struct HttpClientSeries {
     attributes: Vec<KeyValue>,
     started: Option<BoundCounter<u64>>,
     durations: BoundHistogram<f64>,
-    /// Of connections, of names, of TLS.
+    /// The durations of connecting, of the DNS lookup and of the TLS handshake.
     connection_timings: Option<[BoundHistogram<f64>; 3]>,
     request_sum: OnceLock<BoundCounter<u64>>,
     request_sizes: OnceLock<BoundHistogram<u64>>,
@@ -60,18 +61,18 @@ pub struct HttpClientSeries {
     canceled: OnceLock<BoundCounter<u64>>,
 }
 
-/// How an exchange ended.
+/// How an HTTP request to a backend ended.
 #[derive(Clone, Copy, Debug)]
 enum RequestOutcome {
-    /// With the length that the answer says it has.
+    /// A response arrived, with this status and declared body length.
     Responded(StatusCode, Option<u64>),
     Failed,
     TimedOut,
-    /// Nobody waited any more.
+    /// The caller dropped the request before its deadline.
     Canceled,
 }
 
-/// One that is on its way.
+/// Tracks an in-flight backend request, and records its outcome when it ends or is dropped.
 pub struct InstrumentedRequest {
     telemetry: Arc<HttpClientTelemetry>,
     url: Uri,
@@ -79,13 +80,14 @@ pub struct InstrumentedRequest {
     size: Option<u64>,
     started: Instant,
     call: Option<Arc<BackendCallContext>>,
-    /// `None` where the trace is not kept.
+    /// The context of the request's span, or `None` if the trace is not sampled.
     context: Option<Context>,
     is_finished: bool,
 }
 
 impl HttpClientTelemetry {
-    /// Puts the trace into the headers, where it is kept. `size` is the body's, where it is known.
+    /// Starts tracking a request, and injects the trace context into its headers if the trace is sampled. `size` is the body's
+    /// size, if known.
     pub fn begin(
         self: &Arc<Self>,
         method: &Method,
@@ -173,7 +175,7 @@ fn body_length(response: &Response<BackendBody>) -> Option<u64> {
 }
 
 impl InstrumentedRequest {
-    /// The head is there. The body tells when it has been read.
+    /// Records the arrival of the response head. With `read_payload`, the returned body also records when it has been read.
     pub fn on_response(mut self, response: Response<BackendBody>) -> Response<BackendBody> {
         let timings = self.end(RequestOutcome::Responded(
             response.status(),
@@ -311,7 +313,7 @@ impl HttpClientMetrics {
         let labels = [
             KeyValue::new("clientname", telemetry.name.clone()),
             KeyValue::new("server.address", host.to_owned()),
-            // As krakend-otel has it, whatever port was asked.
+            // krakend-otel reports 80 for any explicit port, so this does the same.
             KeyValue::new("server.port", if has_port { 80_i64 } else { 0 }),
             KeyValue::new(STATUS, i64::from(status)),
         ];

@@ -1,7 +1,7 @@
-//! Sends metrics and spans to the collectors that a configuration names, beside the requests.
+//! Exports metrics and spans to the configured collectors in the background.
 //!
-//! A collector that is slow or away costs memory up to a bound, and never a request. When its configuration is replaced it gets
-//! what is left, for a few seconds.
+//! A slow or unreachable collector costs a bounded amount of memory and never affects a request. When the configuration is
+//! replaced, the remaining data is flushed for up to a few seconds.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -28,19 +28,20 @@ use super::otlp_http::OtlpHttpClient;
 use crate::layers::GatewayLog;
 use crate::layers::telemetry_logging::LogLevel;
 
-/// Spans that may wait for a collector, and those that it gets at a time, as with KrakenD.
+/// The queue size for each collector and the batch size are the same as in KrakenD.
 const MAX_QUEUED_SPANS: usize = 2_048;
 const MAX_BATCH_SPANS: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_secs(5);
-/// For one delivery, with its repetitions.
+/// The timeout for one export, including its retries.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// For everything that is left when a configuration ends.
+/// The timeout for flushing the remaining data when a configuration is dropped.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 const METRICS: u8 = 1;
 const SPANS: u8 = 2;
 
-/// What sends to a collector. The builders for metrics and for spans are alike, and have no trait in common.
+/// Builds the exporter for a collector. This is a macro because the builders for metrics and spans have the same methods but no
+/// common trait.
 macro_rules! exporter {
     ($kind:ident, $collector:ident, $path:literal) => {
         match $collector.use_http {
@@ -62,12 +63,12 @@ macro_rules! exporter {
     };
 }
 
-/// How a collector does. One outage is one line in the log.
+/// Tracks whether a collector accepts exports, so that each outage is logged only once.
 struct CollectorHealth {
     name: String,
     address: String,
     log: Arc<GatewayLog>,
-    /// What it does not take.
+    /// A bit mask of the signals (`METRICS`, `SPANS`) whose export is failing.
     failing_signals: AtomicU8,
 }
 
@@ -110,7 +111,7 @@ impl CollectorHealth {
     }
 }
 
-/// Begins to send to every collector. Gives the queues of those that want spans.
+/// Starts the export tasks for every collector. Returns the span queues of the collectors that have traces enabled.
 pub fn start(
     options: &OtelOptions,
     store: Option<&MetricStore>,
@@ -119,7 +120,7 @@ pub fn start(
     log: &Arc<GatewayLog>,
 ) -> Vec<SpanQueue> {
     let mut queues = Vec::new();
-    // Without a runtime nobody could send anything.
+    // The export tasks cannot be spawned without a Tokio runtime.
     let can_send = Handle::try_current().is_ok();
     for collector in options.exporters.otlp.iter().filter(|_| can_send) {
         let health = CollectorHealth::new(collector, log);
@@ -146,7 +147,7 @@ pub fn start(
     queues
 }
 
-/// Sends what is recorded in each period until `configuration` ends, and once more then.
+/// Exports the recorded metrics once per `period`, and a final time when `shutdown` is signalled.
 fn spawn_metric_export(
     collector: &CollectorOptions,
     period: Duration,
@@ -177,7 +178,7 @@ fn spawn_metric_export(
     Ok(())
 }
 
-/// Spans on their way to a collector.
+/// A bounded queue of spans that wait to be exported to one collector.
 #[derive(Debug)]
 pub struct SpanQueue {
     spans: mpsc::Sender<SpanData>,
@@ -197,20 +198,20 @@ impl SpanProcessor for SpanQueue {
         Ok(())
     }
 
-    /// The queue ends with the last span that might come.
+    /// Nothing needs to be done here: the queue closes by itself once no more spans can arrive.
     fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
         Ok(())
     }
 }
 
-/// What the collector's task has.
+/// The background task that exports one collector's spans in batches.
 struct SpanExportTask {
     spans: mpsc::Receiver<SpanData>,
     dropped: Arc<AtomicU64>,
     exporter: SpanExporter,
     watcher: ExportWatcher,
     health: Arc<CollectorHealth>,
-    /// Says that there may be something left to send.
+    /// Held until the task ends, so that shutdown waits for the remaining spans.
     _shutdown: watch::Receiver<()>,
 }
 
@@ -258,7 +259,7 @@ impl SpanExportTask {
         }
     }
 
-    /// As many as go at once, or those that came until then.
+    /// Collects spans until the batch is full or the deadline has passed.
     async fn next_batch(&mut self, deadline: Instant) -> Vec<SpanData> {
         let mut batch = Vec::new();
         while batch.len() < MAX_BATCH_SPANS {

@@ -17,7 +17,7 @@ use tracing::{Dispatch, Event, Metadata, Subscriber};
 
 const REJECTION_FIELDS: [&str; 2] = ["rejected_spans", "rejected_data_points"];
 
-/// A collector did not take all of an export.
+/// A collector did not accept all the data of an export.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
     #[error(transparent)]

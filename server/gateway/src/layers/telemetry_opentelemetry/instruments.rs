@@ -1,4 +1,4 @@
-//! The instruments of krakend-otel, and the series that come up.
+//! The instruments of krakend-otel, and a cache of their bound series.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -35,9 +35,10 @@ pub struct OtelInstruments {
     pub body_read: BodyReadInstruments,
 }
 
-/// Of exchanges with backends.
+/// The instruments for HTTP requests to backends.
 pub struct HttpClientInstruments {
-    /// What OpenTelemetry's own conventions have no name for goes with the details of connections then.
+    /// Whether OpenTelemetry's semantic conventions are used. If so, metrics that the conventions do not define are recorded only
+    /// with `detailed_connection`.
     pub uses_semconv: bool,
     pub started: Counter<u64>,
     pub failed: Counter<u64>,
@@ -57,7 +58,7 @@ pub enum RequestSizeInstrument {
     Distribution(Histogram<u64>),
 }
 
-/// Of reading what backends answer.
+/// The instruments for reading the bodies of backend responses.
 pub struct BodyReadInstruments {
     pub size: Counter<u64>,
     pub sizes: Histogram<u64>,
@@ -66,7 +67,7 @@ pub struct BodyReadInstruments {
 }
 
 impl OtelInstruments {
-    /// By the names of krakend-otel, or by those of OpenTelemetry's conventions 1.27.
+    /// Creates the instruments with krakend-otel's names, or with those of OpenTelemetry's semantic conventions 1.27.
     pub fn new(meter: &Meter, uses_semconv: bool) -> Self {
         let unit = |unit: &'static str| if uses_semconv { unit } else { "" };
         let name = |krakend_name: &'static str, semconv_name: &'static str| {
@@ -136,10 +137,11 @@ impl OtelInstruments {
     }
 }
 
-/// The series of one place that came up so far. They are few: what tells them apart is a status, and a backend's host.
+/// Caches the bound series of one endpoint or backend. There are few, because they differ only in attributes such as the status
+/// and the backend's host.
 pub struct SeriesCache<S>(RwLock<Vec<Arc<S>>>);
 
-/// More begin anew; the SDK keeps what they counted.
+/// The cache is cleared when it reaches this size. No data is lost, because the SDK retains the recorded values.
 const MAX_CACHED_SERIES: usize = 200;
 
 impl<S> Default for SeriesCache<S> {

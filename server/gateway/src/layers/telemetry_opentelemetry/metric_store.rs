@@ -1,4 +1,4 @@
-//! What the SDK has recorded, for everybody who reads it: Prometheus' page and the collectors.
+//! The metrics that the SDK has recorded, which both the Prometheus page and the OTLP exporters read.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -25,14 +25,14 @@ use crate::layers::telemetry_process::ProcessCollector;
 
 pub const SCOPE: &str = "io.krakend.krakend-otel";
 
-/// Clones read the same.
+/// The SDK's meter provider and its reader. Clones share the same metrics.
 #[derive(Clone, Debug)]
 pub struct MetricStore {
     provider: SdkMeterProvider,
     reader: SharedMetricReader,
 }
 
-/// One for all, so that nothing is recorded twice.
+/// A single reader that all exporters share, so that no measurement is recorded twice.
 #[derive(Clone, Debug)]
 struct SharedMetricReader(Arc<ManualReader>);
 
@@ -59,7 +59,7 @@ impl MetricReader for SharedMetricReader {
 }
 
 impl MetricStore {
-    /// Keeps up to `series` of each instrument apart; the SDK puts more of them together.
+    /// Allows up to `max_series` series for each instrument. The SDK merges any further ones into an overflow series.
     pub fn new(resource: Resource, max_series: usize) -> Self {
         let reader = SharedMetricReader(Arc::new(ManualReader::default()));
         let limit = move |_: &Instrument| {
@@ -80,7 +80,7 @@ impl MetricStore {
 
     pub fn snapshot(&self) -> ResourceMetrics {
         let mut metrics = ResourceMetrics::default();
-        // It fails when the provider has ended, which lives as long as this.
+        // Collecting fails only after the provider has shut down, and `self` keeps the provider alive.
         let _ = self.reader.collect(&mut metrics);
         metrics
     }
@@ -134,13 +134,13 @@ fn encode_data<T: Copy>(
                     .encode_histogram::<NoLabelSet>(sum, point.count(), &buckets, None)?;
             }
         }
-        // There is no instrument that has these.
+        // None of the gateway's instruments produces these types.
         MetricData::Gauge(_) | MetricData::ExponentialHistogram(_) => {}
     }
     Ok(())
 }
 
-/// As Prometheus knows it, with its unit.
+/// Returns a metric's Prometheus type and name, including the unit suffix.
 fn prometheus_type_and_name(metric: &Metric) -> (MetricType, String) {
     let unit = match metric.unit() {
         "s" => "_seconds",
@@ -166,7 +166,7 @@ fn sanitize_name(name: &str) -> String {
     name.chars().map(letter).collect()
 }
 
-/// Sorted, with the scope among them.
+/// Converts attributes into sorted Prometheus labels, including those of the instrumentation scope.
 fn labels<'a>(attributes: impl Iterator<Item = &'a KeyValue>) -> Vec<(String, String)> {
     let pairs = attributes.map(|it| (sanitize_name(it.key.as_str()), it.value.to_string()));
     let mut labels: Vec<_> = pairs.chain(scope_labels()).collect();
@@ -179,7 +179,7 @@ fn scope_labels() -> [(String, String); 2] {
     scope_labels.map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-/// Prometheus' page.
+/// The `/metrics` page that Prometheus scrapes.
 pub struct PrometheusPage(Registry);
 
 impl PrometheusPage {

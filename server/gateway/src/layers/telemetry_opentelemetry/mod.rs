@@ -1,7 +1,7 @@
-//! `telemetry/opentelemetry`: the metrics and traces of krakend-otel, for Prometheus and for collectors that take OTLP.
+//! `telemetry/opentelemetry`: the metrics and traces of krakend-otel, for Prometheus and for OTLP collectors.
 //!
-//! The SDK records every measurement once; the page and the collectors are told what it has. Without an exporter that wants them
-//! there are no metrics, and no traces: then nothing of this stands in a request's way.
+//! The SDK records every measurement once, and both the Prometheus page and the collectors read from it. Metrics and traces are
+//! recorded only if an exporter uses them. Without any exporter, no layer is added to the request path.
 
 mod attributes;
 mod body_read;
@@ -48,7 +48,7 @@ pub struct OpenTelemetry {
     instruments: Option<Arc<OtelInstruments>>,
     tracing: Option<Arc<RequestTracer>>,
     page: Option<Arc<dyn MetricsPage>>,
-    /// Whoever sends to collectors has a receiver until it is done.
+    /// Signals shutdown to the export tasks. Each task holds a receiver until it has finished.
     shutdown: Arc<watch::Sender<()>>,
 }
 
@@ -56,12 +56,12 @@ pub fn check(options: &Value, diagnostics: &mut Diagnostics) {
     options::parse(options, diagnostics);
 }
 
-/// What an endpoint or a backend says of its own layers.
+/// Validates the options with which an endpoint or backend overrides the service's.
 pub fn check_overrides(options: &Value, diagnostics: &mut Diagnostics) {
     let _: Option<options::OtelOverrides> = options::decode(options, diagnostics);
 }
 
-/// All that is answered, but what CORS refuses.
+/// Builds the layer that instruments all requests, except those that the CORS layer responds to itself.
 pub fn wrap(
     _: &Value,
     next: NextResponder,
@@ -71,7 +71,7 @@ pub fn wrap(
 }
 
 impl OpenTelemetry {
-    /// `None` where nobody is to be told anything.
+    /// Returns `None` if neither metrics nor traces are exported.
     pub fn new(service: &ServiceConfig, log: &Arc<GatewayLog>) -> Option<Arc<Self>> {
         let options = options::parse(service.extra.get(NAMESPACE)?, &mut Diagnostics::default())?;
         let resource = resource(&options, service);
@@ -129,7 +129,8 @@ impl OpenTelemetry {
         .collect()
     }
 
-    /// Ends with the last delivery to the collectors, once the configuration is gone; within some seconds in any case.
+    /// Returns a future that completes after the final export to the collectors, once the configuration is dropped. It times out
+    /// after some seconds.
     pub fn flush(&self) -> impl Future<Output = ()> + Send + use<> {
         let shutdown = self.shutdown.clone();
         async move {
@@ -138,7 +139,7 @@ impl OpenTelemetry {
         }
     }
 
-    /// Around the router.
+    /// Wraps the router in the layer that records server metrics and spans.
     pub fn wrap_router(&self, next: NextResponder) -> NextResponder {
         let global = &self.options.layers.global;
         let instruments = self.instruments.clone();
@@ -157,7 +158,7 @@ impl OpenTelemetry {
         })
     }
 
-    /// Around an endpoint.
+    /// Wraps an endpoint, so that its responses are attributed to its route.
     pub fn endpoint(&self, endpoint: &EndpointConfig, next: NextResponder) -> NextResponder {
         if self.skips(endpoint) {
             return next;
@@ -166,7 +167,7 @@ impl OpenTelemetry {
         RouteTag::new(Some(gin_route(&endpoint.endpoint)), overrides.as_ref()).wrap(next)
     }
 
-    /// Around the pipe of an endpoint.
+    /// Instruments an endpoint's pipe (all of its backends together).
     pub fn wrap_pipe(&self, endpoint: &EndpointConfig, next: NextProxy) -> NextProxy {
         let overrides = options::overrides(endpoint.extra.get(NAMESPACE)).proxy;
         let options = overrides.as_ref().unwrap_or(&self.options.layers.proxy);
@@ -190,7 +191,7 @@ impl OpenTelemetry {
         instrument_stage(durations, spans, next)
     }
 
-    /// Around a backend with all its layers.
+    /// Instruments a backend, including all its layers.
     pub fn backend(
         &self,
         endpoint: &EndpointConfig,
@@ -219,7 +220,7 @@ impl OpenTelemetry {
         instrument_stage(durations, spans, next)
     }
 
-    /// Of the exchanges with a backend; `None` where they are not told of.
+    /// Returns the instrumentation for HTTP requests to a backend, or `None` if they are neither measured nor traced.
     pub fn client_telemetry(
         &self,
         endpoint: &EndpointConfig,
@@ -262,14 +263,14 @@ impl OpenTelemetry {
         overrides.unwrap_or_else(|| self.options.layers.backend.clone())
     }
 
-    /// Paths may be written as KrakenD's router has them, or as the endpoint does.
+    /// Whether `skip_paths` lists the endpoint, either in the router's syntax (`:id`) or in the endpoint's (`{id}`).
     fn skips(&self, endpoint: &EndpointConfig) -> bool {
         let path = &endpoint.endpoint;
         self.options.skips(path) || self.options.skips(&gin_route(path))
     }
 }
 
-/// Whom all of it is about.
+/// Builds the OpenTelemetry resource that identifies this service.
 fn resource(options: &OtelOptions, service: &ServiceConfig) -> Resource {
     let names = [options.service_name.as_str(), &service.name, "KrakenD"];
     let name = names.into_iter().find(|name| !name.is_empty());
@@ -288,7 +289,7 @@ fn resource(options: &OtelOptions, service: &ServiceConfig) -> Resource {
         .build()
 }
 
-/// `None` where nobody wants metrics.
+/// Returns `None` if no exporter has metrics enabled.
 fn create_metric_store(
     service: &ServiceConfig,
     options: &OtelOptions,

@@ -1,4 +1,4 @@
-//! What krakend-otel reads of a configuration, with its defaults.
+//! The options of krakend-otel, with their defaults.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::layers::Diagnostics;
 const DEFAULT_PROMETHEUS_PORT: u16 = 9090;
 const DEFAULT_COLLECTOR_PORT: u16 = 4317;
 const DEFAULT_REPORTING_PERIOD: Duration = Duration::from_secs(30);
-/// Of the router itself. They are whole paths, as KrakenD compares them.
+/// The router's built-in paths, which are skipped by default. KrakenD compares them as whole paths, not as prefixes.
 const DEFAULT_SKIP_PATHS: [&str; 4] = ["/__health", "/__debug/", "/__echo/", "/__stats/"];
 
 #[derive(Debug, Default, Deserialize)]
@@ -34,7 +34,7 @@ pub struct ExporterOptions {
     pub prometheus: Vec<PrometheusOptions>,
 }
 
-/// A collector that takes OTLP.
+/// The options of an OTLP collector.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct CollectorOptions {
@@ -65,7 +65,7 @@ pub struct OtelLayerOptions {
     pub backend: OtelBackendOptions,
 }
 
-/// What an endpoint or a backend has of its own takes the whole place of what the service says.
+/// The options of an endpoint or backend. Each section that is present replaces the service's section entirely.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct OtelOverrides {
@@ -94,7 +94,8 @@ pub struct OtelBackendOptions {
     pub traces: BackendSignalOptions,
 }
 
-/// How much is told of a backend: everything where nothing is said, else what is asked for.
+/// Selects a backend's metrics or traces. If the section is absent, every measurement is enabled; otherwise only those that it
+/// sets.
 #[derive(Clone, Debug, Deserialize)]
 pub struct BackendSignalOptions {
     #[serde(default)]
@@ -135,7 +136,8 @@ impl Default for BackendSignalOptions {
 }
 
 impl BackendSignalOptions {
-    /// Whether exchanges are told of. As with KrakenD, either option brings all of it but the reading.
+    /// Whether HTTP requests to the backend are instrumented. As in KrakenD, either option enables that, but body reads need
+    /// `read_payload`.
     pub fn instruments_requests(&self) -> bool {
         self.round_trip || self.read_payload
     }
@@ -148,7 +150,7 @@ impl OtelOptions {
         let general = self
             .metric_reporting_period
             .map_or(DEFAULT_REPORTING_PERIOD, seconds);
-        // Go's reader takes its own period where there is none above zero.
+        // If neither period is positive, Go's periodic reader uses its default of 60 seconds.
         match (custom.is_zero(), general.is_zero()) {
             (false, _) => custom,
             (true, false) => general,
@@ -156,7 +158,7 @@ impl OtelOptions {
         }
     }
 
-    /// The share of traces that is kept; `None` where all are, whatever the client's own trace says.
+    /// The fraction of traces that is sampled, or `None` if all are, regardless of the client's sampling decision.
     pub fn sample_rate(&self) -> Option<f64> {
         self.trace_sample_rate
             .filter(|rate| *rate > 0.0 && *rate < 1.0)
@@ -171,7 +173,7 @@ impl OtelOptions {
 }
 
 impl CollectorOptions {
-    /// Where it is. A host may say `https://`, which counts over HTTP alone.
+    /// Returns the collector's URL. An `https://` prefix in `host` takes effect only with `use_http`.
     pub fn address(&self) -> String {
         let port = if self.port == 0 {
             DEFAULT_COLLECTOR_PORT
@@ -199,7 +201,7 @@ impl PrometheusOptions {
     }
 }
 
-/// `None` where KrakenD serves without telemetry.
+/// Parses the service's options. Returns `None` if KrakenD would run without telemetry.
 pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<OtelOptions> {
     let options: OtelOptions = decode(options, diagnostics)?;
     let exporters = &options.exporters;
@@ -234,7 +236,7 @@ pub fn parse(options: &Value, diagnostics: &mut Diagnostics) -> Option<OtelOptio
     Some(options)
 }
 
-/// What an endpoint or a backend says of its layers.
+/// Parses the overrides of an endpoint or backend. Invalid ones are ignored.
 pub fn overrides(options: Option<&Value>) -> OtelOverrides {
     let overrides = options.and_then(|options| decode(options, &mut Diagnostics::default()));
     overrides.unwrap_or_default()
@@ -252,7 +254,8 @@ pub fn decode<T: DeserializeOwned>(options: &Value, diagnostics: &mut Diagnostic
     }
 }
 
-/// As Go reads JSON: names in any case, and `null` for what is not there. Whole numbers may have decimals.
+/// Normalizes JSON to match Go's decoding: names are case-insensitive, `null` means absent, and integers may be written like
+/// `1.0`.
 fn normalize(value: &Value) -> Value {
     match value {
         Value::Object(members) => {

@@ -1,4 +1,4 @@
-//! Collectors that take HTTP, asked as backends are.
+//! Sends OTLP over HTTP with the same HTTP client that calls backends.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use opentelemetry_http::{HttpClient, HttpError};
 use crate::config::TransportConfig;
 use crate::engine;
 
-/// What a collector says is a few words.
+/// Maximum size of a collector's response, which is normally tiny.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 
 pub struct OtlpHttpClient(engine::HttpClient);
@@ -28,7 +28,7 @@ impl std::fmt::Debug for OtlpHttpClient {
 
 #[async_trait]
 impl HttpClient for OtlpHttpClient {
-    /// Goes nowhere else, whatever the collector answers.
+    /// Sends the request without following redirects.
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let (parts, body) = request.into_parts();
         let body = engine::ClientBody::full(body);

@@ -1,4 +1,4 @@
-//! All that the service answers: around the router, behind CORS.
+//! Server metrics and spans for all of the service's requests. The layer wraps the router and sits behind CORS.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,12 +19,12 @@ use super::trace::RequestTracer;
 use crate::engine::{ClientRequest, GatewayBody, NextResponder, Responder, decode};
 use crate::header_values;
 
-/// Who answered. An endpoint's own travels with its answer.
+/// A response extension that identifies the endpoint which produced the response.
 #[derive(Clone)]
 pub struct RouteTag(Arc<RouteTelemetry>);
 
 struct RouteTelemetry {
-    /// `None` where no endpoint did.
+    /// The endpoint's route, or `None` for responses that came from no endpoint.
     route: Option<String>,
     metric_attributes: Vec<KeyValue>,
     span_attributes: Vec<KeyValue>,
@@ -39,7 +39,7 @@ struct HttpServerSeries {
 }
 
 impl RouteTag {
-    /// With the attributes that an endpoint has of its own.
+    /// Creates the tag for a route, with the static attributes from the endpoint's overrides.
     pub fn new(route: Option<String>, overrides: Option<&OtelStageOptions>) -> Self {
         let (mut metric_attributes, mut span_attributes) = (Vec::new(), Vec::new());
         if let Some(overrides) = overrides {
@@ -56,7 +56,7 @@ impl RouteTag {
         }))
     }
 
-    /// An endpoint, whose answers say whose they are.
+    /// Wraps an endpoint, so that its responses carry this tag.
     pub fn wrap(self, next: NextResponder) -> NextResponder {
         Arc::new(RouteTagLayer { tag: self, next })
     }
@@ -86,13 +86,13 @@ pub struct ServerTelemetryLayer {
     pub options: Arc<OtelOptions>,
     pub instruments: Option<Arc<OtelInstruments>>,
     pub tracing: Option<Arc<RequestTracer>>,
-    /// What no endpoint answered.
+    /// The tag for responses that came from no endpoint.
     pub unrouted: RouteTag,
     pub next: NextResponder,
 }
 
 impl ServerTelemetryLayer {
-    /// The trace that the client began, with a span of its own where these are wanted.
+    /// Extracts the client's trace context, and starts a server span in it unless traces are disabled.
     fn start_span(&self, request: &ClientRequest, path: &str) -> Option<Context> {
         let (tracing, options) = (self.tracing.as_ref()?, &self.options.layers.global);
         let parent = match options.disable_propagation {
@@ -226,7 +226,7 @@ fn request_attributes(request: &ClientRequest, options: &OtelStageOptions) -> Ve
     all
 }
 
-/// What requests of clients and requests to backends have in common.
+/// The span attributes that client requests and backend requests have in common.
 pub fn common_attributes(
     method: &Method,
     url: String,
@@ -244,7 +244,7 @@ pub fn common_attributes(
     standard.into_iter().flatten().collect()
 }
 
-/// Clients make up methods as they like.
+/// Maps non-standard methods to `_OTHER`, because clients can send arbitrary methods and each would create a series.
 fn method_label(method: &Method) -> &'static str {
     match *method {
         Method::CONNECT => "CONNECT",

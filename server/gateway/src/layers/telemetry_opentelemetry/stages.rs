@@ -1,4 +1,4 @@
-//! The pipe of an endpoint and each of its backends: how long they took, and how they ended.
+//! Records the duration and outcome of calls to an endpoint's pipe and to each of its backends.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -15,7 +15,7 @@ use crate::engine::{
     BackendCallError, NextProxy, Proxy, ProxyRequest, ProxyResponse, error_message,
 };
 
-/// A step that is told of, in metrics, in traces, or in both.
+/// Instruments one stage (a pipe or a backend) with metrics, traces or both.
 pub struct StageTelemetryLayer {
     pub durations: Option<StageDurations>,
     pub spans: Option<StageSpans>,
@@ -25,7 +25,7 @@ pub struct StageTelemetryLayer {
 pub struct StageDurations {
     histogram: Histogram<f64>,
     attributes: Vec<KeyValue>,
-    /// By how calls ended, once one did so.
+    /// One series for each combination of outcome flags, bound on first use.
     series_by_outcome: [OnceLock<BoundHistogram<f64>>; 8],
 }
 
@@ -34,7 +34,7 @@ pub struct StageSpans {
     pub name: String,
     pub stage: &'static str,
     pub attributes: Vec<KeyValue>,
-    /// The headers that are not reported; `None` where none are.
+    /// The headers to omit from spans, or `None` if no headers are reported at all.
     pub skipped_headers: Option<Vec<String>>,
 }
 
@@ -46,7 +46,7 @@ struct StageOutcome {
 }
 
 impl StageOutcome {
-    /// A call without a result was given up by its client.
+    /// A call without a result was cancelled by its client.
     fn from_result(result: Option<&Result<ProxyResponse, BackendCallError>>) -> Self {
         StageOutcome {
             is_complete: matches!(result, Some(Ok(response)) if response.is_complete),
@@ -122,7 +122,7 @@ impl StageSpans {
                 KeyValue::new(STATUS, 500_i64),
             ]);
         } else if let Some(Ok(response)) = result {
-            // Of an answer that is decoded nobody keeps the status.
+            // A decoded response has no status in KrakenD, so 0 is reported.
             let status = match response.body {
                 Some(_) => i64::from(response.status.as_u16()),
                 None => 0,
@@ -145,7 +145,7 @@ impl StageSpans {
     }
 }
 
-/// A call that is told of when it ends, and when it is dropped before.
+/// Records a call when it completes, or as cancelled if it is dropped earlier.
 struct StageCallGuard<'s> {
     stage: &'s StageTelemetryLayer,
     started: Instant,

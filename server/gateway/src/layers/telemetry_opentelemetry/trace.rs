@@ -1,4 +1,4 @@
-//! Spans, and the trace that a client began, which goes on to the backends.
+//! Creates spans, and propagates the client's trace context to the backends.
 
 use std::borrow::Cow;
 use std::time::SystemTime;
@@ -17,10 +17,10 @@ use super::metric_store::SCOPE;
 
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
-/// Where spans are kept for the collectors.
+/// Creates the spans that are exported to the collectors, and propagates their context.
 pub struct RequestTracer {
     tracer: SdkTracer,
-    /// `traceparent`, `tracestate` and `baggage` (W3C).
+    /// Propagates the W3C headers `traceparent`, `tracestate` and `baggage`.
     propagator: TextMapCompositePropagator,
 }
 
@@ -35,14 +35,14 @@ impl RequestTracer {
         }
     }
 
-    /// What a client sent.
+    /// Extracts the trace context from a client's request headers.
     pub fn extract(&self, headers: &HeaderMap) -> Context {
         let headers = HeaderExtractor(headers);
         self.propagator
             .extract_with_context(&Context::new(), &headers)
     }
 
-    /// What a backend gets.
+    /// Injects the trace context into the headers of a backend request.
     pub fn inject(&self, context: &Context, headers: &mut HeaderMap) {
         self.propagator
             .inject_context(context, &mut HeaderInjector(headers));
@@ -54,7 +54,7 @@ impl RequestTracer {
         }
     }
 
-    /// A span below `parent`. Its attributes are asked for when the trace is kept.
+    /// Starts a child span of `parent`. `attributes` is called only if the trace is sampled.
     pub fn start(
         &self,
         name: impl Into<Cow<'static, str>>,
@@ -66,7 +66,7 @@ impl RequestTracer {
         self.build(builder, parent, attributes)
     }
 
-    /// One of something that began a while ago.
+    /// Starts a child span whose start time is in the past.
     pub fn start_at(
         &self,
         start_time: SystemTime,

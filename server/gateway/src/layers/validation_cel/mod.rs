@@ -1,6 +1,7 @@
-//! `validation/cel`: expressions that a request, an answer or a token must fulfil.
+//! `validation/cel`: expressions that a request, a response or a token must satisfy.
 //!
-//! What an expression mentions says when it is asked, as with KrakenD. One that fails, or that cannot be answered, denies.
+//! As in KrakenD, the names that an expression mentions determine when it is evaluated. An expression that is false or cannot be
+//! evaluated rejects the request.
 
 mod rule;
 mod variables;
@@ -30,7 +31,7 @@ use crate::engine::{
 use crate::json::LazyJson;
 use crate::offload::ValidationWorkers;
 
-/// A token is checked before its endpoint's timeout begins.
+/// Token rules need their own timeout, because a token is checked before its endpoint's timeout begins.
 const TOKEN_RULE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const REQUEST_STAGE: &str = "req";
@@ -65,7 +66,7 @@ const TYPE_NAMES: [&str; 10] = [
     "uint",
 ];
 
-/// The standard library, which is all that KrakenD declares.
+/// The functions of CEL's standard library. KrakenD declares no others.
 const FUNCTIONS: [&str; 25] = [
     "bool",
     "bytes",
@@ -94,7 +95,7 @@ const FUNCTIONS: [&str; 25] = [
     "uint",
 ];
 
-/// The functions of the language.
+/// The CEL environment: the standard library, with `matches` accepting Go's regular expressions.
 static CEL_ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
     for rewrite in [
@@ -153,7 +154,7 @@ pub fn check(options: &JsonValue, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Notes an expression that is never evaluated, or that uses something which does not exist when it is.
+/// Reports an expression that is never evaluated, or that uses a function or variable which is unavailable when it is evaluated.
 fn check_references(
     source: &str,
     program: &Program,
@@ -187,7 +188,7 @@ fn check_references(
     }
 }
 
-/// When an expression is evaluated. KrakenD decides by substring.
+/// Returns the stages in which an expression is evaluated. KrakenD decides by substring search.
 fn stages(source: &str) -> Vec<&'static str> {
     let all = [REQUEST_STAGE, RESPONSE_STAGE, TOKEN_STAGE].into_iter();
     all.filter(|stage| source.contains(stage)).collect()
@@ -226,7 +227,7 @@ fn bind(value: impl Fn(&str) -> Option<Value>) -> VariableBindings {
 fn compile(source: &str) -> Result<Program, String> {
     let program = CEL_ENV.compile(source);
     let program = program.map_err(|errors| format!("the expression cannot be read: {errors}"))?;
-    // Names that a macro binds stand at its beginning: `roles.exists(r, r == "a")`.
+    // A variable that a macro binds is one of the macro's leading arguments: `roles.exists(r, r == "a")`.
     let compact: String = source.split_whitespace().collect();
     let is_bound = |name: &str| {
         let binds = [format!("({name},"), format!(",{name},")];
@@ -394,11 +395,11 @@ fn rejection_by_rule(number: usize) -> Box<RejectionError> {
     ))
 }
 
-/// What an endpoint's expressions ask of a token, which its check calls.
+/// An endpoint's expressions about the token, which the JWT validator evaluates.
 pub struct CelTokenRules(Arc<CelRuleSet>);
 
 impl CelTokenRules {
-    /// `None` where no expression speaks of tokens.
+    /// Returns `None` if no expression mentions `JWT`.
     pub fn from_options(options: &JsonValue, log: PrefixedLog) -> Result<Option<Self>, String> {
         Ok(CelRuleSet::for_stage(options, TOKEN_STAGE, log)?.map(Self))
     }

@@ -39,12 +39,12 @@ pub(super) fn request_variable(name: &str, request: &ProxyRequest, now: &str) ->
     })
 }
 
-/// All but [`RESPONSE_DATA`], which may be too large to convert on a serving thread.
+/// Returns any response variable except [`RESPONSE_DATA`], which may be too large to convert on a serving thread.
 pub(super) fn response_variable(name: &str, response: &ProxyResponse, now: &str) -> Option<Value> {
     Some(match name {
         "now" => now.into(),
         "resp_completed" => Value::Bool(response.is_complete),
-        // What is decoded has no status in KrakenD.
+        // A decoded response has no status in KrakenD.
         "resp_metadata_status" => {
             let status = response.body.as_ref().map(|_| response.status.as_u16());
             Value::Int(status.unwrap_or_default().into())

@@ -123,7 +123,8 @@ struct ParsedUrl<'a> {
     path: &'a str,
 }
 
-/// `None` where Go's `url.Parse` fails. It does not look into a query, and allows spaces and non-ASCII letters in a path.
+/// Returns `None` where Go's `url.Parse` fails. Go does not validate the query, and allows spaces and non-ASCII letters in a
+/// path.
 fn parse_url(text: &str) -> Option<ParsedUrl<'_>> {
     let (text, fragment) = text.split_once('#').unwrap_or((text, ""));
     if text.contains(|c: char| c.is_ascii_control()) || !has_valid_escapes(fragment) {
@@ -140,7 +141,7 @@ fn parse_url(text: &str) -> Option<ParsedUrl<'_>> {
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         is_authority(authority).then_some(path)?
     } else if has_scheme && !rest.starts_with('/') {
-        // Opaque, as in `mailto:a@b`.
+        // An opaque URL such as `mailto:a@b` has no path.
         ""
     } else {
         (!rest.split('/').next()?.contains(':')).then_some(rest)?

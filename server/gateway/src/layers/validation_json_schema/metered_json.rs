@@ -14,9 +14,9 @@ use serde_json::Value;
 
 use crate::interrupt::{self, checkpoint};
 
-/// The errors of one body may take this much, and one copy of the body.
+/// The memory that the errors of one body may use, in addition to the size of one copy of the body.
 const MAX_ERROR_BYTES: usize = 4 << 20;
-/// Estimates for an error with its paths, and for a value without its text.
+/// Estimated memory use of an error with its paths, and of a value without its text.
 const ERROR_BYTES: usize = 1_000;
 const VALUE_BYTES: usize = 100;
 

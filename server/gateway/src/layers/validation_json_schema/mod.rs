@@ -1,4 +1,4 @@
-//! `validation/json-schema`: lets in only what fits the endpoint's schema.
+//! `validation/json-schema`: rejects requests whose body does not match the endpoint's schema.
 
 mod formats;
 mod metered_json;
@@ -138,7 +138,7 @@ impl CompiledSchema {
         Some(message.unwrap_or_else(|| "- at '': too many errors to list".to_owned()))
     }
 
-    /// One line for each error, with the messages that KrakenD's clients know.
+    /// Formats one line for each error, with the same messages as KrakenD.
     fn format_errors<'e>(&self, errors: impl IntoIterator<Item = ValidationError<'e>>) -> String {
         let mut lines: Vec<(String, String)> = Vec::new();
         let mut missing: Vec<(String, Vec<String>)> = Vec::new();
@@ -243,7 +243,7 @@ fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// `None` for what has parts.
+/// Formats a value for an error message. Returns `None` for arrays and objects.
 fn format_scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(quoted(text)),

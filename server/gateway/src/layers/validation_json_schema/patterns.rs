@@ -6,10 +6,10 @@ use krakend_template::{MAX_REGEX_BYTES, translate_regex};
 use regex::RegexBuilder;
 use serde_json::Value;
 
-/// The patterns as written, by their translation.
+/// Maps each translated pattern to the pattern as it was written.
 pub(super) type OriginalPatterns = BTreeMap<String, String>;
 
-/// Keywords whose values are data.
+/// Keywords whose values are data, not schemas.
 const DATA_KEYWORDS: [&str; 4] = ["const", "default", "enum", "examples"];
 
 /// Keywords whose values map arbitrary names to schemas.
@@ -44,7 +44,7 @@ pub(super) fn translate(schema: &Value) -> Result<(Value, OriginalPatterns), Str
     }
 }
 
-/// The schema with a distinct number for each pattern, which is valid in every syntax.
+/// Returns the schema with each pattern replaced by a distinct number, which is valid in every regex syntax.
 pub(super) fn with_placeholders(schema: &Value) -> Value {
     let mut copy = schema.clone();
     let mut count = 0_usize;

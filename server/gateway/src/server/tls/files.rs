@@ -1,4 +1,4 @@
-//! Certificates and keys from their files to what rustls serves with.
+//! Loads certificates and keys from their files, and builds the rustls server configuration.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::client_verifier::ClientVerifier;
 use super::settings::{ClientCaSettings, KeyPairFiles, TlsSettings};
 use crate::tls::{self, FileChangeStamps, TlsError, load_certificates, message_with_path};
 
-/// Settings of TLS with the files that they name.
+/// A port's TLS settings, together with the loaded contents of the files that they name.
 #[derive(Clone, Debug)]
 pub struct LoadedServerTls {
     settings: TlsSettings,
@@ -24,9 +24,9 @@ pub struct LoadedServerTls {
 }
 
 impl LoadedServerTls {
-    /// Reads the files. May wait for the disk.
+    /// Loads the files that the settings name. May block on disk I/O.
     pub fn load(settings: TlsSettings) -> Result<Self, TlsError> {
-        // Before the files: one that changes meanwhile is read once more.
+        // Record the files' versions before reading them, so that a file that changes meanwhile is reloaded later.
         let stamps = stamps(&settings);
         let client_cas = client_cas(&settings)?;
         let config = Arc::new(server_config(&settings, &client_cas)?);
@@ -42,7 +42,7 @@ impl LoadedServerTls {
         &self.settings
     }
 
-    /// Whether no file of `ca_certs` has lost an authority since `earlier` was loaded.
+    /// Whether `ca_certs` still contains every CA that it had when `earlier` was loaded.
     pub(in crate::server) fn has_all_cas_of(&self, earlier: &Self) -> bool {
         let mut earlier = earlier.client_cas.iter();
         earlier.all(|it| self.client_cas.contains(it))
@@ -120,7 +120,8 @@ fn client_cas(settings: &TlsSettings) -> Result<Vec<CertificateDer<'static>>, Tl
     Ok(cas)
 }
 
-/// As KrakenD: the machine's authorities, the configured ones, and the gateway's own certificates.
+/// The trust anchors for client certificates. As in KrakenD, these are the system's CAs, the configured CAs, and the gateway's
+/// own certificates.
 fn trust_anchors(
     ca_settings: &ClientCaSettings,
     configured: &[CertificateDer<'static>],
@@ -137,7 +138,8 @@ fn trust_anchors(
     Ok(anchors)
 }
 
-/// Chooses as Go does: the first certificate for the client's name that it can verify, or else the first.
+/// Chooses the server certificate as Go does: the first one that matches the client's SNI name and signature schemes, or else the
+/// first one.
 #[derive(Debug)]
 struct ServerCertResolver(Vec<Arc<CertifiedKey>>);
 

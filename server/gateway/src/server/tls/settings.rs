@@ -11,19 +11,19 @@ const SIDE: TlsConfigSection = TlsConfigSection {
     peers: "clients",
 };
 
-/// How a port ends TLS.
+/// The settings with which a port terminates TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// At least one.
+    /// The server's certificates and keys. There is at least one pair.
     pub(super) keys: Vec<KeyPairFiles>,
     pub(super) protocols: TlsProtocols,
-    /// Whom client certificates must come from; `None` where nobody needs one.
+    /// The CAs that must have issued a client's certificate. `None` if clients need no certificate.
     pub(super) client_cas: Option<ClientCaSettings>,
-    /// What is configured and has no effect here, a sentence each.
+    /// One sentence for each configured option that has no effect in this gateway.
     pub warnings: Vec<String>,
 }
 
-/// A certificate with its private key, in PEM.
+/// The paths of the PEM files with a certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeyPairFiles {
     pub(super) setting_path: String,
@@ -34,12 +34,12 @@ pub(super) struct KeyPairFiles {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClientCaSettings {
     pub(super) files: Vec<PathBuf>,
-    /// Those that the machine trusts as well.
+    /// Whether the system's CAs are trusted in addition to `files`.
     pub(super) trusts_system_cas: bool,
 }
 
 impl TlsSettings {
-    /// Whether every client certificate that `earlier` accepted is accepted still. The server's own keys have no part in that.
+    /// Whether every client certificate that `earlier` accepted is still accepted. The server's own keys are not compared.
     pub(in crate::server) fn admits_clients_of(&self, earlier: &Self) -> bool {
         self.client_cas.as_ref().is_none_or(|current| {
             earlier.client_cas.as_ref().is_some_and(|earlier| {
@@ -49,7 +49,7 @@ impl TlsSettings {
         })
     }
 
-    /// What the configuration's root says. `None` for a port without TLS.
+    /// Reads the `tls` section from the root of a configuration. Returns `None` for a port without TLS.
     pub fn read(root: &Map<String, Value>) -> Result<Option<Self>, TlsError> {
         let section = match root.get("tls") {
             None | Some(Value::Null) => return Ok(None),
@@ -74,7 +74,7 @@ impl TlsSettings {
     }
 }
 
-/// `keys`, and the pair that older configurations have beside them.
+/// Reads the pairs in `keys`, and the single pair that older configurations have directly in the `tls` section.
 fn key_pairs(section: &Map<String, Value>) -> Result<Vec<KeyPairFiles>, TlsError> {
     let listed = match section.get("keys") {
         Some(Value::Array(listed)) => listed.as_slice(),
