@@ -1,4 +1,4 @@
-//! Stored and sent bytes: a format marker, then postcard.
+//! The encoding used on disk and on the wire: a format marker byte, followed by postcard.
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     }
 }
 
-/// A [`krakend_domain::LogEntry`], byte for byte, of a command that its caller keeps.
+/// Encodes a borrowed command to exactly the bytes of a [`krakend_domain::LogEntry`], without cloning it.
 pub(crate) fn encode_command(time_ms: u64, command: &Command) -> io::Result<CommandPayload> {
     #[derive(Serialize)]
     struct LogEntryRef<'a> {
@@ -37,7 +37,7 @@ pub(crate) fn encode_command(time_ms: u64, command: &Command) -> io::Result<Comm
     encode(&LogEntryRef { time_ms, command }).map(|bytes| CommandPayload(bytes.into()))
 }
 
-/// The time of a [`krakend_domain::LogEntry`] alone, which stands first.
+/// Decodes only the timestamp of a [`krakend_domain::LogEntry`], which is its first field.
 pub(crate) fn decode_timestamp(bytes: &[u8]) -> io::Result<u64> {
     decode(bytes)
 }

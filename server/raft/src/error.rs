@@ -1,3 +1,5 @@
+//! The errors of opening, forming and serving the group, and of writes, reads and membership changes.
+
 use std::{io, time::Duration};
 
 use krakend_domain::CommandError;
@@ -37,7 +39,7 @@ pub enum OpenError {
     Thread(#[source] io::Error),
 }
 
-/// The group cannot be formed or joined as the settings say.
+/// The group cannot be formed or joined with the given settings.
 #[derive(Debug, thiserror::Error)]
 pub enum FormGroupError {
     #[error(
@@ -62,52 +64,52 @@ pub enum FormGroupError {
     Stopped,
 }
 
-/// A command that was not applied, or may not have been.
+/// A command was not applied, or may not have been.
 ///
-/// It travels between managers by the positions of variants and fields: add new ones at the end.
+/// This type is sent between managers with variants and fields encoded by position, so add new ones at the end.
 #[derive(Debug, thiserror::Error, serde::Serialize, serde::Deserialize)]
 pub enum ProposeError {
-    /// Applied, and answered with no. The state is as before.
+    /// The command was committed, but the state machine rejected it. The state is unchanged.
     #[error("{rejected}")]
     Rejected { index: u64, rejected: CommandError },
-    /// Nothing was written.
+    /// No leader was available. Nothing was written.
     #[error(
         "the group has no leader, so nothing was written: a majority of managers must be up and reach each other"
     )]
     NoLeader,
-    /// It may be written or not; a retry with the same idempotency key is safe.
+    /// The command may or may not have been written. A retry with the same idempotency key is safe.
     #[error("the outcome of this write is unknown: {reason}")]
     Indeterminate { reason: String },
-    /// Nothing was written.
+    /// This manager is stopping. Nothing was written.
     #[error("this manager is stopping, so nothing was written")]
     Stopped,
-    /// Nothing was written.
+    /// The encoded command exceeds the size limit. Nothing was written.
     #[error("a command of {bytes} bytes exceeds the limit of {limit}: nothing was written")]
     TooLarge { bytes: usize, limit: usize },
-    /// Nothing was written.
+    /// The leader's clock is too far from the other voters' clocks. Nothing was written.
     #[error(
         "the leader's clock is {off} the others', so it writes nothing and transfers leadership: correct its clock (NTP)"
     )]
     ClockOff { off: String },
-    /// Nothing was written.
+    /// The command needs a higher feature level than the group's. Nothing was written.
     #[error(
         "this needs feature level {needs}, the group is at {is}: when all managers run this version, raise it with `krakend-cluster-manager feature-level raise`"
     )]
     FeatureLevel { needs: u32, is: u32 },
-    /// Nothing was written.
+    /// A voter is not known to support the requested feature level. Nothing was written.
     #[error(
         "feature level {level} is not supported by {who}: upgrade it, or wait until it has answered"
     )]
     NotSupported { level: u32, who: String },
-    /// Nothing was written.
+    /// Disk space is too low for non-essential writes. Nothing was written.
     #[error("the group is read-only, so nothing was written: {reason}")]
     ReadOnly { reason: String },
-    /// Nothing was written.
+    /// A voter is not known to hold the group secret. Nothing was written.
     #[error(
         "the group secret {secret} is not held by {who}: put it into that manager's secret file as the first line, it is noticed within seconds; `krakend-cluster-manager secret status` shows who holds it"
     )]
     SecretNotHeld { secret: String, who: String },
-    /// Nothing was written, and nothing will be.
+    /// The proposal timed out before it was submitted to Raft. Nothing was written, and nothing will be.
     #[error(
         "timed out in the leader's queue, so nothing was written: the group is busy or waiting for a majority, retry with a longer timeout"
     )]
@@ -115,13 +117,13 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Whether the command may have been written all the same.
+    /// Whether the command may have been written despite the error.
     pub fn is_indeterminate(&self) -> bool {
         matches!(self, Self::Indeterminate { .. })
     }
 }
 
-/// A linearizable read that could not be given.
+/// A linearizable read could not be served.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(
@@ -138,7 +140,7 @@ pub enum ReadError {
     Stopped,
 }
 
-/// A change of the membership that did not happen, or not completely.
+/// A membership change failed, or did not complete.
 #[derive(Debug, thiserror::Error, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum MembershipError {
     #[error("the group has no leader, so its members cannot be changed")]

@@ -1,6 +1,8 @@
+//! The feature levels that this binary supports.
+
 use krakend_domain::{FEATURE_LEVEL, RELEASED_LEVEL};
 
-/// A group that this program cannot go on with.
+/// This binary does not support the group's feature level.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureLevelError {
     #[error(
@@ -13,10 +15,10 @@ pub enum FeatureLevelError {
     Unreleased(u32),
 }
 
-/// Whether this program can apply what a group of that level writes.
+/// Checks that this binary can apply the entries of a group at feature level `level`.
 ///
 /// # Errors
-/// It is too old, or the group is from before the first release. Level 1 is that of a group that forms.
+/// The binary is too old, or the group predates the first release. Level 1 is accepted, because a group has it while forming.
 pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
     let supported = supported_level();
     match level {
@@ -26,16 +28,16 @@ pub fn check_level(level: u32) -> Result<(), FeatureLevelError> {
     }
 }
 
-/// The highest feature level that this program supports: [`FEATURE_LEVEL`].
+/// Returns the highest feature level that this binary supports: [`FEATURE_LEVEL`].
 #[cfg(not(debug_assertions))]
 pub fn supported_level() -> u32 {
     FEATURE_LEVEL
 }
 
-/// The highest feature level that this program supports: [`FEATURE_LEVEL`].
+/// Returns the highest feature level that this binary supports: [`FEATURE_LEVEL`].
 ///
-/// With `KRAKEND_FORGOTTEN_LEVELS=1` it is the one before, and the program refuses what is newer as the version of that level
-/// does: for tests of groups of two versions, and in debug builds only.
+/// With `KRAKEND_FORGOTTEN_LEVELS=1` it returns the previous level, and the binary rejects newer features as that level's release
+/// would. This is for testing mixed-version groups, and works in debug builds only.
 #[cfg(debug_assertions)]
 pub fn supported_level() -> u32 {
     static FORGOTTEN: std::sync::LazyLock<u32> = std::sync::LazyLock::new(|| {

@@ -1,9 +1,10 @@
-//! The managers' Raft group: log, state machine, snapshots and network under one handle, [`GroupHandle`].
+//! The managers' Raft group: log, state machine, snapshots and network behind one handle, [`GroupHandle`].
 //!
-//! The only crate that names openraft. It knows nothing about HTTP and nothing about nodes: commands go in through
-//! [`GroupHandle::propose`], frozen states come out of [`GroupHandle::linearizable`] and [`GroupHandle::stale`].
+//! This is the only crate that uses openraft. It knows nothing about HTTP or nodes: commands go in through
+//! [`GroupHandle::propose`], and immutable copies of the state come out of [`GroupHandle::linearizable`] and
+//! [`GroupHandle::stale`].
 
-// The size of its errors is openraft's choice.
+// The large error types come from openraft.
 #![allow(clippy::result_large_err)]
 
 mod codec;

@@ -1,36 +1,36 @@
-//! Bugs on purpose: what the fault tester must find, so that its silence means something. `KRAKEND_PLANTED_BUG` names the one
-//! to have. Compiled with the feature `planted-bugs` only.
+//! Deliberate bugs that the fault tester must find, to show that a passing run is meaningful. `KRAKEND_PLANTED_BUG` selects one.
+//! Compiled only in tests and with the `planted-bugs` feature.
 
 use std::sync::LazyLock;
 
 use krakend_domain::{ClusterState, Command, LogEntry, NodeState, VersionPublication};
 
-/// A bug.
+/// A deliberate bug that a test can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlantedBug {
-    /// A linearizable read is answered from what this manager has.
+    /// Linearizable reads are served from the local state, without a read index.
     ReadWithoutReadIndex,
-    /// A leader is told that votes are still with it by managers that have voted for another since.
+    /// Voters confirm a leader even after they have voted for another candidate.
     VotesNotAsked,
-    /// A leader that Raft's own round of heartbeats confirms asks nobody for a vote.
+    /// A leader trusts Raft's heartbeat round without verifying the voters' current votes.
     HeartbeatsBelieved,
-    /// Every eighth entry is applied once more.
+    /// Every eighth entry is applied twice.
     ApplyTwice,
-    /// Idempotency keys are not looked at.
+    /// Idempotency keys are ignored.
     IdempotencyForgotten,
-    /// A publication replaces whatever is the newest version.
+    /// A publication's parent is not checked, so it always replaces the newest version.
     PreconditionIgnored,
-    /// A vote is given without a word on disk.
+    /// A vote is granted without being persisted.
     VoteNotPersisted,
-    /// An entry counts as written before it is on disk.
+    /// An entry is acknowledged before it is fsynced.
     AckBeforeFsync,
-    /// A licence is believed to be for two nodes more.
+    /// A licence allows two more nodes than it should.
     SeatsMiscounted,
-    /// Nobody is ever down.
+    /// Nodes are never marked as down.
     DownForgotten,
 }
 
-/// Whether this manager has that bug.
+/// Whether `bug` is enabled on this manager.
 pub(crate) fn is_active(bug: PlantedBug) -> bool {
     #[cfg(test)]
     if crate::simulation::is_running() {
@@ -41,7 +41,7 @@ pub(crate) fn is_active(bug: PlantedBug) -> bool {
 
 #[cfg(test)]
 thread_local! {
-    /// The bug of this thread's simulation.
+    /// The bug that is enabled in this thread's simulation.
     pub(crate) static SIMULATED_BUG: std::cell::Cell<Option<PlantedBug>> = const { std::cell::Cell::new(None) };
 }
 
@@ -67,7 +67,7 @@ static ACTIVE_BUG: LazyLock<Option<PlantedBug>> = LazyLock::new(|| {
     Some(bug)
 });
 
-/// The entry as a manager with the chosen bug understands it.
+/// Rewrites an entry before it is applied, to produce the effect of the enabled bug.
 pub(crate) fn distort_entry(state: &ClusterState, mut entry: LogEntry) -> LogEntry {
     if is_active(PlantedBug::IdempotencyForgotten)
         && let Command::Idempotent { command, .. } = entry.command

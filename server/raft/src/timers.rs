@@ -1,23 +1,25 @@
+//! Raft's heartbeat and election timers, and the openraft configuration built from them.
+
 use std::{sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
 
 use crate::error::OpenError;
 
-/// Timers of the group. All members must use the same.
+/// Raft's heartbeat interval and election timeouts. All members must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTimers {
-    /// How often the leader says that it is there, in milliseconds.
+    /// The leader's heartbeat interval, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing for a random time between these starts an election.
+    /// A follower starts an election after receiving nothing for a random time between this and `election_max_ms`.
     pub election_min_ms: u64,
     pub election_max_ms: u64,
 }
 
 impl RaftTimers {
-    /// One site. A follower waits for the longest time below, then for a random one between the two, so 1.0 to 1.4 s: a
-    /// leader whose process or disk stands still for half a second stays leader, and one that is cut off silently is
-    /// succeeded within 1.5 s. One whose process ends need not be waited for.
+    /// Timers for a single site. A follower waits for `election_max_ms` plus a random election timeout, 1.0 to 1.4 s in total. A
+    /// leader therefore survives a process or disk stall of half a second, and a silently partitioned leader is replaced within
+    /// 1.5 s. A leader whose process exits is replaced without this wait.
     pub fn lan() -> Self {
         Self {
             heartbeat_ms: 100,
@@ -26,7 +28,8 @@ impl RaftTimers {
         }
     }
 
-    /// Several sites. An answer to a heartbeat counts until the next one, so a round trip must be shorter than that.
+    /// Timers for several sites. The round-trip time must be below the heartbeat interval, because a response counts only until
+    /// the next heartbeat.
     pub fn wan() -> Self {
         Self {
             heartbeat_ms: 500,
@@ -35,7 +38,7 @@ impl RaftTimers {
         }
     }
 
-    /// The longest time an election waits before it starts.
+    /// Returns the maximum election timeout.
     pub fn election_max(&self) -> Duration {
         Duration::from_millis(self.election_max_ms)
     }
@@ -47,18 +50,18 @@ impl RaftTimers {
             election_timeout_min: self.election_min_ms,
             election_timeout_max: self.election_max_ms,
             install_snapshot_timeout: 10 * 60 * 1000,
-            // Bounded by bytes in the log reader; this only bounds the number of tiny entries.
+            // The log reader limits a message by bytes. This limit only matters for many tiny entries.
             max_payload_entries: 4096,
-            // We trigger by bytes and age, not by number of entries.
+            // This crate triggers snapshots itself, by log bytes and age instead of entry count.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: keep_entries,
             purge_batch_size: 1024.min(keep_entries.max(1)),
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
-            // The shortest that openraft accepts: a leader's lease and an election on top of each other.
+            // The minimum that openraft accepts: the leader lease plus one election timeout.
             quorum_loss_probe_interval: Some((2 * self.election_max_ms).max(1000)),
-            // The core replicates before its own fsync: a leader that came back in its old term could give one
-            // (term, index) to two entries, and followers compare nothing else.
+            // The Raft core replicates before its own fsync. A restarted leader that resumed its old term could assign the same
+            // (term, index) to two different entries, and followers compare nothing else.
             enable_leader_restore: Some(false),
             ..Config::default()
         };

@@ -1,4 +1,4 @@
-//! openraft's generics, filled in once; the rest of the crate never spells them.
+//! Instantiates openraft's generic types once, so that the rest of the crate can use plain aliases.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ openraft::declare_raft_types!(
         NodeId = MemberId,
         Node = GroupMember,
         AsyncRuntime = crate::rt::Runtime,
-        // One leader in a term; the default allows several.
+        // Allow only one leader per term, as in standard Raft. openraft's default allows several.
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>,
 );
 
@@ -29,7 +29,7 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 pub(crate) type Snapshot =
     openraft::type_config::alias::SnapshotOf<TypeConfig, krakend_storage::SnapshotFile>;
 
-/// A manager's id where openraft wants a type of its own.
+/// A manager's id, wrapped for use as openraft's node id.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -48,27 +48,28 @@ impl From<u64> for MemberId {
     }
 }
 
-/// How a manager is called and reached. Addresses are `host:port`, and hints: who answers there proves its id.
+/// A manager's name and addresses (`host:port`). Addresses are only hints: the manager that responds there must still prove its
+/// id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagerNode {
     pub name: String,
-    /// Port 7001: the other managers.
+    /// The address that other managers connect to (port 7001).
     pub raft_address: String,
-    /// Port 7000: the nodes.
+    /// The address that nodes connect to (port 7000).
     pub node_address: String,
-    /// Port 9897: the HTTP API.
+    /// The address of the HTTP API (port 9897).
     pub http_address: String,
 }
 
-/// What the membership keeps about a manager.
+/// A manager's record in the Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupMember {
     pub node: ManagerNode,
-    /// Its data directory. A wiped one has another, and is not the same member.
+    /// Identifies the data directory. A wiped directory gets a new store id, and no longer counts as the same member.
     pub store_id: Uuid,
 }
 
-/// A [`krakend_domain::LogEntry`], encoded once by the leader for log, wire and apply.
+/// A [`krakend_domain::LogEntry`] that the leader encodes once. The log, replication and the state machine all use these bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CommandPayload(pub Bytes);
 
@@ -85,10 +86,10 @@ impl fmt::Display for CommandPayload {
     }
 }
 
-/// What applying an entry answers to whoever proposed it.
+/// The result of applying an entry, which is returned to the proposer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ApplyResponse {
-    /// The entry was Raft's own.
+    /// The entry was a blank or membership entry, and held no command.
     None,
     Command(Result<CommandOutput, CommandError>),
 }

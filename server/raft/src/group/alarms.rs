@@ -1,3 +1,5 @@
+//! The alarms that a manager raises about its own files, disk and state.
+
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -5,29 +7,29 @@ use std::{
 
 use crate::network::WallClock;
 
-/// What is wrong with this manager. Stays until its cause is gone.
+/// A problem with this manager. An alarm stays raised until its cause is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AlarmKind {
-    /// Damaged files were set aside and are kept for whoever wants to look.
+    /// Damaged files were set aside and are retained for inspection.
     DamagedFiles,
-    /// The log or vote was damaged: this manager waits to take its old place under a new id.
+    /// The log or vote was damaged. This manager has a new id, and waits for it to replace the old one in the membership.
     ReplacingOldId,
-    /// This manager's state is not what the majority has: it is quarantined.
+    /// This manager's state differs from the majority's, so the manager is quarantined.
     StateDiverged,
-    /// Said by the leader: the managers' states are not the same.
+    /// Raised by the leader when the managers' state hashes differ.
     StatesDiffer,
-    /// Less room than the reserve is left on the disk: while this manager leads, the group takes no ordinary writes.
+    /// Free disk space is below the reserve. While this manager is the leader, the group rejects non-essential writes.
     DiskLow,
-    /// The disk does not answer; this manager is about to stop.
+    /// The disk does not respond, so this manager is about to stop.
     DiskStalled,
-    /// A snapshot that is due was not written, so the log is not cut.
+    /// A snapshot is due but could not be written, so the log is not purged.
     SnapshotFailing,
-    /// The applied state is in memory alone: a start has to rebuild it from snapshot and log.
+    /// The applied state could not be written to disk. The next start has to rebuild it from the snapshot and the log.
     StateUnwritten,
 }
 
 impl AlarmKind {
-    /// Its stable name.
+    /// Returns the stable name of this kind of alarm.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::DamagedFiles => "damaged-files",
@@ -42,17 +44,17 @@ impl AlarmKind {
     }
 }
 
-/// One alarm.
+/// An alarm that is currently raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alarm {
     pub kind: AlarmKind,
-    /// What, where, and what to do.
+    /// Describes the problem, where it is, and what the operator should do.
     pub message: String,
-    /// UTC in milliseconds, by this manager's clock.
+    /// When the alarm was first raised, in UTC milliseconds by this manager's clock.
     pub since_ms: u64,
 }
 
-/// The alarms that this manager raises by itself: one of a kind.
+/// The alarms that this manager has raised locally, at most one of each kind.
 pub(crate) struct ActiveAlarms {
     clock: WallClock,
     raised: Mutex<BTreeMap<AlarmKind, Alarm>>,
@@ -66,7 +68,7 @@ impl ActiveAlarms {
         }
     }
 
-    /// Raises an alarm, or says it in newer words.
+    /// Raises an alarm, or updates its message if it is already raised.
     pub(crate) fn raise(&self, kind: AlarmKind, message: String) {
         let mut raised = self.lock();
         let since_ms = raised

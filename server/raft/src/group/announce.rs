@@ -16,11 +16,11 @@ use crate::{
 };
 
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
-/// Addresses that are asked at once.
+/// Maximum number of addresses that one announcement is sent to.
 const MAX_ADDRESSES: usize = 64;
 
 impl GroupInner {
-    /// Returns how many members responded.
+    /// Announces this manager's address to `addresses`. Returns how many members responded.
     pub(super) async fn announce(&self, addresses: &[String]) -> usize {
         let own_address = &self.local.node().raft_address;
         let others = addresses.iter().filter(|address| *address != own_address);
@@ -44,7 +44,7 @@ impl GroupInner {
         replies.len()
     }
 
-    /// `None` unless a manager of this group responds.
+    /// Exchanges addresses with one peer. Returns `None` unless a manager of this group responds.
     async fn announce_to(&self, address: &str) -> Option<ProbeReply> {
         let request = ProbeRequest {
             advertised: Some(self.local.node().clone()),
@@ -94,7 +94,7 @@ impl GroupInner {
         }
     }
 
-    /// Whether this very manager responds at `address`; the error is for operators.
+    /// Checks that manager `id`, and no other, responds at `address`. The error message is meant for operators.
     pub(super) async fn check_address(&self, id: Uuid, address: &str) -> Result<(), String> {
         match self.probe_one(address).await {
             Ok(reply) if reply.manager_id == id => Ok(()),

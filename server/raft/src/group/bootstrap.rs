@@ -1,27 +1,28 @@
-//! How exactly one group begins, whatever dies meanwhile.
+//! Bootstraps exactly one group, even if managers crash during the process.
 //!
-//! Once a manager answers at every address of `peers` and none of them has a group, the lowest id asks the others to grant a
-//! new one, under an id that nobody else has. Each grants one at a time, durably. When all have granted, the initiator
-//! notes the group's id, durably; then its Raft writes the first entry, and only after that is on disk anybody hears of it.
+//! Once a manager responds at every address in `peers` and none has a group, the one with the lowest id (the initiator) requests
+//! a grant from each of the others for a new, unique group id. A grant is a durable promise to join, and a manager holds one at a
+//! time. When all have granted, the initiator persists the group id. Its Raft then writes the first entry, and contacts the
+//! others only after that entry is on disk.
 //!
-//! **Never two.** Only its initiator begins a group, and not before every address has granted it. From the note on the
-//! initiator grants nothing else. So a second group needs that another manager answers at the first one's address: its disk
-//! is gone, and with it the only place where its group could begin. If it had begun, whoever has an entry of it grants
-//! nothing else either, and says that there is a group.
+//! **Safety: there are never two groups.** Only the initiator starts its group, and only after every address has granted it.
+//! After persisting the group id, the initiator grants nothing else. A second group therefore requires a different manager at the
+//! first initiator's address, which means that the initiator's disk, the only place where its group could start, is gone. If that
+//! group had already started, every manager with one of its entries also grants nothing else, and reports that a group exists.
 //!
-//! **It always goes on.** Nobody waits for somebody who cannot act:
+//! **Liveness.** No manager waits for one that cannot act:
 //!
-//! - An initiator that comes back with a note and without a first entry begins the group now, with those who have granted it
-//!   and are still there. Who has come instead of the others joins, also when its id is lower.
-//! - One that has not noted its group gives it up for a lower id, and has it so on disk before it says so. Whoever had granted
-//!   it asks it. Its next attempt takes a new id, so from then on nobody completes the old one.
-//! - What was granted to one that was replaced at its address is void, once every address answers and nobody has a group.
-//! - Who has voted in a group that was lost with its only entry begins the next one all the same ([`Inner::initialize`]).
+//! - An initiator that restarts with a persisted group id but no first entry starts the group with the grantors that still exist.
+//!   Managers that have replaced the others join later, even if their id is lower.
+//! - An initiator that has not persisted its group id abandons the group in favour of a lower initiator id, and persists that
+//!   before responding. Its grantors check with it. Its next attempt uses a new group id, so the old group is never completed.
+//! - A grant to an initiator that was replaced at its address is void, once every address responds and no manager has a group.
+//! - A manager that voted in a group that was lost with its only entry can still start the next one ([`GroupInner::initialize`]).
 //!
-//! Grants go to lower ids, so no two wait for each other's answer but for as long as a question lasts. What this relies on: an
-//! address leads to one manager at a time, and one that was replaced there does not come back. Should it come back all the
-//! same, it finds the others in a group that is not its own, and stops. A group that has begun and lost its majority is not
-//! formed anew: an operator recovers it.
+//! Grants go only to lower ids, so two managers wait for each other for at most one request timeout. The protocol assumes that an
+//! address leads to one manager at a time, and that a replaced manager does not return. If it does return, it finds the others in
+//! a different group and stops. A group that has started and then lost its majority is not formed again: an operator has to
+//! recover it.
 
 use std::collections::BTreeMap;
 
@@ -40,12 +41,12 @@ use crate::{
     types::{GroupMember, MemberId},
 };
 
-/// Who answered, by manager id, with the address asked.
+/// The peers that responded to a probe, by manager id, each with the probed address.
 pub(super) type ProbedPeers = BTreeMap<Uuid, (String, ProbeReply)>;
 
 impl GroupInner {
-    /// Everybody is there and nobody has a group: the lowest id begins, the others wait for it. `seen`: who this manager was
-    /// before it asked them. What it has granted since, it has granted to somebody who knew better.
+    /// Runs when all peers are up and none has a group: the lowest id starts the group, and the others wait. `identity_before` is
+    /// this manager's identity before the probe. A grant made since then is based on newer information, and takes precedence.
     pub(super) async fn initiate(
         &self,
         identity_before: &ManagerIdentity,
@@ -92,7 +93,7 @@ impl GroupInner {
         self.initialize_granted(probed, &grant).await
     }
 
-    /// With those who have granted it: usually all that were found.
+    /// Initialises the group with the peers that granted it, which are usually all probed peers.
     async fn initialize_granted(
         &self,
         probed: &ProbedPeers,
@@ -112,7 +113,7 @@ impl GroupInner {
         self.initialize(members).await
     }
 
-    /// `None` when all have granted, else the first reason why not.
+    /// Returns `None` if all peers granted the group, or else the first failure reason.
     async fn request_grants(
         &self,
         probed: &ProbedPeers,
@@ -130,7 +131,7 @@ impl GroupInner {
         join_all(requests).await.into_iter().flatten().next()
     }
 
-    /// `None` when it has granted, else why not.
+    /// Returns `None` if the peer granted the group, or else the failure reason.
     async fn request_grant(
         &self,
         peer: &str,
@@ -154,15 +155,16 @@ impl GroupInner {
         }
     }
 
-    /// Whether the group that this manager has granted will never begin: its initiator gives it up for the one that is
-    /// asked for, or is gone.
+    /// Whether the group that this manager granted earlier can never start, because its initiator is gone or abandons it in
+    /// favour of the requested group.
     async fn is_grant_void(
         &self,
         peers: &[String],
         grant: &MembershipGrant,
         request: &GrantRequest,
     ) -> bool {
-        // The one that asks holds its lock, and has said by its round which of its groups counts.
+        // Do not call back to the requester: it holds its `forming` lock, and the round number already shows which of its groups
+        // is current.
         if grant.initiator == request.initiator {
             return false;
         }
@@ -181,7 +183,7 @@ impl GroupInner {
         }
     }
 
-    /// Promises to become a member, unless something else is promised.
+    /// Promises to join the requested group, unless this manager has a conflicting group or grant.
     pub(crate) async fn handle_grant(&self, request: GrantRequest) -> GrantReply {
         let peers = self.forming.lock().await;
         let identity = self.local.identity();
@@ -228,7 +230,8 @@ impl GroupInner {
         }
     }
 
-    /// Durable on return. False where the group of an earlier promise has spoken to this manager since it was `seen`.
+    /// Stores the grant durably. Returns `false` if the identity has changed since `identity_before`, which happens when a
+    /// previously granted group contacts this manager.
     fn persist_grant(
         &self,
         identity_before: &ManagerIdentity,
@@ -245,7 +248,7 @@ impl GroupInner {
         Ok(is_unchanged)
     }
 
-    /// Whether anything of a group is in this manager's log.
+    /// Whether this manager's log has any entries.
     async fn has_log(&self) -> bool {
         let last = self
             .raft
@@ -268,21 +271,21 @@ fn own_grant_member(identity: &ManagerIdentity) -> GrantMember {
     }
 }
 
-/// What this manager has granted, or had granted, for the group that it knows as its own.
+/// Returns this manager's grant if it is for bootstrapping a group, and the manager does not belong to a different group.
 fn bootstrap_grant(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     let grant = identity.grant.as_ref()?;
     let is_own = identity.group_id.is_none_or(|it| it == grant.group_id);
     (is_own && !grant.members.is_empty()).then_some(grant)
 }
 
-/// The group that this manager is to begin: all have granted it.
+/// Returns the grant of a group that this manager initiated and must now start, because all members have granted it.
 fn decided_grant(identity: &ManagerIdentity) -> Option<&MembershipGrant> {
     identity.group_id?;
     bootstrap_grant(identity).filter(|it| it.initiator == identity.manager_id)
 }
 
-/// The promise that stands against what is asked for. One to itself is void as long as it is not noted, and so is an earlier one
-/// to the same initiator.
+/// Returns the existing grant if it conflicts with `request`. A manager's grant to itself is void until the group id is
+/// persisted, and so is a grant for an earlier round of the same initiator.
 fn conflicting_grant<'a>(
     identity: &'a ManagerIdentity,
     request: &GrantRequest,

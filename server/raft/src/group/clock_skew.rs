@@ -1,4 +1,4 @@
-//! Whether this manager's clock may stamp entries.
+//! Checks that this manager's clock is close enough to the other voters' clocks to timestamp log entries.
 
 use std::{sync::Weak, time::Duration};
 
@@ -12,10 +12,11 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Between two attempts to hand the leadership on.
+/// Time between attempts to transfer leadership.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The managers' clocks as this one sees them. A leader sees all voters, another manager those that it asked lately.
+/// The managers' clocks as measured by this manager. A leader has readings of all voters; any other manager only of the peers
+/// that it called recently.
 #[derive(Clone, Debug)]
 pub struct ClockStatus {
     pub now_ms: u64,
@@ -23,18 +24,18 @@ pub struct ClockStatus {
     pub readings: Vec<ClockReading>,
 }
 
-/// Another manager's clock; right within half the round trip.
+/// A measurement of another manager's clock, accurate to half the round-trip time.
 #[derive(Clone, Copy, Debug)]
 pub struct ClockReading {
     pub id: Uuid,
-    /// Theirs minus ours, in milliseconds.
+    /// The peer's clock minus this manager's, in milliseconds.
     pub ahead_ms: i64,
     pub round_trip_ms: u64,
     pub age_ms: u64,
 }
 
 impl GroupInner {
-    /// What the others' clocks say of ours, when it says `now_ms`.
+    /// Compares this manager's current time, `now_ms`, with the other voters' clocks.
     pub(super) fn clock_verdict(&self, now_ms: u64) -> ClockVerdict {
         let me = self.local.id();
         self.local.clocks().verdict(now_ms, me, &self.voters())
@@ -58,7 +59,7 @@ impl GroupInner {
         }
     }
 
-    /// A voter that answers and whose clock is near the median of them all, the furthest log first.
+    /// Picks a reachable voter whose clock is close to the voters' median, preferring the longest log.
     fn successor_with_good_clock(&self, ahead_ms: i64) -> Option<MemberId> {
         let readings = self.local.clocks().fresh_readings();
         let now_ms = self.local.clocks().now_ms();
@@ -67,7 +68,7 @@ impl GroupInner {
             .iter()
             .filter(|member| member.voter && member.reachable == Some(true))
             .filter(|member| {
-                // The median lies `ahead_ms` behind us.
+                // This manager's clock is `ahead_ms` ahead of the median.
                 readings.get(&MemberId(member.id)).is_some_and(|reading| {
                     let from_median = reading.ahead_ms(now_ms).saturating_add(ahead_ms);
                     from_median.unsigned_abs() <= MAX_OFFSET_MS
@@ -78,13 +79,14 @@ impl GroupInner {
     }
 }
 
-/// Says how far a clock is off, for people.
+/// Formats a clock offset for use in messages.
 pub(super) fn format_offset(ahead_ms: i64) -> String {
     let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
     format!("{} {direction}", format_duration(ahead_ms.unsigned_abs()))
 }
 
-/// Has a leader whose clock is wrong hand the leadership on. Until then it stamps nothing.
+/// Transfers leadership when this manager is the leader and its clock is wrong. Until that succeeds, the leader accepts no
+/// proposals.
 pub(super) async fn watch(inner: Weak<GroupInner>) {
     let mut is_logged = false;
     let mut next_attempt = Instant::now();

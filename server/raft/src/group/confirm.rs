@@ -1,12 +1,12 @@
-//! Whether this manager still leads, asked of the other voters without Raft's core: ReadIndex (Ongaro's thesis, 6.4) with
-//! messages of its own, because a round of heartbeats passes two cores, their queues and a call that is verified anew,
-//! and readers wait for all of that.
+//! Confirms with the other voters that this manager is still the leader, bypassing the Raft core. This is ReadIndex (Ongaro's
+//! thesis, 6.4) with dedicated messages: a heartbeat round passes through two Raft cores, their queues and a call whose handshake
+//! is verified each time, and readers would wait for all of that.
 //!
-//! What makes it right: who has told nobody that it votes for a later leader ([`crate::store::Votes`]) did not help to
-//! elect one. Where a majority says so after a reader came, there was none when it came, and so nothing was acknowledged
-//! that this manager had not applied: it acknowledges after it has applied, and it holds all that leaders before it had
-//! committed once it has applied an entry of its own term. What others have applied already, and shown, they know from
-//! this manager to be committed: so a reader waits for all that it has told them. No clock takes part.
+//! Why this is correct: a voter that has sent no vote for a later leader ([`crate::store::LatestVote`]) has not helped to elect
+//! one. If a majority confirms this after a read arrived, no later leader existed when the read arrived. This manager has then
+//! applied every acknowledged write: it acknowledges only after applying, and once it has applied an entry of its own term, it
+//! has everything that earlier leaders committed. Followers may already have applied and served further entries, but only up to
+//! the commit index that this manager sent them, so the read also waits for that index. None of this depends on clocks.
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -31,39 +31,41 @@ use crate::{
     types::{GroupMember, MemberId},
 };
 
-/// Questions to one manager that wait to be sent or answered.
+/// Maximum number of requests to one voter that are queued or await a response.
 const MAX_PENDING_REQUESTS: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two attempts to reach a manager.
+/// Minimum time between attempts to connect to a voter.
 const REDIAL_DELAY: Duration = Duration::from_millis(500);
 
-/// How often this manager, as leader, made certain that it still leads. Were the short way never taken, nothing else would show it.
+/// Counts how often this manager confirmed its leadership, by method. Without these counters, a fast path that is never taken
+/// would go unnoticed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeadershipConfirmations {
-    /// By asking for votes.
+    /// Confirmations by the fast path, which checks the voters' current votes.
     pub by_votes: u64,
-    /// By a round of heartbeats, because it could not be told by votes.
+    /// Confirmations that fell back to a heartbeat round, because the fast path was inconclusive.
     pub by_heartbeats: u64,
 }
 
-/// Standing connections to the other voters, on which they are asked.
+/// Persistent connections to the other voters, for confirming leadership.
 #[derive(Debug, Default)]
 pub(super) struct VoterConnections {
-    /// For each scheduler that asks: answers come where they are waited for, without another thread between.
+    /// One connection per tokio runtime and voter, so that a response arrives on the runtime that awaits it, without a hop
+    /// through another thread.
     connections: Mutex<HashMap<(rt::RuntimeId, MemberId), VoterConnection>>,
     by_votes: AtomicU64,
     by_heartbeats: AtomicU64,
-    /// Voters of an earlier release, which cannot be asked. One that was upgraded since can.
+    /// Voters that run an earlier release without the `Confirm` RPC. A voter is removed once it has been upgraded.
     unsupported: UnsupportedVoters,
 }
 
-/// The connection to one of them.
+/// The `Confirm` stream to one voter.
 #[derive(Debug)]
 struct VoterConnection {
     member: GroupMember,
     opened_at: Instant,
     envelopes: mpsc::Sender<Envelope>,
-    /// Who waits for an answer, in the order of the questions. Gone with the connection, and so is who waits.
+    /// The callers that await a response, in request order. They are dropped when the connection ends.
     pending: PendingConfirmations,
 }
 
@@ -71,25 +73,25 @@ type PendingConfirmations = Arc<Mutex<VecDeque<mpsc::Sender<VoterConfirmation>>>
 
 type UnsupportedVoters = Arc<Mutex<BTreeSet<MemberId>>>;
 
-/// Who answers, and whether its vote is still with us.
+/// A voter's id, and whether its vote still allows this manager to be the leader.
 type VoterConfirmation = (MemberId, bool);
 
-/// What the voters say of this manager's leadership.
+/// The result of confirming this manager's leadership with the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeadershipVerdict {
-    /// A majority stood by it after they were asked.
+    /// A majority confirmed the leadership after the check began.
     Confirmed,
-    /// It is none that was elected, or somebody has voted for another since.
+    /// This manager is not the elected leader, or a voter has since voted for another candidate.
     Deposed,
-    /// Too few have answered.
+    /// Too few voters responded, or the term or membership changed during the check.
     Unknown,
 }
 
-/// By what this manager leads.
+/// The term and membership under which this manager leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LeaderContext {
     term: u64,
-    /// The sets of voters, two of them while they are being changed.
+    /// The voter sets: two during a joint membership, otherwise one.
     voters: Vec<BTreeSet<MemberId>>,
     membership: Option<u64>,
 }
@@ -102,8 +104,8 @@ impl LeaderContext {
 }
 
 impl GroupInner {
-    /// The index of what is applied here or elsewhere, once a majority has said that nobody was elected after this manager.
-    /// `None`: that cannot be told this way, at least not at once.
+    /// Returns a read index that covers everything applied on any manager, once a majority has confirmed that no later leader was
+    /// elected. Returns `None` if this fast path cannot confirm that right now.
     pub(super) async fn confirmed_index(&self, timeout: Duration) -> Option<u64> {
         let context = self.leader_context()?;
         let applied = self.shared.read().last_applied?;
@@ -115,7 +117,7 @@ impl GroupInner {
         (verdict == LeadershipVerdict::Confirmed).then_some(index)
     }
 
-    /// Whether this manager leads, as the voters say from now on, whatever it has applied.
+    /// Confirms this manager's leadership with fresh responses from the voters, regardless of what it has applied.
     pub(super) async fn confirm_leadership(&self, timeout: Duration) -> LeadershipVerdict {
         match self.leader_context() {
             Some(context) => self.confirm_with_voters(&context, timeout).await,
@@ -136,13 +138,13 @@ impl GroupInner {
             while !context.is_majority(&agreed) {
                 match rt::timeout_at(deadline, responses.recv()).await {
                     Ok(Some((voter, true))) => drop(agreed.insert(voter)),
-                    // The others may be a majority all the same.
+                    // The remaining voters may still form a majority.
                     Ok(Some((_, false))) => fallback = LeadershipVerdict::Deposed,
                     Ok(None) | Err(_) => return fallback,
                 }
             }
         }
-        // Nothing may have moved under what was just counted.
+        // The count is valid only if the term and membership have not changed in the meantime.
         match self.leader_context().as_ref() == Some(context) {
             true => LeadershipVerdict::Confirmed,
             false => LeadershipVerdict::Unknown,
@@ -164,7 +166,7 @@ impl GroupInner {
         })
     }
 
-    /// Asks every other voter; who cannot be reached does not answer.
+    /// Sends a confirmation request to every other voter. An unreachable voter produces no response.
     fn request_confirmations(&self, context: &LeaderContext) -> mpsc::Receiver<VoterConfirmation> {
         let me = self.local.id();
         let (sender, responses) = mpsc::channel(MAX_PENDING_REQUESTS);
@@ -202,7 +204,7 @@ impl GroupInner {
         responses
     }
 
-    /// The line to a voter, opened anew where it is broken and that was not tried just now.
+    /// Returns the connection to a voter. Reopens a broken one, unless the last attempt was within `REDIAL_DELAY`.
     fn connection<'a>(
         &self,
         connections: &'a mut HashMap<(rt::RuntimeId, MemberId), VoterConnection>,
@@ -248,7 +250,7 @@ impl GroupInner {
                 }
                 Ok(Err(_)) | Err(_) => {}
             }
-            // Nobody waits for an answer that cannot come.
+            // Release the waiting callers, because no more responses can arrive.
             lock(&waiters).clear();
         });
         Some(VoterConnection {
@@ -260,7 +262,7 @@ impl GroupInner {
     }
 }
 
-/// Gives each answer to who asked, until the connection ends.
+/// Delivers each response to the caller that awaits it, until the connection ends.
 async fn dispatch_replies(
     voter: MemberId,
     mut replies: Streaming<Reply>,
@@ -273,7 +275,7 @@ async fn dispatch_replies(
         let Some(waiter) = lock(pending).pop_front() else {
             return;
         };
-        // Who has a majority already does not listen any more.
+        // A caller that already has a majority has dropped its receiver.
         let _ = waiter.try_send((voter, is_confirmed));
     }
 }
@@ -283,7 +285,7 @@ impl VoterConnections {
         lock(&self.connections)
     }
 
-    /// Whether heartbeats have to do, because a voter cannot be asked for its vote.
+    /// Whether a voter lacks the `Confirm` RPC, in which case reads may have to rely on heartbeats.
     pub(super) fn has_unsupported_voter(&self) -> bool {
         !lock(&self.unsupported).is_empty()
     }

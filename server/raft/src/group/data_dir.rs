@@ -1,9 +1,9 @@
-//! What lies in the data directory, opened and verified, and what happens to what is damaged:
+//! Opens and verifies the contents of the data directory, and handles damage:
 //!
-//! - applied state: deleted, and rebuilt from the newest whole snapshot and the log;
-//! - a snapshot: set aside under another name;
-//! - log or vote: everything is set aside, and this manager comes back under a new id, because it must not vote with
-//!   what it has forgotten.
+//! - A damaged applied state is deleted, and rebuilt from the newest intact snapshot and the log.
+//! - A damaged snapshot is set aside under another name.
+//! - If the log or vote is damaged, everything is set aside and the manager rejoins under a new id, because a voter that has
+//!   forgotten its log or vote must not vote again.
 
 use std::{path::Path, sync::Arc};
 
@@ -20,14 +20,14 @@ use crate::{
     store::{LogStore, SharedAppliedState, WriteBehind},
 };
 
-/// Everything that depends on the log; in this order, because a member whose log is gone is damaged as well, should
-/// this stop half-way.
+/// The directories to set aside when the log is damaged. The log comes first: if this is interrupted, the next start treats the
+/// missing log as damage too.
 const LOG_AND_STATE_DIRS: [&str; 3] = ["log", "state", "snapshots"];
 
-/// What a manager rebuilds whose state is not what the others have.
+/// The directories that a manager rebuilds after its state has diverged.
 const STATE_DIRS: [&str; 2] = ["state", "snapshots"];
 
-/// What lies on disk, opened and verified.
+/// The opened and verified contents of the data directory.
 pub(crate) struct OpenedStorage {
     pub lock: Option<DataDirLock>,
     pub identity: ManagerIdentity,
@@ -35,13 +35,13 @@ pub(crate) struct OpenedStorage {
     pub files: SnapshotFiles,
     pub shared: Arc<SharedAppliedState>,
     pub write_behind: Arc<WriteBehind>,
-    /// Who else is in the group, as `host:port`.
+    /// The other managers' addresses, as `host:port`.
     pub peer_addresses: Vec<String>,
-    /// The last entry that snapshot or applied state contain.
+    /// The last log entry that the snapshot or the applied state includes.
     pub last_covered: Option<LogPosition>,
 }
 
-/// Blocks while it reads everything.
+/// Opens the data directory. Blocks while reading and verifying all files.
 pub(super) fn open(config: &GroupConfig) -> Result<OpenedStorage, OpenError> {
     let dir = &config.data_dir;
     let lock = DataDirLock::acquire(dir)?;
@@ -123,7 +123,8 @@ fn open_log(
     Ok(LogStore::open(&log, settings)?)
 }
 
-/// With `KRAKEND_LOG_FILE_BYTES` the log begins a new file after so many bytes: for tests of that moment, and in debug builds only.
+/// Reads `KRAKEND_LOG_FILE_BYTES`, the size at which the log rotates to a new file. It exists for testing rotation, and works in
+/// debug builds only.
 fn log_file_size_override() -> Option<usize> {
     if !cfg!(debug_assertions) {
         return None;
@@ -131,8 +132,8 @@ fn log_file_size_override() -> Option<usize> {
     std::env::var("KRAKEND_LOG_FILE_BYTES").ok()?.parse().ok()
 }
 
-/// Sets everything aside. A member gets a new id with which it will ask for its old place; who never belonged to a
-/// group keeps its id.
+/// Sets the log, state and snapshots aside. A member gets a new id, which will later replace its old id in the membership. A
+/// manager that never belonged to a group keeps its id.
 fn reset_after_log_damage(
     dir: &Path,
     old: ManagerIdentity,
@@ -149,7 +150,8 @@ fn reset_after_log_damage(
     }
     let archive = quarantine_files(dir, &LOG_AND_STATE_DIRS, &damage.to_string())?;
     let mut identity = ManagerIdentity::generate();
-    // Given to the group beforehand: its leader speaks to us before we know that we were let in.
+    // Store a grant for the group in advance, because its leader starts replicating before this manager learns that it was
+    // admitted.
     identity.grant = Some(MembershipGrant {
         group_id,
         initiator: identity.manager_id,

@@ -1,8 +1,8 @@
-//! A disk that is nearly full, or does not answer.
+//! Handles a disk that is nearly full or has stalled.
 //!
-//! Below the reserve a leader takes no ordinary commands any more, until there is room again, and none either when the
-//! voters that have room are no majority; what keeps the group alive is written all the same. When the disk is nearly
-//! full a reserve file gives its room to that. A disk that does not answer the log makes its manager hand over and stop.
+//! A leader rejects non-essential commands while its free space is below the reserve, and also while the voters with enough space
+//! are not a majority. Commands that keep the group running are still written. When the disk is almost completely full, a reserve
+//! file is released to make space for them. If log I/O stalls, the manager transfers leadership and stops.
 
 use std::{
     fmt, io,
@@ -18,21 +18,22 @@ use super::{AlarmKind, GroupInner, status::report_fatal};
 use crate::{error::ProposeError, rt};
 
 const MIB: u64 = 1024 * 1024;
-/// LowDisks for many votes, a purge and a small snapshot.
+/// Size of the reserve file: enough for many votes, a purge and a small snapshot.
 const RESERVE_FILE_BYTES: u64 = 16 * MIB;
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks how much room there is.
+/// A function that measures the disk space at a path.
 pub type DiskProbe = Arc<dyn Fn(&Path) -> io::Result<DiskSpace> + Send + Sync>;
 
-/// What is done about a full or stalled disk.
+/// Settings for detecting a full or stalled disk.
 #[derive(Clone)]
 pub struct DiskSettings {
-    /// Below so many available bytes ordinary writes are refused. `None`: 512 MiB, or 5 % of the disk if that is less.
+    /// Non-essential writes are rejected when fewer bytes than this are available. `None` means 512 MiB, or 5 % of the disk if
+    /// that is less.
     pub reserve_bytes: Option<u64>,
-    /// An fsync or a read of the log that takes longer makes the manager hand over and stop.
+    /// If an fsync or a log read takes longer than this, the manager transfers leadership and stops.
     pub stall_after: Duration,
-    /// How often both are looked at.
+    /// How often to check for low space and for a stall.
     pub poll_interval: Duration,
     pub probe: DiskProbe,
 }
@@ -57,18 +58,18 @@ impl Default for DiskSettings {
     }
 }
 
-/// What the last look found: an answer does not wait for a disk that hangs.
+/// The cached result of the latest disk check, so that a status request never waits for a hung disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskStats {
-    /// What this program may still use where the data lies; `None` before the first look.
+    /// Space available to this process on the data directory's disk; `None` before the first check.
     pub available_bytes: Option<u64>,
     pub snapshot: Option<SnapshotStats>,
 }
 
-/// The newest snapshot file.
+/// Describes the newest snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotStats {
-    /// The last entry in it.
+    /// Index of the last log entry that the snapshot includes.
     pub index: u64,
     pub bytes: u64,
     pub written: SystemTime,
@@ -84,7 +85,7 @@ fn newest_snapshot(files: &SnapshotFiles) -> Option<SnapshotStats> {
     })
 }
 
-/// Looks for as long as the group is open.
+/// Monitors the disk for as long as the group is open.
 pub(super) async fn run(inner: Weak<GroupInner>, settings: DiskSettings) {
     let mut waited = Duration::ZERO;
     loop {
@@ -101,8 +102,8 @@ pub(super) async fn run(inner: Weak<GroupInner>, settings: DiskSettings) {
     }
 }
 
-/// How long the disk is waited for, counted in looks: the time in which this process itself stood still (a stopped
-/// process, a suspended machine) says nothing about the disk.
+/// Returns the updated stall time, adding at most one poll interval per check. Time during which the process itself was paused (a
+/// stopped process, a suspended machine) must not count against the disk.
 fn accumulate_stall(waited: Duration, stalled: Duration, poll_interval: Duration) -> Duration {
     if stalled < poll_interval {
         return stalled;
@@ -111,7 +112,7 @@ fn accumulate_stall(waited: Duration, stalled: Duration, poll_interval: Duration
 }
 
 impl GroupInner {
-    /// Raises alarms for what is not written and will be tried again, and ends them.
+    /// Raises or clears the alarms for failed snapshot and state writes, which are being retried.
     fn update_write_alarms(&self) {
         let snapshot = self.shared.snapshot_error.reason().map(|reason| {
             format!("cannot write a snapshot, so the log keeps growing. Retrying: {reason}")
@@ -130,7 +131,8 @@ impl GroupInner {
         }
     }
 
-    /// A probe hangs with the disk, and must not take the watch over the log with it. False when it hangs for too long.
+    /// Returns `false` if the free-space check hangs for longer than `stall_after`. The check hangs when the disk does, and that
+    /// must not disable stall detection.
     async fn check_space_with_timeout(&self, settings: &DiskSettings) -> bool {
         let mut check = std::pin::pin!(self.check_space(settings));
         let mut waited = Duration::ZERO;
@@ -165,7 +167,7 @@ impl GroupInner {
             available_bytes: Some(space.available),
             snapshot,
         });
-        // Some room above the mark, so that the alarm does not come and go with each write.
+        // Hysteresis, so that the alarm does not flap with each write.
         let threshold = match self.alarms.is_raised(AlarmKind::DiskLow) {
             true => reserve + reserve / 10,
             false => reserve,
@@ -187,7 +189,8 @@ impl GroupInner {
         }
     }
 
-    /// Hands over where that is possible, and has the process end: it cannot say what is on its disk.
+    /// Transfers leadership if possible and reports a fatal error, which ends the process: the manager can no longer know what is
+    /// on its disk.
     async fn stop_on_stalled_disk(self: Arc<Self>, stalled: Duration) {
         let reason = format!(
             "the disk under {} has not answered for {stalled:?}",
@@ -204,7 +207,7 @@ impl GroupInner {
         report_fatal(&self, reason);
     }
 
-    /// Refuses what can wait while the disk is nearly full.
+    /// Rejects non-essential commands while the disk is nearly full.
     pub(super) fn reject_if_disk_low(&self, command: &Command) -> Option<ProposeError> {
         if is_essential(command) {
             return None;
@@ -218,7 +221,8 @@ impl GroupInner {
         Some(ProposeError::ReadOnly { reason })
     }
 
-    /// The leader's own disk has room, and those of so many others do not that no quorum is left.
+    /// Returns the rejection reason if the leader has enough disk space, but so many other voters do not that the rest are no
+    /// quorum.
     fn low_disk_quorum_reason(&self) -> Option<String> {
         let low_disks = &self.local.low_disks;
         if !low_disks.is_any_low() {
@@ -237,8 +241,9 @@ impl GroupInner {
     }
 }
 
-/// Small, and needed by what goes on by itself: whatever a node's session writes but its statistics, because a session
-/// that ends takes the lease with it. Or it gives room back.
+/// Whether a command is accepted even when disk space is low: it either frees space, or is small and needed for unattended
+/// operation. The latter includes everything that a node's session writes except statistics, because a node loses its lease when
+/// its session ends.
 fn is_essential(command: &Command) -> bool {
     is_manager_upkeep(command.unwrapped())
         || is_node_upkeep(command.unwrapped())
@@ -256,7 +261,7 @@ fn is_manager_upkeep(command: &Command) -> bool {
             | Command::LeaderElected { .. }
             | Command::ReportBackup(_)
             | Command::ReportLicense { .. }
-            // While the time is held no lease is given.
+            // No leases are granted while a clock jump has put the group's time on hold.
             | Command::ReportClock { .. }
             | Command::ConfirmClock { .. }
             | Command::ResetClock { .. }
@@ -297,7 +302,7 @@ fn frees_space(command: &Command) -> bool {
     )
 }
 
-/// Taken while there is plenty of room, given up before there is none.
+/// Allocates the reserve file while space is plentiful, and releases it just before space runs out.
 fn maintain_reserve_file(dir: &Path, space: DiskSpace, reserve: u64) {
     let bytes = RESERVE_FILE_BYTES.min(reserve / 4);
     let file = ReserveFile::new(dir, bytes);
@@ -322,14 +327,14 @@ mod tests {
     #[test]
     fn a_process_that_stood_still_does_not_blame_its_disk() {
         let second = Duration::from_secs(1);
-        // Stopped for eleven seconds in the middle of an fsync, which ends right after.
+        // The process was paused for eleven seconds during an fsync, which completes right afterwards.
         let waited = accumulate_stall(Duration::ZERO, 11 * second, second);
         assert_eq!(waited, second);
         assert_eq!(
             accumulate_stall(waited, Duration::ZERO, second),
             Duration::ZERO
         );
-        // A disk that does not answer is counted look by look.
+        // A real stall adds one poll interval with each check.
         let ten = (1..=10).fold(Duration::ZERO, |waited, n| {
             accumulate_stall(waited, n * second, second)
         });

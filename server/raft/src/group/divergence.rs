@@ -1,6 +1,6 @@
-//! Do the managers have the same state? Now and then the leader writes an entry at which each of them takes the hash
-//! of its whole state, and compares. A minority that differs is quarantined: it gives no reads, does not lead, and
-//! rebuilds its state from the others at its next start, which it asks for by itself.
+//! Detects state divergence between managers. The leader periodically writes an entry at which every manager hashes its whole
+//! state, and then compares the hashes. A manager that differs from the majority is quarantined: it rejects reads, does not lead,
+//! and requests a restart, during which it rebuilds its state from the other managers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,11 +20,11 @@ use crate::{
     types::{GroupMember, MemberId},
 };
 
-/// In the data directory of a quarantined manager, with the reason.
+/// Marker file in the data directory of a quarantined manager. Contains the reason.
 const DIVERGED_MARKER: &str = "diverged.txt";
-/// In the data directory of one that was; written when its state was thrown away.
+/// Marker file that is written to the data directory when a diverged state is discarded.
 const REBUILT_MARKER: &str = "rebuilt.txt";
-/// Who differs again so soon does not get well by a restart: it waits for somebody who looks at it.
+/// If a manager diverges again within this time of a rebuild, another restart will not help, so it waits for an operator.
 const MIN_REBUILD_INTERVAL: Duration = Duration::from_secs(3_600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,12 +33,12 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const HASH_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether this manager was found to differ before it was stopped.
+/// Whether this manager was quarantined before it last stopped.
 pub(super) fn is_marked_diverged(dir: &Path) -> bool {
     marker_path(dir).exists()
 }
 
-/// Its state was thrown away, so it differs no more.
+/// Removes the quarantine marker and records the rebuild, after the diverged state has been discarded.
 pub(super) fn mark_rebuilt(dir: &Path) -> Result<(), FileError> {
     write_atomic(
         &dir.join(REBUILT_MARKER),
@@ -55,7 +55,7 @@ pub(super) fn mark_rebuilt(dir: &Path) -> Result<(), FileError> {
     }
 }
 
-/// Whether the state was rebuilt within the last hour. A file from the future is no older than that.
+/// Whether the state was rebuilt within the last hour. A modification time in the future counts as recent.
 fn was_rebuilt_recently(dir: &Path) -> bool {
     let modified = std::fs::metadata(dir.join(REBUILT_MARKER)).and_then(|it| it.modified());
     modified.is_ok_and(|modified| {
@@ -69,7 +69,8 @@ fn marker_path(dir: &Path) -> PathBuf {
     dir.join(DIVERGED_MARKER)
 }
 
-/// Compares every so often, whenever this manager leads. One that is quarantined hands over, whoever made it leader.
+/// Compares the states once per `interval` while this manager is the leader. A quarantined manager transfers leadership instead,
+/// regardless of how it became leader.
 pub(super) async fn run(inner: Weak<GroupInner>, interval: Duration) {
     let mut next = Instant::now() + interval;
     loop {
@@ -86,7 +87,7 @@ pub(super) async fn run(inner: Weak<GroupInner>, interval: Duration) {
     }
 }
 
-/// What more than half of the voters have. Others are compared with it, and have no say in it.
+/// Returns the hash reported by more than half of the voters. Learners are compared against it, but do not count towards it.
 fn majority_hash<'a>(
     hashes: impl Iterator<Item = (MemberId, &'a StateHash)>,
     voters: &BTreeSet<MemberId>,
@@ -99,7 +100,7 @@ fn majority_hash<'a>(
     counts.into_iter().find(majority).map(|(hash, _)| hash)
 }
 
-/// Whether equal answers say that nobody differs any more: who did may be the one that gives none now.
+/// Equal hashes show that the divergence is over only if every voter responded, because a missing voter may be the diverged one.
 fn all_voters_responded(responders: &BTreeSet<MemberId>, voters: &BTreeSet<MemberId>) -> bool {
     voters.is_subset(responders)
 }
@@ -144,7 +145,7 @@ impl GroupInner {
         }
     }
 
-    /// Whoever does not answer in time is left out.
+    /// Collects each member's state hash at `index`, omitting members that do not respond in time.
     async fn collect_hashes(
         &self,
         members: Vec<(MemberId, GroupMember)>,
@@ -208,11 +209,12 @@ impl GroupInner {
                 member.node.name
             ),
         );
-        // One that does not hear it is told again after the next comparison.
+        // If the request is lost, the member is notified again after the next comparison.
         let _ = self.request_hash(id, member, index, Some(expected)).await;
     }
 
-    /// For the leader: our hash, and whether that is the right one.
+    /// Returns this manager's state hash to the leader. Quarantines this manager if the request carries a different majority
+    /// hash.
     pub(crate) async fn handle_hash(&self, request: StateHashRequest) -> StateHashReply {
         let hash = self.shared.state_hashes.at(request.index);
         if let (Some(actual), Some(expected)) = (hash, request.expected)
@@ -248,8 +250,8 @@ impl GroupInner {
         }
     }
 
-    /// Waits until this manager is quarantined, the mark is on its disk, another one leads, and a restart was not tried just
-    /// before.
+    /// Waits until this manager is quarantined, the marker is on disk and another manager leads. Never returns if the state was
+    /// rebuilt recently.
     pub(super) async fn wants_rebuild(&self) {
         let dir = self.local.data_dir().to_owned();
         loop {

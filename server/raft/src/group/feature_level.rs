@@ -1,4 +1,4 @@
-//! What is new is used only when every voter can apply it.
+//! Enforces feature levels, so that a new command is used only once every voter can apply it.
 
 use krakend_domain::{Command, RELEASED_LEVEL};
 
@@ -6,13 +6,13 @@ use super::GroupInner;
 use crate::error::ProposeError;
 
 impl GroupInner {
-    /// Whether the group may apply this command yet. The leader alone is asked.
+    /// Checks that the group's feature level allows this command. Runs only on the leader.
     pub(super) fn check_level(&self, command: &Command) -> Result<(), ProposeError> {
-        // Not seen through by the optimiser: LLVM of Rust's present release drops the floor of 1 below (`needs > is.max(1)`
-        // became `needs > is`), and no group could begin.
+        // `black_box` works around a miscompilation: LLVM in the current Rust release drops the floor of 1 below (`needs >
+        // is.max(1)` became `needs > is`), so no group could bootstrap.
         let needs = std::hint::black_box(command.needs_level());
         let is = self.local.feature_level();
-        // A group that has not begun has no level; its first commands are as old as the group.
+        // A group has level 0 until it is bootstrapped, but its first commands need level 1.
         let allowed = match is {
             0 => 1,
             level => level,
@@ -21,7 +21,7 @@ impl GroupInner {
             return Err(ProposeError::FeatureLevel { needs, is });
         }
         match target_level(command) {
-            // Between the beginning and the first release there is nothing to stop at.
+            // The levels between 1 and that of the first release are not valid targets.
             Some(level) if is < level && level < RELEASED_LEVEL => {
                 let needs = RELEASED_LEVEL;
                 Err(ProposeError::FeatureLevel { needs, is })
@@ -34,7 +34,7 @@ impl GroupInner {
     fn check_voters_support(&self, level: u32) -> Result<(), ProposeError> {
         let supported = self.local.supported();
         let voters = self.voters();
-        // Who has not answered is of some release.
+        // A voter that has not reported its level supports at least that of the first release.
         let lacks_support = |id| *supported.get(id).unwrap_or(&RELEASED_LEVEL) < level;
         let Some(id) = voters.iter().find(|id| lacks_support(id)) else {
             return Ok(());

@@ -1,5 +1,5 @@
-//! A snapshot from another manager, for one whose state, snapshot and log do not meet any more: log and vote are good,
-//! so it keeps its id, but the entries before the log's beginning are nowhere on its disk.
+//! Fetches a snapshot from another manager when neither the local state nor a local snapshot reaches the start of the log. The
+//! log and vote are intact, so the manager keeps its id, but the purged entries are no longer covered by anything on its disk.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ use crate::{
 };
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// One attempt may take this long; the transfer of a large state needs its time.
+/// Timeout of one attempt. It is generous because a large state takes long to transfer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Attempts between two lines in the log.
+/// Only one in this many failed attempts is logged.
 const ATTEMPTS_PER_LOG_LINE: u32 = 5;
-/// Pieces that wait to be sent.
+/// Maximum number of snapshot chunks that are queued for sending.
 const MAX_QUEUED_CHUNKS: usize = 4;
 
-/// Fetches a snapshot that reaches to `at_least`, from whoever has one, and waits for as long as nobody has.
+/// Fetches a snapshot that includes entry `min_index` from any of `peers`, retrying until one provides it.
 pub(super) async fn fetch(
     dialer: &PeerDialer,
     local: &LocalManager,
@@ -103,8 +103,8 @@ async fn fetch_from(
     received.map_err(status_message)
 }
 
-/// Cuts what the log holds beyond its committed entries, where the snapshot says that another entry was committed
-/// there: a leader that lost its place had written them, and nobody has acknowledged them.
+/// Truncates the log after its committed entries if it conflicts with the snapshot's last entry. The removed entries were written
+/// by a deposed leader and were never acknowledged.
 pub(super) async fn truncate_conflicts(
     log: &LogStore,
     snapshot: LogPosition,
@@ -122,7 +122,7 @@ pub(super) async fn truncate_conflicts(
 }
 
 impl GroupInner {
-    /// Our newest snapshot, or a new one where that does not reach far enough.
+    /// Streams the newest snapshot to a peer, or builds a new one if the newest does not include the requested entry.
     pub(crate) async fn handle_fetch(
         &self,
         request: FetchSnapshotRequest,
@@ -171,7 +171,8 @@ impl GroupInner {
     }
 }
 
-/// Piece by piece, as the other side takes them. `one` is its turn, which lasts as long as an attempt may.
+/// Streams the file in chunks, as fast as the peer reads them. Holds `permit` until the transfer ends, at most for
+/// `ATTEMPT_TIMEOUT`.
 async fn stream_snapshot(
     file: SnapshotFile,
     permit: OwnedSemaphorePermit,
@@ -183,7 +184,7 @@ async fn stream_snapshot(
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_CHUNKS);
     rt::spawn(async move {
         let _permit = permit;
-        // Who takes longer has given up by itself.
+        // After this timeout the peer has abandoned the attempt anyway.
         let _ = rt::timeout(ATTEMPT_TIMEOUT, send_chunks(meta, content, sender)).await;
     });
     Ok(ReceiverStream::new(receiver))
@@ -226,7 +227,7 @@ mod tests {
     async fn the_permit_is_held_until_the_peer_has_the_snapshot_or_disconnects() {
         let dir = tempfile::tempdir().expect("a directory");
         let files = SnapshotFiles::open(dir.path()).expect("opened");
-        // More than waits to be sent, and nothing that could be compressed.
+        // Incompressible data that is larger than the send queue.
         let mut seed = 1u64;
         let mut noise = || {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

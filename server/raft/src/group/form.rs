@@ -1,5 +1,5 @@
-//! How managers become a group: once, exactly one, whatever the order of their starts. A peer that has a group is joined; where
-//! nobody has one it is begun ([`super::founding`]).
+//! Forms exactly one group from the managers, in whatever order they start. If a peer already has a group, this manager joins it.
+//! Otherwise a new group is bootstrapped ([`super::bootstrap`]).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,10 +24,10 @@ use crate::{
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(65);
-/// Steps between two lines in the log that say what is waited for.
+/// The reason for waiting is logged once in this many steps.
 const STEPS_PER_LOG_LINE: u32 = 12;
 
-/// What a step found out.
+/// The result of one attempt to form or join the group.
 pub(super) enum FormationStatus {
     Member,
     Waiting(String),
@@ -69,7 +69,8 @@ impl GroupInner {
         }
     }
 
-    /// A member that starts with somebody else's peers, or with somebody else's data, says so and stops.
+    /// Fails if a peer belongs to a different group, which means that this member was started with another group's peers or data
+    /// directory.
     async fn verify_same_group(&self, peers: &[String]) -> Result<(), FormGroupError> {
         let Some(ours) = self.local.identity().group_id else {
             return Ok(());
@@ -78,7 +79,8 @@ impl GroupInner {
         let others: Vec<&String> = peers.iter().filter(|peer| *peer != own_address).collect();
         let started = rt::Instant::now();
         let (mut probed, _) = self.probe(&others).await;
-        // Nobody answered at once: they may be starting as well, or a connection broke. Those that are cut off are not waited for.
+        // If all probes failed quickly, retry once: the peers may be starting too, or a connection broke. Peers that timed out
+        // are not retried.
         if probed.is_empty() && !others.is_empty() && started.elapsed() < STEP_INTERVAL {
             rt::sleep(STEP_INTERVAL).await;
             probed = self.probe(&others).await.0;
@@ -93,8 +95,8 @@ impl GroupInner {
         }
     }
 
-    /// The address and group of each peer that has a group. A group that this manager's own has replaced, by a restore or a
-    /// recovery, is left out: its members have to stop, and must not stop their successor by running when it starts.
+    /// Returns the address and group id of each peer that has a group. Omits groups that this manager's group has replaced
+    /// through a restore or recovery: their members have to stop, and must not prevent the successor from starting.
     fn groups_of<'a>(
         &self,
         probed: &'a ProbedPeers,
@@ -136,7 +138,7 @@ impl GroupInner {
                 format_probe_errors(&errors)
             )));
         }
-        // With every peer responding, too few managers mean that this one has taken another's address for its own.
+        // If every peer responded and there are still too few managers, this manager has mistaken a peer's address for its own.
         if (errors.is_empty() || probed.len() + 1 >= expect)
             && let Some(reason) = self.find_wrong_address(peers, &probed, expect).await
         {
@@ -152,8 +154,8 @@ impl GroupInner {
         self.initiate(&identity_before, &probed, expect).await
     }
 
-    /// The group's first entry holds the advertised addresses, and a group that cannot reach them never elects a leader to correct
-    /// them. So each one is tried first, unless its manager has just responded there.
+    /// Verifies each advertised address, unless its manager has just responded there. The group's first entry holds these
+    /// addresses, and a group that cannot reach them never elects a leader that could correct them.
     async fn find_wrong_address(
         &self,
         peers: &[String],
@@ -161,7 +163,8 @@ impl GroupInner {
         expect: usize,
     ) -> Option<String> {
         let own_reply = self.probe_reply();
-        // A manager need not reach itself, as behind NAT, if its address is the only one of `peers` that is left.
+        // If this manager's address is the only one in `peers` not accounted for, it needs no probe. Behind NAT, a manager may be
+        // unable to reach itself.
         let is_own_proven =
             peers.contains(&own_reply.node.raft_address) && probed.len() + 1 == expect;
         let others = probed.values();
@@ -189,7 +192,7 @@ impl GroupInner {
 
     async fn form_alone(&self) -> Result<FormationStatus, FormGroupError> {
         let _guard = self.forming.lock().await;
-        // A member that restarts has its membership in the log; only an empty log is begun here.
+        // A restarted member already has its membership in the log. Only an empty log is initialised here.
         self.local.update_identity(|identity| {
             identity.group_id.get_or_insert_with(rt::new_id);
             identity.grant = None;
@@ -197,7 +200,7 @@ impl GroupInner {
         self.initialize(self.only_self()).await
     }
 
-    /// Asks all peers who they are, without our own answer, and says who did not answer.
+    /// Requests the identity of every peer. Returns the replies, except this manager's own, and the errors of the failed probes.
     pub(super) async fn probe(&self, peers: &[&String]) -> (ProbedPeers, Vec<String>) {
         let probe = |peer: String| async move {
             let response = self.probe_one(&peer).await;
@@ -216,8 +219,8 @@ impl GroupInner {
         (probed, errors)
     }
 
-    /// Whether this manager is a member, for good. The entry that lets a newcomer in may be replaced before it is
-    /// committed: then it stands in the newcomer's log, and nobody else knows of it.
+    /// Whether this manager's membership is final. The entry that adds a new member can be overwritten before it commits, in
+    /// which case it exists only in the new member's log.
     fn is_committed_member(&self) -> bool {
         let identity = self.local.identity();
         if !self.is_member(identity.manager_id) {
@@ -228,7 +231,7 @@ impl GroupInner {
         !is_joining(&identity) || *metrics.membership_config.log_id() <= metrics.last_applied
     }
 
-    /// From here on this manager does not ask any more: whoever is removed must not come back by itself.
+    /// Records that the join is complete, so that this manager does not rejoin automatically if it is removed later.
     fn clear_join_grant(&self) -> Result<(), FormGroupError> {
         if is_joining(&self.local.identity()) {
             self.local
@@ -237,7 +240,8 @@ impl GroupInner {
         Ok(())
     }
 
-    /// A peer is in a group. Either it is ours and will call us, or we ask to be let in.
+    /// Handles a peer that already has a group: waits for the leader if this manager belongs to that group, and otherwise sends a
+    /// join request.
     async fn join_group(
         &self,
         peer: &str,
@@ -257,8 +261,8 @@ impl GroupInner {
             .grant
             .as_ref()
             .is_some_and(|it| it.group_id == theirs && !it.members.is_empty());
-        // A leader may have let us in, spoken to us, and lost its leadership before the others had the entry: then
-        // nobody knows of us, whatever we have of its log. Asking once more does no harm.
+        // A leader may have added this manager, replicated to it, and lost leadership before the other members received the
+        // entry. The group then does not know this manager, even though it has a log. Repeating the join request is harmless.
         let joining = is_joining(&identity);
         let has_log = self
             .raft
@@ -271,7 +275,7 @@ impl GroupInner {
                 "the leader of group {theirs}"
             )));
         }
-        // Kept before the question, because the leader speaks to us before it answers.
+        // Persist the grant before sending the request, because the leader starts replicating before it responds.
         let initiator = identity.manager_id;
         self.local.update_identity(|identity| {
             if identity.group_id.is_none() {
@@ -308,14 +312,14 @@ impl GroupInner {
         }))
     }
 
-    /// Has Raft write the group's first entry.
+    /// Initialises Raft, which writes the group's first entry.
     pub(super) async fn initialize(
         &self,
         members: BTreeMap<MemberId, GroupMember>,
     ) -> Result<FormationStatus, FormGroupError> {
         let result = match self.raft.initialize(members.clone()).await {
             Err(RaftError::APIError(InitializeError::NotAllowed(it))) => match it.last_log_id {
-                // The log has begun already: a leader will tell.
+                // The log is already initialised, so wait for a leader to make contact.
                 Some(_) => return Ok(FormationStatus::Waiting("the group's leader".into())),
                 None => self.initialize_after_vote(&it.vote, members).await,
             },
@@ -330,9 +334,10 @@ impl GroupInner {
         }
     }
 
-    /// Whoever has voted and has no entry may be about to get the first one, so Raft does not let it write one itself. Here
-    /// the group that it voted in was lost before it began. The entry comes as it would have come then: from a leader, of
-    /// the next term and of no name, because nobody leads that one.
+    /// Writes the first entry on a manager that has voted but has an empty log. Raft refuses to initialise such a manager,
+    /// because it may be about to receive the first entry. Here, however, the group that it voted in was lost before it started.
+    /// So the entry is injected as if a leader of the next term had sent it, with a nil leader id because that term has no real
+    /// leader.
     async fn initialize_after_vote(
         &self,
         vote: &Vote,
@@ -361,7 +366,7 @@ impl GroupInner {
         ProbeReply {
             manager_id: identity.manager_id,
             store_id: identity.store_id,
-            // A group that is not initialised yet is nothing to be joined.
+            // Do not report a group that is not initialised yet, because it cannot be joined.
             group_id: identity
                 .group_id
                 .filter(|_| self.is_member(identity.manager_id)),
@@ -379,7 +384,7 @@ pub(super) fn wrong_address_error(node: &ManagerNode, error: String) -> Membersh
     }
 }
 
-/// Which peers gave no answer, and why.
+/// Formats the failed probes as a suffix for the message that says what this manager is waiting for.
 fn format_probe_errors(errors: &[String]) -> String {
     match errors {
         [] => String::new(),
@@ -390,7 +395,7 @@ fn format_probe_errors(errors: &[String]) -> String {
     }
 }
 
-/// Whether a manager has asked to be let into a group that was there before, and is not known to be in it.
+/// Whether the manager has requested to join an existing group, and its membership is not confirmed yet.
 fn is_joining(identity: &ManagerIdentity) -> bool {
     let grant = identity.grant.as_ref();
     grant.is_some_and(|it| it.members.is_empty())

@@ -1,3 +1,5 @@
+//! [`GroupHandle`], the public interface to the Raft group.
+
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -27,7 +29,7 @@ use crate::{
     types::{ManagerNode, MemberId},
 };
 
-/// This manager's part of the group. Clones share it.
+/// A handle to this manager's Raft instance. Clones refer to the same instance.
 #[derive(Clone, Debug)]
 pub struct GroupHandle {
     inner: Arc<GroupInner>,
@@ -44,7 +46,7 @@ impl GroupHandle {
         Ok(Self { inner })
     }
 
-    /// On what a simulation has opened.
+    /// Starts Raft on storage that a simulation has opened.
     #[cfg(test)]
     pub(crate) async fn simulated(
         config: GroupConfig,
@@ -56,19 +58,19 @@ impl GroupHandle {
         Ok(Self { inner })
     }
 
-    /// From now on this manager begins an election without asking who would vote for it.
+    /// Disables pre-vote on this manager.
     #[cfg(test)]
     pub(crate) fn skip_pre_vote(&self) {
         self.inner.raft.runtime_config().pre_vote(false);
     }
 
-    /// All that is applied.
+    /// Returns a copy of the applied state, with its log position and membership.
     #[cfg(test)]
     pub(crate) fn applied_state(&self) -> crate::store::AppliedState {
         self.inner.shared.read().clone()
     }
 
-    /// Raft's own view of who leads.
+    /// Subscribes to openraft's server metrics, which include the current leader.
     #[cfg(test)]
     pub(crate) fn metrics(
         &self,
@@ -79,22 +81,23 @@ impl GroupHandle {
         self.inner.raft.server_metrics()
     }
 
-    /// Who this manager is.
+    /// Returns this manager's persistent identity.
     pub fn identity(&self) -> ManagerIdentity {
         self.inner.local.identity()
     }
 
-    /// The group, once this manager belongs to one.
+    /// Returns the group's id, once this manager belongs to a group.
     pub fn group_id(&self) -> Option<Uuid> {
         self.inner.group_id()
     }
 
-    /// What to serve on port 7001. `verify` sees each caller's certificate; without one everybody is believed.
+    /// Returns the gRPC service for port 7001. `verify` checks each caller's certificate; if it is `None`, all callers are
+    /// trusted.
     pub fn service(&self, verify: Option<PeerCertVerifier>) -> ManagerPeerServer<PeerService> {
         serve::service(&self.inner, verify)
     }
 
-    /// Serves port 7001 until `until`, over mutual TLS where the group was opened with it.
+    /// Serves port 7001 until `shutdown` resolves. Uses mutual TLS if the group was opened with TLS.
     pub async fn serve(
         &self,
         listener: TcpListener,
@@ -104,18 +107,20 @@ impl GroupHandle {
         serve::serve(&self.inner, listener, verify, shutdown).await
     }
 
-    /// Forms the group with `peers` (`host:port`, this manager included), or joins the one that they have. Returns
-    /// when this manager is a member; may be cancelled and called again. Port 7001 must be served meanwhile.
+    /// Forms the group with `peers` (`host:port`, including this manager), or joins their existing group. Returns when this
+    /// manager is a member. May be cancelled and called again. Port 7001 must be served in the meantime.
     pub async fn form(&self, peers: &[String], expect: usize) -> Result<(), FormGroupError> {
         self.inner.form(peers, expect).await
     }
 
-    /// What [`Self::form`] waits for, for people; `None` before its first step and once this manager is a member.
+    /// Describes, for operators, what [`Self::form`] is waiting for. Returns `None` before its first attempt and once this
+    /// manager is a member.
     pub fn waiting_reason(&self) -> Option<String> {
         self.inner.waiting_reason.borrow().clone()
     }
 
-    /// Has a command committed and applied, wherever the leader is. The leader stamps it.
+    /// Proposes a command and waits until it is committed and applied, forwarding it to the leader if necessary. The leader adds
+    /// the timestamp.
     pub async fn propose(
         &self,
         command: Command,
@@ -124,11 +129,12 @@ impl GroupHandle {
         self.inner.propose(command, deadline).await
     }
 
-    /// The same for what this manager decided because it leads in `term`: another leader decides for itself, so it is never
-    /// passed on.
+    /// Proposes a command that this manager decided on as the leader of `term`. The command is never forwarded, because a new
+    /// leader makes its own decisions.
     ///
     /// # Errors
-    /// [`ProposeError::NoLeader`] when this manager leads no longer, or again in a later term; nothing was written then.
+    /// [`ProposeError::NoLeader`] if this manager is no longer the leader, or leads a later term. Nothing was written in that
+    /// case.
     pub async fn propose_as_leader(
         &self,
         term: u64,
@@ -138,48 +144,50 @@ impl GroupHandle {
         self.inner.propose_as_leader(term, command, deadline).await
     }
 
-    /// A state that contains every write acknowledged before the call, on any manager.
+    /// Returns a state that contains every write acknowledged by any manager before this call.
     pub async fn linearizable(&self, deadline: Instant) -> Result<StateView, ReadError> {
         self.inner.linearizable(deadline).await
     }
 
-    /// The state as it is here and now.
+    /// Returns the local state without contacting the leader, so it may be out of date.
     pub fn stale(&self) -> StateView {
         self.inner.stale()
     }
 
-    /// Looks at the state as it is here and now, without a copy: whoever applies waits meanwhile, so for moments only.
+    /// Runs a closure on the local state without copying it. The closure must be quick, because it blocks the state machine.
     pub fn inspect<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
         inspect(&self.inner.shared.read().state)
     }
 
-    /// The state for a backup, as it is here and now; after [`Self::linearizable`] it contains what that one did.
+    /// Returns an immutable copy of the local state for a backup. After [`Self::linearizable`], the copy is at least as recent as
+    /// that read.
     pub fn backup_source(&self) -> BackupSource {
         BackupSource::new(self.inner.shared.read().clone())
     }
 
-    /// The managers' clocks, and whether this one's may stamp entries.
+    /// Returns the managers' clock offsets, and whether this manager's clock is accurate enough to timestamp entries.
     pub fn clocks(&self) -> ClockStatus {
         self.inner.clock_status()
     }
 
-    /// The feature level that each manager supports, as far as this one knows; a leader knows all that answer.
+    /// Returns the feature level that each manager is known to support. A leader knows it for every reachable member.
     pub fn supported_levels(&self) -> BTreeMap<Uuid, u32> {
         let supported = self.inner.local.supported();
         supported.into_iter().map(|(id, it)| (id.0, it)).collect()
     }
 
-    /// Which group secrets this manager holds, newest first, and which it uses, by name: its answers say so.
+    /// Sets the ids of the group secrets that this manager holds (newest first) and uses. They are reported in its responses to
+    /// peers.
     pub fn set_secrets(&self, holds: &[SecretId], uses: SecretId) {
         self.inner.set_secrets(holds, uses);
     }
 
-    /// Which group secrets each manager holds, as far as this one knows; a leader knows all that answer.
+    /// Returns the group secrets that each manager is known to hold. A leader knows them for every reachable member.
     pub fn secret_holders(&self) -> Vec<ManagerSecrets> {
         self.inner.secret_holders()
     }
 
-    /// Which group secret each manager uses, as far as this one knows.
+    /// Returns the group secret that each manager is known to use.
     pub fn secrets_used(&self) -> BTreeMap<Uuid, SecretId> {
         self.inner.secrets_used()
     }
@@ -188,23 +196,25 @@ impl GroupHandle {
         self.inner.status()
     }
 
-    /// The same, with what only the leader knows of the others; it is asked and has `within` to answer.
+    /// Like [`Self::status`], but adds the members' replication progress and reachability, if the leader provides them within
+    /// `timeout`.
     pub async fn observed_status(&self, timeout: Duration) -> GroupStatus {
         self.inner.observed_status(timeout).await
     }
 
-    /// Who answers what other managers relay to this one as leader, or ask just this one. The first to be set stays.
+    /// Sets the handler for application requests from [`Self::relay`] and [`Self::relay_to_member`]. Only the first call has an
+    /// effect.
     pub fn set_relay(&self, handler: RelayHandler) {
         self.inner.set_relay(handler);
     }
 
-    /// Asks whoever runs above the group on the leader, wherever that is.
+    /// Sends an application request to the leader's relay handler.
     pub async fn relay(&self, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, RelayError> {
         self.inner.relay(body, timeout).await
     }
 
-    /// Asks whoever runs above the group on another member, whether that leads or not. `None`: it does not answer, or is of
-    /// an earlier version.
+    /// Sends an application request to the relay handler of a specific member, which need not be the leader. Returns `None` if
+    /// the member does not respond or its version is too old.
     pub async fn relay_to_member(
         &self,
         id: Uuid,
@@ -216,66 +226,66 @@ impl GroupHandle {
             .await
     }
 
-    /// How the members follow; empty where this manager does not lead.
+    /// Returns each member's replication lag. Empty unless this manager is the leader.
     pub async fn replication_lags(&self) -> Vec<ReplicationLag> {
         self.inner.replication_lags().await
     }
 
-    /// How long the log's fsyncs took since the start.
+    /// Returns the durations of the log's fsyncs since startup.
     pub fn fsync_durations(&self) -> HistogramSnapshot {
         self.inner.log.sync_durations()
     }
 
-    /// How long proposals took while this manager led, since its start: from their arrival until they were committed and
-    /// applied. What got no answer in time is not in it.
+    /// Returns the latencies of the proposals that this manager has handled as leader since startup, from arrival until committed
+    /// and applied. Excludes proposals that timed out.
     pub fn commit_durations(&self) -> HistogramSnapshot {
         self.inner.commits.snapshot()
     }
 
-    /// What the state's records take, uncompressed, as they were written last.
+    /// Returns the uncompressed size of the state's records as last written to disk.
     pub fn state_bytes(&self) -> u64 {
         self.inner.write_behind.bytes()
     }
 
-    /// Room on the disk and the newest snapshot, as they were at most a second or so ago.
+    /// Returns the free disk space and the newest snapshot. The values are cached for about a second.
     pub fn disk(&self) -> DiskStats {
         *self.inner.disk.borrow()
     }
 
-    /// How often this manager saw another leader or term since its start.
+    /// Returns how many changes of leader or term this manager has seen since startup.
     pub fn leader_changes(&self) -> u64 {
         self.inner.leader_changes.load(Ordering::Relaxed)
     }
 
-    /// How often this manager made certain that it still leads, since its start.
+    /// Returns how often this manager has confirmed its leadership since startup.
     pub fn confirmations(&self) -> LeadershipConfirmations {
         self.inner.voter_connections.confirmations()
     }
 
-    /// What is wrong with this manager.
+    /// Returns this manager's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         self.inner.alarms.list()
     }
 
-    /// Whether this manager's state was found to differ from the majority's: nothing of it may be believed.
+    /// Whether this manager's state was found to differ from the majority's, and so must not be trusted.
     pub fn is_quarantined(&self) -> bool {
         self.inner.is_quarantined()
     }
 
-    /// Resolves when this manager is quarantined and a restart would rebuild its state. The process should stop and start
-    /// again then. Not twice within an hour.
+    /// Resolves when this manager is quarantined and a restart would rebuild its state. The process should then restart. Does not
+    /// resolve if the last rebuild was less than an hour ago.
     pub async fn wants_rebuild(&self) {
         self.inner.wants_rebuild().await;
     }
 
-    /// Compares the managers' states now, where this one leads, and not at the next time.
+    /// Runs the divergence check immediately instead of waiting for its interval. Does nothing unless this manager is the leader.
     pub async fn compare_states(&self) {
         if self.inner.is_leader() {
             self.inner.compare_states().await;
         }
     }
 
-    /// Changes the state of this manager alone, as a fault in its memory would. For tests.
+    /// Applies a command to this manager's state only, to simulate memory corruption. For tests.
     #[doc(hidden)]
     #[cfg(debug_assertions)]
     pub fn corrupt_state(&self, command: Command) {
@@ -289,7 +299,7 @@ impl GroupHandle {
         current.unwritten.is_dirty = true;
     }
 
-    /// Quarantines this manager, as a leader does that finds its state to differ. For tests.
+    /// Quarantines this manager as if the leader had found its state to differ. For tests.
     #[doc(hidden)]
     pub async fn quarantine(&self) {
         self.inner
@@ -297,17 +307,18 @@ impl GroupHandle {
             .await;
     }
 
-    /// Follows the index of the last applied entry; 0 at first.
+    /// Subscribes to the index of the last applied entry, which is 0 initially.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.shared.applied()
     }
 
-    /// Follows who leads.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<LeadershipStatus> {
         self.inner.leadership.subscribe()
     }
 
-    /// Follows what happens, entry by entry. A subscriber that lags by 4096 entries is told so and loses some.
+    /// Subscribes to the events of each applied entry. A subscriber that falls 4096 entries behind loses events and receives a
+    /// lag error.
     pub fn events(&self) -> broadcast::Receiver<(u64, Arc<Vec<ClusterEvent>>)> {
         self.inner.shared.events()
     }
@@ -327,13 +338,13 @@ impl GroupHandle {
         self.inner.change(change).await
     }
 
-    /// Makes a learner a voter, once it answers and has caught up. Past its deadline a change is indeterminate.
+    /// Promotes a learner to voter, once it is reachable and has caught up. If the deadline passes, the outcome is indeterminate.
     pub async fn promote(&self, id: Uuid, deadline: Instant) -> Result<(), MembershipError> {
         let change = MembershipChange::Promote(MemberId(id));
         self.inner.change_until(change, deadline).await
     }
 
-    /// Takes a manager out of the group.
+    /// Removes a manager from the group.
     pub async fn remove(&self, id: Uuid, deadline: Instant) -> Result<(), MembershipError> {
         let change = MembershipChange::Remove(MemberId(id));
         self.inner.change_until(change, deadline).await
@@ -349,7 +360,7 @@ impl GroupHandle {
         self.inner.change_until(change, deadline).await
     }
 
-    /// Ends a change of voters that was left half done.
+    /// Completes a voter change that was interrupted in joint membership.
     pub async fn finish_joint(&self) -> Result<(), MembershipError> {
         self.inner.change(MembershipChange::FinishJoint).await
     }
@@ -360,13 +371,13 @@ impl GroupHandle {
         self.inner.change(MembershipChange::Move { id, node }).await
     }
 
-    /// Tells every manager at `addresses` (`host:port` of port 7001) where this one is, and learns where they are.
-    /// Returns how many members answered.
+    /// Announces this manager's address to the managers at `addresses` (`host:port` of port 7001), and learns their addresses.
+    /// Returns how many members responded.
     pub async fn announce(&self, addresses: &[String]) -> usize {
         self.inner.announce(addresses).await
     }
 
-    /// Writes a snapshot file soon, where there is room for one.
+    /// Triggers a snapshot in the background, if there is enough disk space.
     pub async fn snapshot(&self) -> Result<(), MembershipError> {
         if let Some(reason) = self.inner.snapshot_space_error() {
             return Err(MembershipError::Refused(reason));
@@ -379,8 +390,7 @@ impl GroupHandle {
             .map_err(|error| MembershipError::Refused(error.to_string()))
     }
 
-    /// Hands the leadership over where there is somebody to take it, then stops. The data directory is free on
-    /// return.
+    /// Transfers leadership if there is a successor, then stops. The data directory is unlocked on return.
     pub async fn shutdown(&self) {
         if self.inner.is_leader()
             && let Some(to) = self.inner.successor()
@@ -397,14 +407,14 @@ impl GroupHandle {
         self.inner.stop().await;
     }
 
-    /// Resolves when a connection to the leader stands that tells of its end. For tests.
+    /// Resolves once the connection that detects the leader's exit is established. For tests.
     #[doc(hidden)]
     pub async fn wait_for_leader_watch(&self) {
         let mut watched_leader = self.inner.watched_leader.subscribe();
         let _ = watched_leader.wait_for(Option::is_some).await;
     }
 
-    /// Resolves when Raft has died, with the reason. The process should exit then, and be started again.
+    /// Resolves with the reason when Raft has failed fatally. The process should then exit and be restarted.
     pub async fn fatal(&self) -> String {
         let mut fault = self.inner.fault.subscribe();
         let result = fault.wait_for(Option::is_some).await;

@@ -1,3 +1,5 @@
+//! The state that the group's handle, peer service and background tasks share.
+
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
@@ -23,10 +25,10 @@ use crate::{
     types::{GroupMember, MemberId, Raft},
 };
 
-/// Between two attempts of something that waits for a leader.
+/// Delay before retrying an operation that is waiting for a leader.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Everything behind a [`super::GroupHandle`].
+/// The shared state behind a [`super::GroupHandle`].
 pub(crate) struct GroupInner {
     pub(crate) raft: Raft,
     pub(crate) local: Arc<LocalManager>,
@@ -38,36 +40,36 @@ pub(crate) struct GroupInner {
     pub(super) tls: Option<ReloadableTls>,
     pub(super) timers: RaftTimers,
     pub(super) leadership: watch::Sender<LeadershipStatus>,
-    /// One step of forming at a time, ours or another manager's. Holds the peers that the settings name (`host:port`).
+    /// Serialises this manager's formation steps and its handling of grant requests. Holds the configured peers (`host:port`).
     pub(super) forming: tokio::sync::Mutex<Vec<String>>,
-    /// What this manager waits for to become a member of the group, as its last step found it.
+    /// Why this manager is not a member yet, according to its latest formation step.
     pub(super) waiting_reason: watch::Sender<Option<String>>,
     pub(super) alarms: ActiveAlarms,
-    /// What the last look at the disk found.
+    /// The result of the latest disk check.
     pub(super) disk: watch::Sender<DiskStats>,
     pub(super) proposals: ProposalQueue,
-    /// From a proposal's arrival here, at the leader, until it is committed and applied.
+    /// Measures the time from a proposal's arrival at this leader until it is committed and applied.
     pub(super) commits: DurationHistogram,
-    /// Where linearizable reads wait for the leader's commit index.
+    /// Coalesces the read index requests of concurrent linearizable reads.
     pub(super) reads: CoalescerPerRuntime<ReadIndexOutcome>,
-    /// Whom this manager votes for.
+    /// This manager's latest vote, readable without going through the Raft core.
     pub(crate) latest_vote: LatestVote,
-    /// Where the others are asked whether they still do.
+    /// The connections on which this manager confirms its leadership with the other voters.
     pub(super) voter_connections: VoterConnections,
-    /// Snapshots given to managers that ask for one: one at a time, until its last piece is on its way.
+    /// Allows one peer at a time to fetch a snapshot. The permit is held until the last chunk is sent.
     pub(super) fetch_permits: Arc<tokio::sync::Semaphore>,
     pub(super) fault: watch::Sender<Option<String>>,
     pub(super) leader_changes: AtomicU64,
-    /// The leader to whom a connection stands that tells of its end.
+    /// The leader to which a connection is open for detecting its exit.
     pub(super) watched_leader: watch::Sender<Option<MemberId>>,
-    /// The leader whose process was seen to end, and its term.
+    /// The leader whose process was seen to exit, and its term.
     pub(super) dead_leader: watch::Sender<Option<(MemberId, u64)>>,
-    /// Where they run; a simulation has none.
+    /// A handle to Raft's runtime; `None` in a simulation.
     pub(super) runtime_handle: Option<Handle>,
-    /// Raft's threads; gone after the stop.
+    /// The runtime that Raft runs on; `None` after stopping.
     pub(super) runtime: Mutex<Option<rt::Pool>>,
     pub(super) lock: Mutex<Option<DataDirLock>>,
-    /// Who answers what other managers relay to this one as leader.
+    /// The handler for application requests that other managers relay to this one.
     pub(super) relay: super::relay::RelayHandlerSlot,
 }
 
@@ -84,7 +86,7 @@ impl GroupInner {
         self.raft.server_metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// The leader's id and where it is, when it is somebody else.
+    /// Returns the leader's id and current address, if the leader is another manager.
     pub(super) fn remote_leader(&self) -> Option<(MemberId, GroupMember)> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -101,9 +103,9 @@ impl GroupInner {
         self.local.identity().group_id
     }
 
-    /// Stops everything without handing over. Safe to call twice.
+    /// Stops everything without transferring leadership. Safe to call twice.
     pub(super) async fn stop(&self) {
-        // An error means that it has stopped already.
+        // An error means that Raft has already stopped.
         let _ = self.raft.shutdown().await;
         self.log.close().await;
         let write_behind = self.write_behind.clone();

@@ -1,4 +1,4 @@
-//! The other managers as they were last known, in a file of its own: whom to ask when log and state are gone.
+//! Stores the last known members in a separate file, so that a manager can still find its peers after losing its log and state.
 
 use std::{fs, path::Path, sync::Weak};
 
@@ -11,10 +11,10 @@ use crate::rt;
 
 const FILE_NAME: &str = "known-managers.json";
 const FORMAT: u32 = 1;
-/// More members than any group has.
+/// Limit on the list's length, larger than any real group.
 const MAX_MANAGERS: usize = 64;
 
-/// A hint: who answers at an address proves its id.
+/// A manager's last known address. This is only a hint: the manager that responds there must still prove its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KnownManager {
     pub id: Uuid,
@@ -27,7 +27,7 @@ struct KnownManagersFile {
     managers: Vec<KnownManager>,
 }
 
-/// Nothing where there is no such file, or none that can be read: it is only a hint.
+/// Returns an empty list if the file is missing or unreadable, because it is only a hint.
 pub(super) fn read(dir: &Path) -> Vec<KnownManager> {
     let content = fs::read(dir.join(FILE_NAME)).unwrap_or_default();
     match serde_json::from_slice::<KnownManagersFile>(&content) {
@@ -36,7 +36,7 @@ pub(super) fn read(dir: &Path) -> Vec<KnownManager> {
     }
 }
 
-/// Addresses of everybody but `me` and `own`: the configured peers first, then those that were known.
+/// Returns the configured peers followed by the known managers' addresses, excluding this manager.
 pub(super) fn peer_addresses(
     peers: &[String],
     known: &[KnownManager],

@@ -1,10 +1,10 @@
-//! A successor within a fraction of an election timeout, when the leader's process has ended.
+//! Fails over within a fraction of an election timeout when the leader's process exits.
 //!
-//! A kernel closes the connections of a process that ends, so a follower that keeps one open to the leader hears of its
-//! death at once. Alone that proves nothing: it dials again, and only a refused connection, or an answer from another
-//! run of the process, counts. When a majority of the voters has seen the same, the one whose log reaches furthest
-//! takes over as if the leader had named it (Raft's leadership transfer; Ongaro's thesis, 3.10). Everything else,
-//! silent partitions above all, is left to the election timeout: a living leader must not be deposed by mistake.
+//! The kernel closes the connections of a process that exits, so a follower that keeps one open to the leader notices
+//! immediately. A closed connection alone proves nothing, so the follower redials. Only a refused connection or a response from a
+//! restarted process counts as proof. Once a majority of voters has observed the same, the voter with the longest log takes over
+//! as if the leader had chosen it (Raft's leadership transfer; Ongaro's thesis, 3.10). All other failures, especially silent
+//! partitions, are left to the election timeout, because a live leader must not be deposed by mistake.
 
 use std::{
     cmp::Reverse,
@@ -27,18 +27,19 @@ use crate::{
 
 const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIAL_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long another voter may take to notice what we have noticed.
+/// How long a voter waits to observe the leader's exit itself when a peer requests confirmation.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(150);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// The others leave so much time to the one whose turn it is.
+/// The head start that the other voters give the preferred successor.
 const TAKEOVER_DELAY: Duration = Duration::from_millis(100);
-/// A kernel closes the sockets of a process one after the other: a redial may reach a listener that is about to go.
+/// Delay between fast redials. The kernel closes a process's sockets one by one, so a redial may reach a listener that is about
+/// to close.
 const REDIAL_DELAY: Duration = Duration::from_millis(10);
-/// So often in a row, then every [`RETRY`].
+/// After this many consecutive failures, the delay between redials becomes [`SLOW_REDIAL_DELAY`].
 const MAX_FAST_REDIALS: u32 = 50;
 const SLOW_REDIAL_DELAY: Duration = Duration::from_millis(500);
 
-/// Watches each leader that is somebody else, for as long as the group is open.
+/// Watches the current leader whenever it is another manager, for as long as the group is open.
 pub(super) async fn run(inner: Weak<GroupInner>) {
     let Some(mut leadership) = inner.upgrade().map(|it| it.leadership.subscribe()) else {
         return;
@@ -61,13 +62,14 @@ pub(super) async fn run(inner: Weak<GroupInner>) {
     }
 }
 
-/// Follows one leader of one term to its end. Never returns while this manager believes in that leader.
+/// Watches the leader of one term until its process exits, then tries to take over. Does not return while this manager still
+/// follows that leader.
 async fn watch(inner: &Weak<GroupInner>, leader: MemberId, term: u64) {
     let mut last_run_id = None;
     let mut failures = 0;
     loop {
         match connect_to_leader(inner, leader).await {
-            // Another run: it does not lead any more, but does not say so before the election timeout.
+            // The process has restarted. It is no longer the leader, but would not reveal that before the election timeout.
             LeaderLiveness::Alive(run_id, _) if last_run_id.is_some_and(|it| it != run_id) => break,
             LeaderLiveness::Alive(run_id, mut stream) => {
                 (last_run_id, failures) = (Some(run_id), 0);
@@ -75,7 +77,7 @@ async fn watch(inner: &Weak<GroupInner>, leader: MemberId, term: u64) {
                 while let Ok(Some(_)) = stream.message().await {}
                 set_watched_leader(inner, None);
             }
-            // The machine answers that nobody listens there.
+            // The connection was refused, so no process listens at the address.
             LeaderLiveness::Gone => break,
             LeaderLiveness::Unknown => {
                 failures += 1;
@@ -104,7 +106,7 @@ fn set_watched_leader(inner: &Weak<GroupInner>, leader: Option<MemberId>) {
 }
 
 enum LeaderLiveness {
-    /// Its run, and the connection that tells of its end.
+    /// The leader is running. Holds its run id and the stream that closes when its process exits.
     Alive(ProcessRunId, Box<Streaming<Reply>>),
     Gone,
     Unknown,
@@ -148,13 +150,13 @@ impl GroupInner {
         self.raft.data_metrics().borrow_watched().last_log
     }
 
-    /// Whether this manager still follows that leader of that term.
+    /// Whether this manager still follows `leader` in `term`.
     fn follows(&self, leader: MemberId, term: u64) -> bool {
         let current = self.current_leadership();
         current.term == term && current.leader == Some(leader.0) && !current.is_me
     }
 
-    /// What this manager has seen of the leader; it waits a moment for seeing it too.
+    /// Reports whether this manager has also observed the leader's exit, waiting briefly if it has not yet.
     pub(crate) async fn handle_confirm_death(
         &self,
         request: LeaderDeathRequest,
@@ -169,7 +171,7 @@ impl GroupInner {
         }
     }
 
-    /// Takes over from a leader whose process has ended, when that is this manager's turn.
+    /// Takes over from a leader whose process has exited, if a majority confirms the exit. The preferred successor goes first.
     async fn try_take_over(self: &Arc<Self>, leader: MemberId, term: u64) {
         let status = self.status();
         let me = self.local.id();
@@ -222,7 +224,8 @@ impl GroupInner {
         Some((id, response.last_log))
     }
 
-    /// Tells the others, then this manager's own Raft, that the dead leader's lease is over and who comes next.
+    /// Sends a leadership transfer on the dead leader's behalf, first to the other witnesses and then to the local Raft. It ends
+    /// the leader's lease and names this manager as the successor.
     async fn take_over(&self, witnesses: &[(MemberId, Option<LogId>)]) {
         let me = self.local.id();
         let vote = self.raft.server_metrics().borrow_watched().vote;
@@ -254,7 +257,7 @@ impl GroupInner {
     }
 }
 
-/// Whose turn it is: the longest log, and among equals the lowest id.
+/// Picks the voter with the longest log, breaking ties by the lowest id.
 fn preferred_successor(witnesses: &[(MemberId, Option<LogId>)]) -> Option<MemberId> {
     witnesses
         .iter()

@@ -1,3 +1,5 @@
+//! Membership changes and leadership transfer, with the checks that protect the quorum.
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -18,17 +20,17 @@ use crate::{
     types::{GroupMember, ManagerNode, MemberId, TypeConfig},
 };
 
-/// How long one change may take; a learner catches up within this or is tried again.
+/// Timeout of one membership change. If a learner does not catch up within it, the change is retried.
 pub const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl GroupInner {
-    /// Has the leader, wherever it is, change the membership.
+    /// Changes the membership, forwarding the request to the leader if necessary.
     pub(super) async fn change(&self, change: MembershipChange) -> Result<(), MembershipError> {
         let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
         self.change_until(change, deadline).await
     }
 
-    /// The same with an answer by the deadline. What is under way then may still happen.
+    /// Like [`Self::change`], with an explicit deadline. A change that is in progress at the deadline may still take effect.
     pub(super) async fn change_until(
         &self,
         change: MembershipChange,
@@ -82,7 +84,7 @@ impl GroupInner {
         }
     }
 
-    /// Carries a change out, when this manager leads.
+    /// Performs a membership change if this manager is the leader.
     pub(crate) async fn handle_change(&self, change: MembershipChange) -> MembershipChangeReply {
         if !self.is_leader() {
             return MembershipChangeReply::NotLeader;
@@ -118,8 +120,8 @@ impl GroupInner {
         await_change(added).await
     }
 
-    /// Refuses an id that was removed: its question may be older than the removal. What the newest membership took out is known
-    /// once that is applied.
+    /// Rejects an id that was removed, because its join request may predate the removal. First waits until the latest membership
+    /// entry is applied, since removals are recorded only then.
     pub(super) async fn check_not_removed(&self, id: MemberId) -> Result<(), MembershipError> {
         let newest = {
             let metrics = self.raft.server_metrics();
@@ -149,8 +151,8 @@ impl GroupInner {
         await_change(self.raft.change_membership(change, false)).await
     }
 
-    /// Refuses a vote to a manager that does not answer or is far behind: a majority might wait for it, with every write.
-    /// Where it may vote, the majority that answers now is one with it as well.
+    /// Rejects promoting a learner that is unreachable or far behind, because every write might then have to wait for it. If the
+    /// check passes, the reachable voters remain a majority after the promotion.
     async fn check_promotable(&self, id: MemberId) -> Result<(), MembershipError> {
         let deadline = Instant::now() + self.reachability_timeout();
         loop {
@@ -165,18 +167,19 @@ impl GroupInner {
         }
     }
 
-    /// A leader that has just begun has heard nobody yet, so it is given a moment before it judges who answers.
+    /// How long to wait before treating a member as unreachable. A new leader has not received any heartbeat responses yet.
     fn reachability_timeout(&self) -> Duration {
         2 * self.timers.election_max()
     }
 
-    /// A joint membership is left towards the voters that it was begun for.
+    /// Leaves a joint membership by switching to its new voter set.
     async fn finish_joint(&self) -> Result<(), MembershipError> {
         let change = ChangeMembers::AddVoterIds(BTreeSet::new());
         await_change(self.raft.change_membership(change, false)).await
     }
 
-    /// Writes where a member is. Its id and data directory stay, so this cannot make two of one.
+    /// Updates a member's name and addresses. Its id and store id stay the same, so this cannot make two managers act as one
+    /// member.
     async fn set_node(&self, id: MemberId, node: ManagerNode) -> Result<(), MembershipError> {
         let known = self
             .find_member(id)
@@ -199,7 +202,7 @@ impl GroupInner {
             return Err(MembershipError::NoSuchManager(id.0));
         }
         let voters = self.voters();
-        // A leader does not take itself out: the next one does.
+        // A leader does not remove itself. It transfers leadership, and its successor performs the removal.
         if id == self.local.id() && voters.len() > 1 {
             let successor = self.successor().ok_or(MembershipError::NoLeader)?;
             self.transfer(successor).await?;
@@ -217,7 +220,7 @@ impl GroupInner {
         await_change(self.raft.change_membership(change, false)).await
     }
 
-    /// Refuses to take out a voter without whom the rest would have no majority that answers.
+    /// Rejects removing a voter unless a majority of the remaining voters is reachable.
     async fn check_quorum_after_removal(&self, id: MemberId) -> Result<(), MembershipError> {
         let deadline = Instant::now() + self.reachability_timeout();
         loop {
@@ -239,7 +242,7 @@ impl GroupInner {
         }
     }
 
-    /// Gives the leadership to one voter and waits until it has it.
+    /// Transfers leadership to a voter and waits until that voter leads.
     pub(super) async fn transfer(&self, to: MemberId) -> Result<(), MembershipError> {
         if to == self.local.id() {
             return Ok(());
@@ -262,7 +265,7 @@ impl GroupInner {
         }
     }
 
-    /// The one to lead when this manager, the leader, stops: of the voters that answer the one whose log reaches furthest.
+    /// Picks the voter that this leader should transfer leadership to, preferring reachable voters and then the longest log.
     pub(super) fn successor(&self) -> Option<MemberId> {
         let members = self.status().members.into_iter();
         members
@@ -271,7 +274,7 @@ impl GroupInner {
             .map(|it| MemberId(it.id))
     }
 
-    /// Lets a manager with the group's certificate in, as learner. The leader promotes it when it has been stable.
+    /// Adds a manager that has the group's certificate as a learner. The leader promotes it once it has been stable for a while.
     pub(crate) async fn handle_join(&self, request: JoinRequest) -> JoinReply {
         let id = MemberId(request.manager_id);
         if let Err(error) = self.check_address(id.0, &request.node.raft_address).await {
@@ -300,7 +303,7 @@ impl GroupInner {
         metrics.membership_config.voter_ids().collect()
     }
 
-    /// A member once the entry that says so is here.
+    /// Whether `id` is in the latest membership entry of the local log, committed or not.
     pub(super) fn is_member(&self, id: Uuid) -> bool {
         self.find_member(MemberId(id)).is_some()
     }

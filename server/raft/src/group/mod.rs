@@ -1,4 +1,4 @@
-//! The handle to the group, and what stands behind it.
+//! [`GroupHandle`], its implementation and its background tasks.
 
 mod alarms;
 mod announce;

@@ -1,3 +1,5 @@
+//! The group's configuration, and the startup of Raft and its background tasks.
+
 use std::{
     path::PathBuf,
     sync::{Arc, Mutex, atomic::AtomicU64},
@@ -30,8 +32,8 @@ use crate::{
     types::{ManagerNode, Raft},
 };
 
-/// Threads for Raft alone, so that it does not wait behind the manager's other work: half of the processors. On a
-/// small machine it is one, because two that hand their tasks to each other cost more than they do.
+/// Raft gets dedicated threads, so that it does not queue behind the manager's other work: half of the processors, at most four.
+/// A small machine gets one, because handing tasks between two threads would cost more than it gains.
 fn raft_thread_count() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     (processors / 2).clamp(1, 4)
@@ -40,16 +42,16 @@ fn raft_thread_count() -> usize {
 /// Hashing a whole state costs each manager some CPU.
 const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
-/// When snapshots are written, and how much log stays behind them.
+/// When snapshots are written, and how much of the log is retained afterwards.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotSettings {
-    /// After so many bytes of log.
+    /// A snapshot is due after this many bytes have been appended to the log.
     pub threshold_bytes: u64,
-    /// After so long, when anything was applied since.
+    /// A snapshot is also due this long after the previous one, if any entry was applied since.
     pub interval: Duration,
-    /// Entries that stay in the log, so that a manager that was away for a while needs no snapshot.
+    /// Number of entries retained after a snapshot, so that a manager that was down briefly can catch up from the log.
     pub keep_entries: u64,
-    /// How often the two limits are looked at.
+    /// How often to check whether a snapshot is due.
     pub poll_interval: Duration,
 }
 
@@ -64,14 +66,14 @@ impl Default for SnapshotSettings {
     }
 }
 
-/// What a manager has to know to open its part of the group.
+/// The configuration of this manager's Raft instance.
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
-    /// Everything that is kept lies here.
+    /// The directory for all persistent data.
     pub data_dir: PathBuf,
-    /// How this manager is called and reached.
+    /// This manager's name and advertised addresses.
     pub manager: ManagerNode,
-    /// The other managers as the settings know them, as `host:port`: whom to ask when files of this one are damaged.
+    /// The configured peers, as `host:port`. They are contacted when this manager's files are damaged.
     pub peers: Vec<String>,
     pub timers: RaftTimers,
     pub snapshots: SnapshotSettings,
@@ -83,7 +85,7 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
-    /// With the settings of a local network.
+    /// Creates a configuration with the defaults for a local network.
     pub fn new(data_dir: PathBuf, manager: ManagerNode) -> Self {
         Self {
             data_dir,
@@ -113,7 +115,7 @@ impl GroupInner {
         Self::start(config, storage, dialer, clock).await
     }
 
-    /// Starts Raft, and everything that watches it.
+    /// Starts Raft and the background tasks that monitor it.
     pub(crate) async fn start(
         config: GroupConfig,
         storage: OpenedStorage,
@@ -205,7 +207,7 @@ impl GroupInner {
     }
 }
 
-/// Where the log begins behind everything that is known of the state, another manager has to help.
+/// Fetches a snapshot from a peer if the log has been purged beyond both the applied state and the newest snapshot.
 async fn fetch_missing_snapshot(
     storage: &OpenedStorage,
     dialer: &PeerDialer,
@@ -228,9 +230,9 @@ async fn fetch_missing_snapshot(
     Ok(fetch_snapshot::truncate_conflicts(&storage.log, snapshot.position).await?)
 }
 
-/// A log that ends before the applied state is purged up to there when Raft starts, and a purged log wants a snapshot
-/// that reaches as far. So it comes to be: a follower applies what the others have on disk before it has it on its own,
-/// the state is written, and then the power goes.
+/// Builds a snapshot if none reaches the start of the log. When the log ends before the applied state, Raft purges it up to that
+/// state at startup, and then needs a snapshot that covers the purged entries. This happens when a follower applies committed
+/// entries before its own fsync, writes the state, and then loses power.
 async fn build_missing_snapshot(storage: &OpenedStorage) -> Result<(), OpenError> {
     let summary = storage.log.summary().await?;
     let index = |it: Option<LogPosition>| it.map_or(0, |it| it.index);
@@ -255,7 +257,7 @@ async fn build_missing_snapshot(storage: &OpenedStorage) -> Result<(), OpenError
     written.map(drop).map_err(|error| to_error(&error))
 }
 
-/// Leaves nothing running behind an error.
+/// Shuts down the runtime and the log after a failed start.
 async fn abort_start(runtime: rt::Pool, log: &LogStore, reason: String) -> OpenError {
     runtime.shutdown_background();
     log.close().await;

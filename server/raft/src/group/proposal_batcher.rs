@@ -1,20 +1,22 @@
+//! Groups waiting proposals into batches, and limits how many batches are in flight.
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Who waits to be handed over together. Turns do it: each takes all who wait at its time, and only so many are not over
-/// at once, so under load a turn carries those who came during the turns before it.
+/// Batches waiting proposals, with at most `limit` batches in flight. Each batch takes everything that is waiting, so under load
+/// it carries the proposals that arrived during the previous batches.
 #[derive(Debug)]
 pub(super) struct ProposalBatcher<T> {
     state: Mutex<BatcherState<T>>,
-    /// Turns that may be under way.
+    /// Maximum number of batches in flight.
     limit: usize,
 }
 
 #[derive(Debug)]
 struct BatcherState<T> {
     waiting: Vec<T>,
-    /// Turns that are not over.
+    /// Number of batches that have started but not finished.
     in_flight: usize,
-    /// One of them has not taken anybody yet, so nobody else needs to begin one.
+    /// Whether a started batch has yet to take its items. If so, new items join it instead of starting another.
     has_open_batch: bool,
 }
 
@@ -30,7 +32,7 @@ impl<T> ProposalBatcher<T> {
         }
     }
 
-    /// Joins; true for who has to take a turn.
+    /// Queues an item. Returns `true` if the caller must run a new batch.
     pub(super) fn push(&self, item: T) -> bool {
         let mut state = self.state();
         state.waiting.push(item);
@@ -42,14 +44,14 @@ impl<T> ProposalBatcher<T> {
         starts_batch
     }
 
-    /// Everybody who waits, in the order in which they came; for a turn that has begun.
+    /// Takes all waiting items, in arrival order, for the batch that has started.
     pub(super) fn take_batch(&self) -> Vec<T> {
         let mut state = self.state();
         state.has_open_batch = false;
         std::mem::take(&mut state.waiting)
     }
 
-    /// Ends a turn. True where somebody waits: then it was none too many, and the caller has the next one.
+    /// Finishes a batch. Returns `true` if waiting items need a new batch, which the caller must then run in the same slot.
     pub(super) fn finish_batch(&self) -> bool {
         let mut state = self.state();
         let starts_next = !state.has_open_batch && !state.waiting.is_empty();
@@ -60,7 +62,7 @@ impl<T> ProposalBatcher<T> {
         starts_next
     }
 
-    /// Ends a turn that failed. Who waits is let go.
+    /// Ends a failed batch and drops all waiting items.
     pub(super) fn abort_batch(&self) {
         let mut state = self.state();
         state.in_flight -= 1;

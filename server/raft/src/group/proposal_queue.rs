@@ -1,3 +1,5 @@
+//! Queues proposals on the leader and submits them to Raft in batches.
+
 use std::{
     sync::{
         Arc,
@@ -19,23 +21,23 @@ use crate::{
     types::{CommandPayload, Raft, TypeConfig},
 };
 
-/// More than a message between managers takes is not gathered, in bytes.
+/// Size limit of a batch, so that it fits into one message between managers.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
-/// Batches on their way to being applied. While one is, the next gathers: under load there are few and large ones, and
-/// what a batch costs (wakes, messages, an fsync on each manager) is shared by many writes. With one alone, processors and
-/// disks would rest while its answers go out.
+/// Maximum number of batches that are submitted but not yet applied. The next batch fills up in the meantime, so under load
+/// batches are few and large, and many writes share the cost of each (wakeups, messages, an fsync on every manager). With a limit
+/// of one, processors and disks would idle while a batch's responses are sent.
 const MAX_BATCHES_IN_FLIGHT: usize = 2;
 
-/// A batch that takes longer does not hold up those behind it any more: it waits for a quorum that is away.
+/// After this time a batch frees its slot for later ones, because it is evidently waiting for an unavailable quorum.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 type WriteResult = Result<WriteResponse<TypeConfig>, ClientWriteError<TypeConfig>>;
 type ProposalOutcome = Result<WriteResult, Fatal<TypeConfig>>;
 type ProposalOutcomeStream = BoxStream<'static, ProposalOutcome>;
 
-/// Gathers what is proposed at the same time, so that Raft's core, the log and the followers see it as one. Whoever
-/// begins a batch lets the others that are ready to run come too; beyond that nobody waits for company who need not.
+/// Batches concurrent proposals, so that the Raft core, the log and the followers process them together. A new batch yields once,
+/// so that other runnable tasks can add their proposals, but never waits to fill up.
 pub(super) struct ProposalQueue(Arc<ProposalBatcher<PendingProposal>>);
 
 struct PendingProposal {
@@ -44,23 +46,24 @@ struct PendingProposal {
     claim: ProposalClaim,
 }
 
-/// Whether Raft gets a proposal or its caller takes it back: whoever decides first.
+/// Decides the race between submitting a proposal to Raft and withdrawing it at its deadline. The first side to claim the
+/// proposal wins.
 #[derive(Clone, Debug, Default)]
 struct ProposalClaim(Arc<AtomicBool>);
 
 impl ProposalClaim {
-    /// True for the first who asks.
+    /// Returns `true` for the first caller only.
     fn try_claim(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
-/// No answer before the deadline.
+/// A proposal's deadline passed before it had a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProposalTimeoutError {
-    /// It was taken back before Raft got it: nothing was written, and nothing will be.
+    /// The proposal was withdrawn before it reached Raft. Nothing was written, and nothing will be.
     Withdrawn,
-    /// Raft has it.
+    /// The proposal was already submitted to Raft, and may still be committed.
     Submitted,
 }
 
@@ -71,7 +74,7 @@ impl Default for ProposalQueue {
 }
 
 impl ProposalQueue {
-    /// Appends and waits until it is applied. Who stops waiting before may have appended all the same.
+    /// Appends an entry and waits until it is applied. If the caller is cancelled, the entry may still be appended.
     pub(super) async fn write(
         &self,
         raft: &Raft,
@@ -80,7 +83,7 @@ impl ProposalQueue {
     ) -> Result<ProposalOutcome, ProposalTimeoutError> {
         let (receiver, claim, starts_batch) = self.enqueue(payload);
         if starts_batch {
-            // Not by this caller, who may give up while others wait.
+            // Runs in its own task, because this caller may be cancelled while others still wait.
             rt::spawn(run_batches(self.0.clone(), raft.clone()));
         }
         await_outcome(receiver, &claim, deadline).await
@@ -114,15 +117,16 @@ async fn await_outcome(
 }
 
 impl PendingProposal {
-    /// Whether it still is to be written; from then on it may have been.
+    /// Claims the proposal for submission, after which it cannot be withdrawn. Returns `false` if its caller has timed out or was
+    /// cancelled.
     fn claim_for_submit(&self) -> bool {
         !self.responder.is_closed() && self.claim.try_claim()
     }
 }
 
-/// Takes turns for as long as somebody waits.
+/// Submits batches to Raft for as long as proposals are waiting.
 async fn run_batches(batcher: Arc<ProposalBatcher<PendingProposal>>, raft: Raft) {
-    /// A turn that panics must not be under way for ever.
+    /// Frees the batch's slot if the task panics, so that the batch does not count as in flight forever.
     struct AbortOnPanicGuard(Arc<ProposalBatcher<PendingProposal>>);
     impl Drop for AbortOnPanicGuard {
         fn drop(&mut self) {
@@ -138,7 +142,7 @@ async fn run_batches(batcher: Arc<ProposalBatcher<PendingProposal>>, raft: Raft)
         let mut submitted = Vec::new();
         while !waiting.is_empty() {
             let rest = waiting.split_off(batch_len(&waiting));
-            // Nothing of the others was appended, and nothing needs to be.
+            // Drop withdrawn and cancelled proposals. They have not been appended, and no caller waits for them.
             waiting.retain(PendingProposal::claim_for_submit);
             if !waiting.is_empty() {
                 submitted.push(submit(&raft, waiting).await);
@@ -155,7 +159,7 @@ async fn run_batches(batcher: Arc<ProposalBatcher<PendingProposal>>, raft: Raft)
     }
 }
 
-/// How many of them fit into a message; at least one.
+/// Returns how many of the waiting proposals fit into one message, but at least one.
 fn batch_len(waiting: &[PendingProposal]) -> usize {
     let mut bytes = 0;
     let first_excess = waiting.iter().position(|it| {
@@ -202,7 +206,7 @@ async fn respond(
                 let _ = responder.send(Err(fatal.clone()));
             }
         }
-        // Those after an end without a word learn of it by their dropped channel.
+        // If the stream ends early, the remaining callers find out when their channels are dropped.
         Ok(mut outcomes) => {
             for responder in responders {
                 let Some(outcome) = outcomes.next().await else {

@@ -1,3 +1,5 @@
+//! Proposes commands: validates them on the leader, forwards them from followers, and retries until the deadline.
+
 use std::time::Duration;
 
 use krakend_domain::{ClockVerdict, Command, CommandOutput};
@@ -15,14 +17,14 @@ use crate::{
     types::{ApplyResponse, CommandPayload, TypeConfig},
 };
 
-/// How long a manager that has passed a write on waits until it has applied it, too.
+/// How long a manager that forwarded a write waits to apply it locally before responding.
 const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The leader ends a twentieth of the time earlier, at most so much, so that its word on a proposal that it has not begun
-/// arrives before the deadline here.
+/// A forwarded proposal's timeout is shortened by a twentieth, but at most by this much. The leader's response that it never
+/// submitted the proposal then arrives before the local deadline.
 const MAX_RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
-/// A command that is committed and applied.
+/// The log position and output of a command that was committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct AppliedProposal {
     pub index: u64,
@@ -30,12 +32,12 @@ pub struct AppliedProposal {
     pub applied: CommandOutput,
 }
 
-/// What came of one attempt.
+/// The result of one attempt to propose a command.
 enum ProposeAttempt {
     Done(Result<AppliedProposal, ProposeError>),
-    /// Nothing was written; somebody else may lead.
+    /// Nothing was written. Another manager may be the leader.
     NotLeader,
-    /// Nothing was written, and this is why; somebody else will lead, or there is no time left.
+    /// Nothing was written, for the given reason: leadership is about to be transferred, or the time ran out.
     Retryable(ProposeError),
 }
 
@@ -45,7 +47,7 @@ impl GroupInner {
         command: Command,
         deadline: Instant,
     ) -> Result<AppliedProposal, ProposeError> {
-        // A retry finds out what came of the first attempt.
+        // Retrying an idempotent command is safe, because it returns the result of the first attempt.
         let is_idempotent = matches!(command, Command::Idempotent { .. });
         let mut leadership = self.leadership.subscribe();
         let mut failure = ProposeError::NoLeader;
@@ -53,14 +55,15 @@ impl GroupInner {
             let attempt = if self.is_leader() {
                 self.propose_local(&command, deadline).await
             } else {
-                // In a box of its own, because it is large and the leader has no use for it.
+                // Boxed because this future is large and the leader never needs it.
                 Box::pin(self.forward_proposal(&command, deadline, is_idempotent)).await
             };
             match attempt {
                 ProposeAttempt::Done(Err(error)) if error.is_indeterminate() && is_idempotent => {
                     failure = error;
                 }
-                // Whatever an earlier attempt may have done is not undone by a later one that did nothing.
+                // An earlier attempt may have been written, so the outcome stays indeterminate even though this attempt wrote
+                // nothing.
                 ProposeAttempt::Done(Err(ProposeError::Stopped)) if failure.is_indeterminate() => {
                     return Err(failure);
                 }
@@ -71,7 +74,7 @@ impl GroupInner {
             if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(failure);
             }
-            // Held until there is a leader: sooner when one is elected.
+            // Wait before retrying, but wake up early if the leader changes.
             let _ = rt::timeout(RETRY_DELAY, leadership.changed()).await;
         }
     }
@@ -93,7 +96,7 @@ impl GroupInner {
         }
     }
 
-    /// For another manager that believes this one leads. Never forwards again.
+    /// Handles a proposal that another manager forwarded to this one as the presumed leader. Never forwards it again.
     pub(crate) async fn handle_propose(&self, request: ProposeRequest) -> ProposeReply {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         ProposeReply(match self.propose_local(&request.command, deadline).await {
@@ -107,7 +110,7 @@ impl GroupInner {
         if !self.is_leader() {
             return ProposeAttempt::NotLeader;
         }
-        // Judged and stamped by one look at the clock.
+        // Read the clock once, so that the skew check and the timestamp use the same value.
         let now_ms = self.local.clocks().now_ms();
         if let ClockVerdict::Skewed { ahead_ms } = self.clock_verdict(now_ms) {
             let off = clock_skew::format_offset(ahead_ms);
@@ -160,7 +163,7 @@ impl GroupInner {
         }
     }
 
-    /// `repeatable`: gives a leader up as soon as another one leads.
+    /// Forwards a proposal to the leader. If `is_idempotent`, stops waiting as soon as a different leader is elected.
     async fn forward_proposal(
         &self,
         command: &Command,
@@ -207,8 +210,7 @@ impl GroupInner {
 }
 
 impl GroupInner {
-    /// Who has written through this manager sees it here: it does not answer for an entry before it has applied it, too,
-    /// unless that takes long.
+    /// Waits briefly until a forwarded entry is applied locally, so that a client can read its own write on this manager.
     async fn wait_for_local_apply(&self, attempt: &ProposeAttempt, deadline: Instant) {
         let index = match attempt {
             ProposeAttempt::Done(Ok(output)) => output.index,
@@ -217,12 +219,12 @@ impl GroupInner {
         };
         let started = Instant::now();
         let apply_deadline = deadline.min(started + LOCAL_APPLY_TIMEOUT);
-        // Done all the same when it does not get there.
+        // The write's result is valid even if this wait times out.
         let _ = self.wait_applied(index, started, apply_deadline).await;
     }
 }
 
-/// The leader's clock, and the one encoding that log, wire and apply share.
+/// Timestamps the command with the leader's clock and encodes it. The log, replication and the state machine all use these bytes.
 fn encode_payload(now_ms: u64, command: &Command) -> Result<CommandPayload, ProposeError> {
     let payload =
         codec::encode_command(now_ms, command).map_err(|error| ProposeError::Indeterminate {
@@ -239,14 +241,14 @@ fn encode_payload(now_ms: u64, command: &Command) -> Result<CommandPayload, Prop
 
 fn classify_reply(reply: ProposeReply) -> ProposeAttempt {
     match reply.0 {
-        // A leader that is stopping has a successor.
+        // A stopping leader will have a successor, so retry.
         Err(ProposeError::NoLeader | ProposeError::Stopped) => ProposeAttempt::NotLeader,
         Err(error) if is_retryable(&error) => ProposeAttempt::Retryable(error),
         result => ProposeAttempt::Done(result),
     }
 }
 
-/// Whether another attempt may succeed, while this is the reason to report if none does.
+/// Whether another attempt may succeed. If none does, this error is reported.
 fn is_retryable(error: &ProposeError) -> bool {
     matches!(
         error,
@@ -257,7 +259,7 @@ fn is_retryable(error: &ProposeError) -> bool {
 fn classify_write_error(error: ClientWriteError<TypeConfig>) -> ProposeAttempt {
     match error {
         ClientWriteError::ForwardToLeader(_) => ProposeAttempt::NotLeader,
-        // It was appended before the leadership was lost; the next leader may have it.
+        // The entry was appended before leadership was lost, so the next leader may still commit it.
         error => indeterminate(error.to_string()),
     }
 }

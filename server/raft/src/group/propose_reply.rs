@@ -1,4 +1,5 @@
-//! The leader's answer to a forwarded command. On the wire it is one enum: [`Proposed`], then each [`ProposeError`].
+//! The leader's response to a forwarded command. On the wire it is one flat enum: [`AppliedProposal`] first, followed by the
+//! variants of [`ProposeError`].
 
 use std::fmt;
 

@@ -1,3 +1,5 @@
+//! Stale and linearizable reads of the replicated state.
+
 use std::{sync::Arc, time::Duration};
 
 use krakend_domain::ClusterState;
@@ -15,24 +17,25 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// A frozen state, with where and how fresh it is.
+/// An immutable copy of the state, with its log position and staleness.
 #[derive(Clone, Debug)]
 pub struct StateView {
     pub state: ClusterState,
-    /// 0 as long as nothing is applied.
+    /// Index of the last applied entry; 0 if there is none yet.
     pub applied_index: u64,
     /// Term of this manager's vote.
     pub term: u64,
-    /// `None` as well when the leader that was known has been silent for two election times.
+    /// The current leader. `None` if there is none, or it has been silent for two election timeouts.
     pub leader: Option<Uuid>,
-    /// How old the state may be, in milliseconds: since it was known to have everything that a living leader had
-    /// committed; on a leader, since its quorum last answered. A linearizable read gives 0.
+    /// Upper bound on the state's age, in milliseconds. On a follower, this is the time since the state last included everything
+    /// that a live leader had committed. On a leader, it is the time since a quorum last responded. It is 0 for a linearizable
+    /// read.
     pub staleness_ms: u64,
-    /// Log index of the membership that holds.
+    /// Log index of the applied membership.
     pub membership_index: u64,
 }
 
-/// What came of asking for a read index.
+/// The result of a read index request.
 #[derive(Clone, Debug)]
 pub(super) enum ReadIndexOutcome {
     Index(u64),
@@ -44,10 +47,10 @@ pub(super) enum ReadIndexOutcome {
 impl GroupInner {
     pub(super) fn stale(&self) -> StateView {
         let leadership = self.current_leadership();
-        // Raft goes on naming a leader until it knows another.
+        // Raft keeps reporting the old leader until it learns of a new one, so apply a timeout.
         let leader_timeout = 2 * self.timers.election_max();
         let (staleness_ms, is_leader_alive) = if leadership.is_me {
-            // One that no quorum has answered yet knows no more than it knew as a follower.
+            // Until a quorum has acknowledged a new leader, its state is only as fresh as it was as a follower.
             let age_ms = self.quorum_ack_age_ms();
             let age_ms = age_ms.unwrap_or_else(|| self.local.staleness_ms());
             (age_ms, Duration::from_millis(age_ms) <= leader_timeout)
@@ -66,8 +69,8 @@ impl GroupInner {
         }
     }
 
-    /// A leader that is cut off does not know that it was deposed, so its state ages as well.
-    /// `None`: no quorum has answered it since it leads.
+    /// Returns the time since a quorum last acknowledged this leader, or `None` if none has yet. A partitioned leader does not
+    /// know that it was deposed, so its state ages too.
     fn quorum_ack_age_ms(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -78,7 +81,8 @@ impl GroupInner {
         acked.map(|at| at.elapsed().as_millis() as u64)
     }
 
-    /// A leader hears of itself, so that it does not look old when it has just handed over.
+    /// Records a leader's quorum acknowledgement as contact with a leader, so that its state does not look stale right after it
+    /// steps down.
     pub(super) fn record_own_freshness(&self) {
         let Some(age_ms) = self.quorum_ack_age_ms() else {
             return;
@@ -150,7 +154,7 @@ impl GroupInner {
         }
     }
 
-    /// For another manager that believes this one leads.
+    /// Handles a read index request that another manager sent to this one as the presumed leader.
     pub(crate) async fn handle_read_index(
         self: &Arc<Self>,
         request: ReadIndexRequest,
@@ -166,7 +170,7 @@ impl GroupInner {
         }
     }
 
-    /// Readers that come while a question is on its way share the next one.
+    /// Obtains a read index. Readers that arrive while a request is in flight share the next one.
     async fn read_index(self: &Arc<Self>, deadline: Instant) -> ReadIndexOutcome {
         let inner = Arc::downgrade(self);
         let send_request = move || {
@@ -175,7 +179,7 @@ impl GroupInner {
                 let Some(inner) = inner else {
                     return ReadIndexOutcome::Stopped;
                 };
-                // A leader that died is found out after a while, and the new one asked.
+                // Time out on a dead leader, so that the retry can go to its successor.
                 let timeout = 2 * inner.timers.election_max();
                 if inner.is_leader() {
                     inner.local_read_index(timeout).await
@@ -196,8 +200,8 @@ impl GroupInner {
         }
     }
 
-    /// Asks a quorum whether we still lead; no clock takes part. By heartbeats where it cannot be told otherwise: by a
-    /// leader that has applied nothing of its own yet, or when a question was lost.
+    /// Confirms leadership with a quorum, without relying on clocks. Falls back to a heartbeat round if the leader has not
+    /// applied an entry of its own term yet, or a confirmation request was lost.
     async fn local_read_index(&self, timeout: Duration) -> ReadIndexOutcome {
         let confirm_timeout = 2 * Duration::from_millis(self.timers.heartbeat_ms);
         let confirmed = self.confirmed_index(confirm_timeout.min(timeout)).await;
@@ -221,9 +225,10 @@ impl GroupInner {
         }
     }
 
-    /// Raft takes an answer for every message up to its log position. After a pause an old answer lies in the socket, and a
-    /// message that was sent since at the same position counts as answered, by a voter that has voted for another leader
-    /// meanwhile: so its heartbeats alone are believed only where a voter cannot be asked.
+    /// Verifies the result of a heartbeat round against the voters' current votes. openraft counts a response as acknowledging
+    /// every message up to its log position. After a process pause, an old response in the socket can therefore acknowledge a
+    /// newer message at the same position, although that voter has since voted for another leader. Heartbeats alone are trusted
+    /// only if a voter lacks the `Confirm` RPC.
     async fn verify_by_votes(&self, index: u64, timeout: Duration) -> ReadIndexOutcome {
         #[cfg(any(test, feature = "planted-bugs"))]
         if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::HeartbeatsBelieved) {

@@ -1,3 +1,5 @@
+//! Coalesces concurrent linearizable reads into one request for the read index.
+
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -7,14 +9,14 @@ use tokio::sync::oneshot;
 
 use crate::rt;
 
-/// Lets callers that come while a question is on its way share the next one: the answer to a question that was asked
-/// after a caller came is good for that caller too. At most one question is on its way.
+/// Lets callers that arrive while a request is in flight share the next one. A response is valid for every caller that arrived
+/// before its request was sent. At most one request is in flight.
 #[derive(Debug)]
 pub(super) struct ReadCoalescer<T> {
     shared: Arc<Mutex<CoalescerState<T>>>,
 }
 
-/// A gate for each scheduler whose callers come, so that nobody waits for a thread that is not its own.
+/// One coalescer per tokio runtime, so that a caller never waits for another runtime's threads.
 #[derive(Debug)]
 pub(super) struct CoalescerPerRuntime<T>(Mutex<HashMap<rt::RuntimeId, ReadCoalescer<T>>>);
 
@@ -25,7 +27,7 @@ impl<T> Default for CoalescerPerRuntime<T> {
 }
 
 impl<T> CoalescerPerRuntime<T> {
-    /// The caller's.
+    /// Returns the coalescer of the caller's runtime.
     pub(super) fn for_current_runtime(&self) -> ReadCoalescer<T> {
         let mut coalescers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let coalescer = coalescers.entry(rt::current_runtime_id()).or_default();
@@ -54,7 +56,7 @@ impl<T> Default for ReadCoalescer<T> {
 }
 
 impl<T> CoalescerState<T> {
-    /// Whose turn it is; nobody ends the asking.
+    /// Takes the callers that share the next request. If there are none, the coalescer becomes idle.
     fn take_callers(&mut self) -> Vec<oneshot::Sender<T>> {
         let callers = std::mem::take(&mut self.callers);
         self.is_in_flight = !callers.is_empty();
@@ -67,7 +69,8 @@ fn lock<T>(state: &Mutex<CoalescerState<T>>) -> MutexGuard<'_, CoalescerState<T>
 }
 
 impl<T: Clone + Send + 'static> ReadCoalescer<T> {
-    /// The answer to a question asked from now on. `ask` must end by itself. `None`: it panicked.
+    /// Returns the response to a request sent after this call began, or `None` if `send_request` panicked. `send_request` must
+    /// have its own timeout.
     pub(super) async fn request<F, Fut>(&self, send_request: F) -> Option<T>
     where
         F: Fn() -> Fut + Send + 'static,
@@ -80,7 +83,7 @@ impl<T: Clone + Send + 'static> ReadCoalescer<T> {
             !std::mem::replace(&mut state.is_in_flight, true)
         };
         if should_spawn {
-            // Not by this caller, who may give up while others wait.
+            // Runs in its own task, because this caller may be cancelled while others still wait.
             rt::spawn(serve(self.shared.clone(), send_request));
         }
         receiver.await.ok()
@@ -93,7 +96,7 @@ where
     F: Fn() -> Fut,
     Fut: Future<Output = T>,
 {
-    /// A question that panics must not leave the gate shut.
+    /// Resets the coalescer if a request panics, so that later callers are not blocked forever.
     struct ResetOnPanicGuard<'a, T>(&'a Mutex<CoalescerState<T>>);
     impl<T> Drop for ResetOnPanicGuard<'_, T> {
         fn drop(&mut self) {
@@ -112,7 +115,7 @@ where
         }
         let response = send_request().await;
         for caller in callers {
-            // Who gave up meanwhile does not mind.
+            // Sending fails only if the caller was cancelled.
             let _ = caller.send(response.clone());
         }
     }
@@ -154,7 +157,7 @@ mod tests {
         while request_count.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
-        // Ten more come while the first question is on its way.
+        // Ten more callers arrive while the first request is in flight.
         let rest: Vec<_> = (0..10).map(|_| call()).collect();
         while lock(&coalescer.shared).callers.len() < 10 {
             tokio::task::yield_now().await;

@@ -1,4 +1,5 @@
-//! Questions to the leader, or to a certain member, that are no business of Raft: who runs above the group asks and answers.
+//! Relays opaque application requests to the leader or to a specific member. Raft is not involved: the application on top of this
+//! crate sends and handles them.
 
 use std::{fmt, sync::OnceLock, time::Duration};
 
@@ -10,10 +11,10 @@ use crate::{
     types::MemberId,
 };
 
-/// Answers a question that another manager has relayed to this one, the leader, or has asked of just this one.
+/// Handles an application request that was relayed to this manager, either as the leader or by its id.
 pub type RelayHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
-/// Set once, after the group is open.
+/// Holds the relay handler, which is set once after the group is opened.
 #[derive(Default)]
 pub(super) struct RelayHandlerSlot(OnceLock<RelayHandler>);
 
@@ -23,7 +24,7 @@ impl fmt::Debug for RelayHandlerSlot {
     }
 }
 
-/// The leader has not answered.
+/// A relayed request received no response from the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelayError {
     #[error("there is no leader at the moment")]
@@ -34,11 +35,11 @@ pub enum RelayError {
 
 impl GroupInner {
     pub(super) fn set_relay(&self, handler: RelayHandler) {
-        // The first one stays: there is one program above a group.
+        // Later calls are ignored, because only one application uses a group.
         let _ = self.relay.0.set(handler);
     }
 
-    /// Asks the leader; on the leader itself the handler is asked.
+    /// Sends a request to the leader. On the leader itself, calls the handler directly.
     pub(super) async fn relay(
         &self,
         body: Vec<u8>,
@@ -66,7 +67,8 @@ impl GroupInner {
         }
     }
 
-    /// Asks another member, whether it leads or not. `None`: it does not answer, or is of a version that is not asked so.
+    /// Sends a request to a specific member, which need not be the leader. Returns `None` if the member does not respond or its
+    /// version lacks the `Consult` RPC.
     pub(super) async fn relay_to_member(
         &self,
         id: MemberId,

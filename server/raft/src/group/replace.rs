@@ -1,5 +1,5 @@
-//! How a manager whose log was damaged takes its old place: it comes as a learner under a new id, and once it has
-//! caught up the leader exchanges the two ids in one change. The number of voters never falls.
+//! Replaces the id of a manager whose log was damaged. The manager rejoins as a learner under a new id, and once it has caught
+//! up, the leader swaps the two ids in one membership change. The number of voters never drops.
 
 use std::{collections::BTreeSet, sync::Weak, time::Duration};
 
@@ -16,12 +16,12 @@ use crate::{
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
-/// Questions between two lines in the log.
+/// Only one in this many failed attempts is logged.
 const ATTEMPTS_PER_LOG_LINE: u32 = 5;
-/// A learner so few entries behind counts as caught up.
+/// A learner that is at most this many entries behind counts as caught up.
 const MAX_CAUGHT_UP_LAG: u64 = 1000;
 
-/// Asks for the old place until the group has given it.
+/// Requests the replacement of this manager's old ids, retrying until the group has performed it.
 pub(super) async fn run(inner: Weak<GroupInner>, peers: Vec<String>) {
     let mut attempts = 0u32;
     loop {
@@ -92,7 +92,7 @@ impl GroupInner {
         Err(reasons.join("; "))
     }
 
-    /// For a manager that asks for its old place; the leader, wherever it is, decides.
+    /// Handles a manager's request to replace its old id, forwarding it to the leader if necessary.
     pub(crate) async fn handle_replace(&self, request: ReplaceMemberRequest) -> ReplaceMemberReply {
         match self.change(MembershipChange::Replace(request)).await {
             Ok(()) => ReplaceMemberReply::Done,
@@ -100,7 +100,8 @@ impl GroupInner {
         }
     }
 
-    /// One step of the exchange. Safe to repeat: each step begins with what the membership says.
+    /// Advances the replacement as far as currently possible. Safe to repeat, because each call starts from the current
+    /// membership.
     pub(super) async fn replace(
         &self,
         request: ReplaceMemberRequest,
@@ -135,7 +136,7 @@ impl GroupInner {
         self.remove_old(old, &self.voters()).await
     }
 
-    /// What is left of the old id: a learner, or a voter beside the new one.
+    /// Removes the old id if it is still a learner, or a voter alongside the new id.
     async fn remove_old(
         &self,
         old: MemberId,
@@ -163,7 +164,8 @@ impl GroupInner {
         }
     }
 
-    /// The change is committed by a majority of the old voters as well, and the old id gives nothing.
+    /// Checks that a majority of the current voters is reachable without `old`. The change needs that majority to commit, and the
+    /// old id never acknowledges anything.
     fn check_quorum_without(
         &self,
         old: MemberId,
@@ -182,14 +184,14 @@ impl GroupInner {
         Ok(())
     }
 
-    /// Whether a member answered one of the last heartbeats. Only a leader knows.
+    /// Whether a member acknowledged a recent heartbeat. Always `false` unless this manager is the leader.
     pub(super) fn is_reachable(&self, id: MemberId) -> bool {
         let status = self.status();
         let member = status.members.iter().find(|it| it.id == id.0);
         member.is_some_and(|it| it.reachable == Some(true))
     }
 
-    /// Waits until the group has let this manager in again.
+    /// Waits until the group has admitted this manager under its new id.
     pub(super) async fn wait_for_readmission(&self) {
         let started = Instant::now();
         let reason = "asking the others to admit it under its new id";

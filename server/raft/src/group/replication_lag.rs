@@ -1,4 +1,4 @@
-//! How the others follow, as their leader measures it: for people, nothing is decided by it.
+//! Measures the members' replication lag on the leader. The values are only reported to operators; no decision depends on them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,25 +9,26 @@ use uuid::Uuid;
 use super::{GroupInner, RaftRole};
 use crate::{codec, rt, types::MemberId};
 
-/// Entries among which one with a stamp is looked for: Raft's own have none.
+/// How many entries to scan for a timestamp. Blank and membership entries have none.
 const MAX_SCAN_ENTRIES: u64 = 8;
 const MAX_SCAN_BYTES: usize = 64 * 1024;
-/// A disk that hangs tells nothing.
+/// If the disk hangs for longer than this, the lag is reported as unknown.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How a member follows.
+/// How far a member lags behind the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicationLag {
     pub id: Uuid,
-    /// Since the newest heartbeat that it has answered; zero for the leader itself, `None` where it has answered none of this one's.
+    /// Time since the latest heartbeat that the member acknowledged. Zero for the leader itself; `None` if the member has
+    /// acknowledged none from this leader.
     pub heartbeat_age: Option<Duration>,
-    /// Age of the oldest entry that it is not known to have on its disk, by the leader's clock; zero where it has all.
-    /// `None` where that entry is not in the log any more, or nothing is known of the member.
+    /// Age, by the leader's clock, of the oldest entry that the member is not known to have persisted. Zero if the member has
+    /// caught up; `None` if that entry was purged or the member's progress is unknown.
     pub lag: Option<Duration>,
 }
 
 impl GroupInner {
-    /// Of every member. Empty where this manager does not lead.
+    /// Returns the lag of every member. Empty unless this manager is the leader.
     pub(super) async fn replication_lags(&self) -> Vec<ReplicationLag> {
         let status = self.status();
         if status.role != RaftRole::Leader {
@@ -59,7 +60,7 @@ impl GroupInner {
         ages.collect()
     }
 
-    /// How long ago the first entry from `index` on was stamped.
+    /// Returns the age of the first timestamped entry at or after `index`.
     async fn first_entry_age(&self, index: u64, last: u64) -> Option<Duration> {
         let end = last.min(index + MAX_SCAN_ENTRIES) + 1;
         let read = self.log.read(index, end, MAX_SCAN_BYTES);

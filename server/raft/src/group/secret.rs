@@ -1,4 +1,4 @@
-//! A secret is used only when every voter holds it.
+//! Ensures that the group switches to a secret only once every voter holds it.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl GroupInner {
             .collect()
     }
 
-    /// Whether the group may begin to use the secret that the command names. The leader alone is asked.
+    /// Rejects a `UseSecret` command unless every voter holds that secret. Runs only on the leader.
     pub(super) fn check_secret(&self, command: &Command) -> Result<(), ProposeError> {
         let id = match command.unwrapped() {
             Command::UseSecret { id, .. } => *id,

@@ -1,3 +1,5 @@
+//! Runs the gRPC server for the other managers.
+
 use std::{
     future::{Future, poll_fn},
     pin::pin,
@@ -20,7 +22,7 @@ use crate::{
     network::{MAX_MESSAGE_BYTES, PeerCertVerifier, PeerService},
 };
 
-/// A connection whose other end is gone without a word ends after twice that.
+/// Interval and timeout of HTTP/2 pings. A connection whose peer vanished silently is closed after twice this time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) fn service(
@@ -39,7 +41,7 @@ pub(super) async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let stop = CancellationToken::new();
-    // Connections are cut and not drained: append streams last as long as the peer does.
+    // Close connections instead of draining them, because append streams stay open for as long as the peer runs.
     let _close_guard = stop.clone().drop_guard();
     let mut server = Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
@@ -47,7 +49,7 @@ pub(super) async fn serve(
     let router = server.add_service(service(inner, verify));
     let Some(tls) = inner.tls.clone() else {
         let incoming = TcpListenerStream::new(listener).map(move |io| {
-            // The server's own setting does not reach connections that are handed to it.
+            // tonic's `tcp_nodelay` setting does not apply to connections that were accepted externally.
             let io = io.and_then(|io| io.set_nodelay(true).map(|()| io))?;
             Ok::<_, std::io::Error>(CancellableStream::new(io, stop.child_token()))
         });
@@ -80,8 +82,8 @@ async fn run_until(
     }
 }
 
-/// Has what `future` spawns, connections above all, run on those threads: between Raft and its messages lies no other
-/// thread then, and nothing that an API caller does keeps them waiting.
+/// Makes the tasks that `future` spawns, mainly connections, run on `runtime`. Raft's messages then need no hop through another
+/// thread, and API load cannot delay them.
 async fn in_runtime<F: Future>(runtime: Option<Handle>, future: F) -> F::Output {
     let mut future = pin!(future);
     poll_fn(|context| {

@@ -1,3 +1,5 @@
+//! Decides when to write a snapshot, and checks that the disk has space for it.
+
 use std::{sync::Weak, time::Duration};
 
 use openraft::{async_runtime::WatchReceiver, errors::Fatal};
@@ -8,18 +10,19 @@ use crate::{
     types::TypeConfig,
 };
 
-/// Snapshot files above are due less often, in bytes.
+/// Snapshots larger than this are written less often.
 const LARGE_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
-/// Bytes of log for each byte of the newest file. A file is compressed to about a quarter.
+/// A large snapshot is due after this many log bytes per byte of the newest snapshot file. Compression shrinks a snapshot to
+/// about a quarter.
 const LOG_TO_SNAPSHOT_RATIO: u64 = 4;
 
-/// After one that was not written, unless they are due more often.
+/// Delay before retrying a failed snapshot, unless the configured interval is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// What a new file leaves to the log: a manager ends that cannot write it.
+/// Disk space that a new snapshot must leave free for the log, because a manager stops if it cannot write its log.
 const LOG_HEADROOM_BYTES: u64 = 1024 * 1024;
 const MIB: u64 = 1024 * 1024;
 
-/// Has Raft write a snapshot after so many bytes of log or after so long, on every manager by itself.
+/// Triggers a snapshot when enough log bytes or time have accumulated. Every manager does this independently.
 pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
     let mut ticker = rt::interval(settings.poll_interval);
     let mut last = LastSnapshot::default();
@@ -40,7 +43,7 @@ pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
                 at: Some(Instant::now()),
                 bytes: summary.end_offset,
             };
-            // A log that was cut beyond the newest file has nothing to give to a follower that is behind.
+            // If the log was purged beyond the newest snapshot, a lagging follower could not catch up, so write one now.
             if purged > snapshot && trigger_snapshot(&inner).await.is_err() {
                 return;
             }
@@ -69,14 +72,14 @@ pub(super) async fn run(inner: Weak<GroupInner>, settings: SnapshotSettings) {
                     bytes: summary.end_offset,
                 };
             }
-            // It stays due.
+            // There is not enough space. The snapshot stays due and is retried at the next tick.
             Ok(false) => {}
             Err(_) => return,
         }
     }
 }
 
-/// False: there is no room for it.
+/// Returns `false` if there is not enough disk space for a snapshot.
 async fn trigger_snapshot(inner: &GroupInner) -> Result<bool, Fatal<TypeConfig>> {
     if let Some(reason) = inner.snapshot_space_error() {
         inner.shared.snapshot_error.set(reason);
@@ -86,7 +89,7 @@ async fn trigger_snapshot(inner: &GroupInner) -> Result<bool, Fatal<TypeConfig>>
 }
 
 impl GroupInner {
-    /// Why no snapshot may be written now, if so.
+    /// Returns an error message if there is not enough disk space for a snapshot.
     pub(super) fn snapshot_space_error(&self) -> Option<String> {
         let stats = *self.disk.borrow();
         let available = stats.available_bytes?;
@@ -103,14 +106,15 @@ impl GroupInner {
     }
 }
 
-/// Twice the newest file, because the state may have grown, but no more than its records take uncompressed.
+/// Estimates the space for the next snapshot: twice the newest file, because the state may have grown, but at most the
+/// uncompressed size of the records. Adds headroom for the log.
 fn required_space(newest_bytes: Option<u64>, state_bytes: u64) -> u64 {
     let grown = newest_bytes.map_or(u64::MAX, |it| it.saturating_mul(2));
     grown.min(state_bytes).saturating_add(LOG_HEADROOM_BYTES)
 }
 
-/// Bytes of log after which a snapshot is due, where the newest file has so many. Each writes the whole state, so a large
-/// one is written after more: what snapshots cost then stays a share of what is written anyway.
+/// Returns the number of log bytes after which a snapshot is due, given the newest snapshot's size. Each snapshot writes the
+/// whole state, so the threshold grows with the state. That keeps snapshot I/O proportional to log I/O.
 fn scaled_threshold(threshold_bytes: u64, newest_bytes: u64) -> u64 {
     match newest_bytes {
         ..=LARGE_SNAPSHOT_BYTES => threshold_bytes,
@@ -118,7 +122,7 @@ fn scaled_threshold(threshold_bytes: u64, newest_bytes: u64) -> u64 {
     }
 }
 
-/// What was set aside wants to be looked at and then deleted; until then the alarm stays.
+/// Keeps an alarm raised until an operator has inspected and deleted the damaged files that were set aside.
 async fn update_damaged_files_alarm(inner: &GroupInner) {
     let (dir, files) = (inner.local.data_dir().to_owned(), inner.files.clone());
     let damaged = rt::spawn_blocking(move || {
@@ -140,7 +144,7 @@ async fn update_damaged_files_alarm(inner: &GroupInner) {
     );
 }
 
-/// Where the log stood at the last snapshot.
+/// The time and the log's byte offset when the last snapshot was triggered.
 #[derive(Default)]
 struct LastSnapshot {
     at: Option<Instant>,

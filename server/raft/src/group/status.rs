@@ -1,3 +1,5 @@
+//! Derives the group's status from Raft's metrics, and watches for leadership changes and fatal errors.
+
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
@@ -13,10 +15,10 @@ use crate::{
     types::{ManagerNode, MemberId},
 };
 
-/// Heartbeats that a member may miss before it counts as not reachable.
+/// Number of heartbeats that a member may miss before it counts as unreachable.
 const MAX_MISSED_HEARTBEATS: u32 = 3;
 
-/// Who leads, as this manager knows it.
+/// The current leader and term, as known to this manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeadershipStatus {
     pub leader: Option<Uuid>,
@@ -24,13 +26,13 @@ pub struct LeadershipStatus {
     pub is_me: bool,
 }
 
-/// What a manager is in the group at the moment.
+/// A manager's current role in the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {
     Leader,
     Follower,
     Candidate,
-    /// Receives the log, has no vote. Also a manager that is in no group yet.
+    /// Receives the log but does not vote. A manager that has no group yet also has this role.
     Learner,
     Stopped,
 }
@@ -46,32 +48,32 @@ pub struct GroupStatus {
     pub applied: Option<u64>,
     /// The last entry in the newest snapshot file.
     pub snapshot: Option<u64>,
-    /// Everything up to here is gone from the log.
+    /// Index of the last entry that was purged from the log.
     pub purged: Option<u64>,
-    /// Voters are being changed, or were and the change was left half done.
+    /// Whether the membership is joint, because a voter change is in progress or was interrupted.
     pub joint: bool,
     /// Whether this manager counts towards every quorum. During its promotion it counts towards only one of the two.
     pub is_full_voter: bool,
     pub members: Vec<MemberStatus>,
 }
 
-/// One manager of the group.
+/// The status of one member of the group.
 #[derive(Clone, Debug)]
 pub struct MemberStatus {
     pub id: Uuid,
     pub node: ManagerNode,
     pub voter: bool,
-    /// How far its log is known to agree; the leader alone knows.
+    /// The highest index known to be replicated to this member. Only the leader knows this.
     pub matched: Option<u64>,
-    /// It answered one of the last heartbeats; the leader alone knows.
+    /// Whether the member acknowledged a recent heartbeat. Only the leader knows this.
     pub reachable: Option<bool>,
-    /// Where it says that it is, when that is elsewhere than `node` says.
+    /// The name and addresses that the member advertises, if they differ from `node`.
     pub moved: Option<ManagerNode>,
-    /// Whether `moved` is this manager's own address, at which no other has reached it yet.
+    /// Whether `moved` is this manager's own address, and no peer has reached it there yet.
     pub is_move_unverified: bool,
-    /// An address that it advertises, and that is not used.
+    /// An address that the member advertises, but that failed verification and is not used.
     pub wrong_address: Option<WrongAddress>,
-    /// Why it did not answer this manager's newest call, if that was within 15 s.
+    /// Why this manager's latest call to the member got no response, if the call was within the last 15 s.
     pub last_error: Option<String>,
 }
 
@@ -135,7 +137,8 @@ impl GroupInner {
         }
     }
 
-    /// The status with what only the leader knows, asked of it where it is somebody else and answers in time.
+    /// Returns the status, adding the members' progress and reachability from the leader if that is another manager and it
+    /// responds in time.
     pub(super) async fn observed_status(&self, timeout: Duration) -> GroupStatus {
         let mut status = self.status();
         let Some((leader, member)) = self.remote_leader() else {
@@ -205,7 +208,7 @@ fn role(state: ServerState) -> RaftRole {
     }
 }
 
-/// Follows Raft's metrics for as long as the group is open.
+/// Publishes leadership changes from Raft's metrics for as long as the group is open.
 pub(super) async fn watch_leadership(inner: Weak<GroupInner>) {
     let Some(mut metrics) = inner.upgrade().map(|inner| inner.raft.server_metrics()) else {
         return;
@@ -232,7 +235,7 @@ pub(super) async fn watch_leadership(inner: Weak<GroupInner>) {
 
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Notes why Raft has died, when it dies by itself.
+/// Reports a fatal error if Raft stops unexpectedly.
 pub(super) async fn watch_health(inner: Weak<GroupInner>) {
     let Some(mut metrics) = inner.upgrade().map(|inner| inner.raft.metrics()) else {
         return;
@@ -248,10 +251,10 @@ pub(super) async fn watch_health(inner: Weak<GroupInner>) {
             }
             return;
         }
-        // They change with every entry.
+        // Throttle the loop, because the metrics change with every entry.
         rt::sleep(HEALTH_POLL_INTERVAL).await;
         if metrics.changed().await.is_err() {
-            // Gone without a last word: Raft's task has panicked. A stop says so first.
+            // If the channel closed without a final error, Raft's task has panicked. A normal stop publishes `Stopped` first.
             let has_panicked = metrics.borrow_watched().running_state.is_ok();
             if let Some(inner) = inner.upgrade()
                 && has_panicked

@@ -1,3 +1,5 @@
+//! Tracks the addresses of members that have moved, until the membership is updated.
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -5,12 +7,12 @@ use std::{
 
 use crate::types::{GroupMember, ManagerNode, MemberId};
 
-/// Members that are remembered at most; a group has few.
+/// Maximum number of members tracked. A real group has far fewer.
 const MAX_ENTRIES: usize = 64;
 
-/// Where members were heard of last, when that is elsewhere than the membership says.
+/// The latest announced addresses of members, where they differ from the membership.
 ///
-/// Only a hint: who answers at an address proves its id, its data directory and its group before Raft speaks to it.
+/// These are only hints: the manager at an address must prove its id, data directory and group before Raft talks to it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AddressBook {
     known: Arc<Mutex<BTreeMap<MemberId, ManagerNode>>>,
@@ -21,7 +23,7 @@ impl AddressBook {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A member says where it is. Forgotten once the membership says the same.
+    /// Records the address that a member announced. Removes the entry if the membership already has that address.
     pub(crate) fn record(&self, id: MemberId, member: &GroupMember, node: ManagerNode) {
         let mut known = self.lock();
         if member.node == node {
@@ -31,19 +33,19 @@ impl AddressBook {
         }
     }
 
-    /// Where the member is, when the membership is behind.
+    /// Returns the member's new addresses if those in the membership are out of date.
     pub(crate) fn moved(&self, id: MemberId, member: &GroupMember) -> Option<ManagerNode> {
         let known = self.lock().get(&id).cloned();
         known.filter(|node| *node != member.node)
     }
 
-    /// The member's port for other managers, as it is known best.
+    /// Returns the member's most recent known Raft address.
     pub(crate) fn raft_address(&self, id: MemberId, member: &GroupMember) -> String {
         let moved = self.moved(id, member);
         moved.map_or_else(|| member.node.raft_address.clone(), |it| it.raft_address)
     }
 
-    /// Every entry, for telling it to others.
+    /// Returns all entries, for sharing with peers.
     pub(crate) fn all(&self) -> BTreeMap<MemberId, ManagerNode> {
         self.lock().clone()
     }

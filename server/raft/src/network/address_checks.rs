@@ -8,9 +8,10 @@ use std::{
 
 use crate::{rt::Instant, types::MemberId};
 
-/// A name may take this long to resolve to a manager that has just started.
+/// Failures are not reported for this long, because the DNS name of a manager that has just started may not resolve yet.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
-/// A member repeats a new address every second. After this long it has stopped, or was corrected.
+/// How long a result stays valid. A member announces a new address every second, so after this time it has stopped or its address
+/// was corrected.
 const EXPIRY: Duration = Duration::from_secs(5);
 
 /// An advertised address at which a member was not found.
@@ -18,7 +19,7 @@ const EXPIRY: Duration = Duration::from_secs(5);
 pub struct WrongAddress {
     pub address: String,
     pub error: String,
-    /// For how long it has failed.
+    /// How long the address has been failing.
     pub duration: Duration,
 }
 

@@ -1,3 +1,5 @@
+//! The client side of Raft's RPCs: appends, votes, snapshots and leadership transfer.
+
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -27,26 +29,26 @@ use crate::{
     types::{GroupMember, MemberId, Snapshot, TypeConfig, Vote},
 };
 
-/// Bytes of a snapshot in one message.
+/// Size of one snapshot chunk on the wire.
 pub(crate) const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Messages of an append stream that wait for their answers. Raft makes each when it is asked for, with everything that
-/// has come meanwhile: few of them carry much, and a commit travels with the next entries.
+/// Maximum number of unacknowledged messages on an append stream. Raft builds each message on demand from everything that has
+/// accumulated, so a small window yields few, large messages, and the commit index is piggybacked on the next entries.
 const MAX_APPENDS_IN_FLIGHT: usize = 2;
 
-/// For so long a message that carries nothing but a commit index waits for one with entries to carry it: right after a
-/// commit its writers have their answers and send what comes next. Followers apply so much later when nothing comes.
+/// How long a message with only a commit index is delayed, in case a message with entries can carry the index instead. That is
+/// likely, because writers send their next command right after a commit. If none comes, followers apply this much later.
 const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(1);
 
 type RpcError = RPCError<TypeConfig>;
 type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
-/// One of Raft's connections to another manager. Making it does not dial.
+/// One of Raft's connections to another manager. It connects lazily, on first use.
 pub(crate) struct PeerConnection {
     target: MemberId,
     member: GroupMember,
     local: Arc<LocalManager>,
-    /// Absent when the address or the TLS material cannot be used.
+    /// An error if the address or the TLS material is unusable.
     client: Result<ManagerPeerClient<Transport>, String>,
 }
 
@@ -167,7 +169,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             };
             let second = input.next().now_or_never();
             if matches!(second, Some(None)) {
-                // A heartbeat, alone: a call is less work on both sides than a stream.
+                // For a single message, such as a heartbeat, a unary call is cheaper for both sides than a stream.
                 let (prev, last) = (first.prev_log_id, first.entries.last());
                 let last = last.map(|entry| entry.log_id).or(prev);
                 let response = self.append_entries(first, option).await?;
@@ -179,7 +181,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             let input = futures::stream::unfold(
                 (peeked.chain(input).fuse(), permits.clone()),
                 async |(mut input, permits)| {
-                    // Given back with the answer. It is never closed.
+                    // The permit is returned when the response arrives. The semaphore is never closed.
                     permits.acquire().await.ok()?.forget();
                     let next = next_append(&mut input).await?;
                     Some((next, (input, permits)))
@@ -202,7 +204,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
                 .take_while(|message| futures::future::ready(message.is_ok()))
                 .filter_map(|message| futures::future::ready(message.ok()));
             let target = self.target;
-            // The first answer shows the other's clock. Later ones belong to later messages, so they show nothing.
+            // Only the first response is used to measure the peer's clock, because the send time of later messages is not
+            // tracked.
             let (local, mut sent_at) = (
                 self.local.clone(),
                 Some(self.local.clocks().start_request()),
@@ -290,8 +293,8 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     }
 }
 
-/// The next message worth sending. Raft takes an answer for all messages up to its position, so one may be left out for a
-/// later one.
+/// Returns the next message to send, skipping one without entries if another follows promptly. This is safe because Raft counts a
+/// response as acknowledging all messages up to its position.
 async fn next_append(
     input: &mut (impl FusedStream<Item = AppendRequest> + Unpin),
 ) -> Option<AppendRequest> {
@@ -305,7 +308,7 @@ async fn next_append(
     Some(next)
 }
 
-/// One message with who speaks to whom.
+/// Wraps a message with the handshake that identifies its sender and recipient.
 pub(crate) fn envelope<T: Serialize>(
     handshake: Handshake,
     message: &T,
@@ -316,7 +319,7 @@ pub(crate) fn envelope<T: Serialize>(
     })
 }
 
-/// The file, piece by piece. A read error ends it early, which the receiver's checksum notices.
+/// Streams the file in chunks. A read error ends the stream early, which the receiver detects by the checksum.
 async fn read_chunks(file: &SnapshotFile) -> std::io::Result<impl Stream<Item = Envelope> + use<>> {
     let file = rt::File::open(&file.path).await?;
     Ok(futures::stream::unfold(file, |mut file| async move {
@@ -352,7 +355,8 @@ fn unreachable_error(target: &MemberId, reason: &str) -> RpcError {
     )))
 }
 
-/// A peer that refuses us, or is not there, is tried less often.
+/// Records a failed call and converts its status. A peer that is down or rejects this manager counts as unreachable, so that Raft
+/// backs off.
 fn status_to_error(local: &LocalManager, target: &MemberId, status: &Status) -> RpcError {
     local.unanswered.record_failure(*target, status.message());
     let reason = format!("manager {target}: {}", status.message());

@@ -1,3 +1,5 @@
+//! Estimates the other managers' clock offsets from the timestamps in their responses.
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
@@ -8,23 +10,23 @@ use krakend_domain::{ClockVerdict, check_clock_skew};
 
 use crate::{rt::Instant, types::MemberId};
 
-/// Gives UTC in milliseconds since 1970.
+/// Returns UTC in milliseconds since 1970.
 pub(crate) type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// A reading that took longer says too little.
+/// A reading with a longer round trip is too imprecise, and is discarded.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);
-/// An older reading no longer counts.
+/// Readings older than this are ignored.
 const MAX_READING_AGE: Duration = Duration::from_secs(10);
-/// Managers whose clocks are remembered; a group has few.
+/// Maximum number of peers whose clocks are tracked. A real group has far fewer.
 const MAX_READINGS: usize = 64;
 
-/// This manager's clock, and the others' as their answers show them.
+/// This manager's clock, and the latest reading of each peer's clock.
 pub(crate) struct PeerClocks {
     clock: WallClock,
     readings: Mutex<BTreeMap<MemberId, ClockSample>>,
 }
 
-/// Another manager's clock. It is right within half the round trip.
+/// One reading of a peer's clock, accurate to half the round-trip time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockSample {
     peer_ms: u64,
@@ -33,8 +35,8 @@ pub(crate) struct ClockSample {
 }
 
 impl ClockSample {
-    /// Theirs minus ours, in milliseconds, when ours says `ours_ms` now. Theirs has gone on meanwhile by the steady
-    /// clock, so a jump of ours shows before the next answer.
+    /// Returns the peer's clock minus the current local time `local_ms`, in milliseconds. The peer's time is extrapolated with
+    /// the monotonic clock, so a jump of the local clock is detected before the next response.
     pub(crate) fn ahead_ms(&self, local_ms: u64) -> i64 {
         let elapsed = (self.at.elapsed() + self.round_trip / 2).as_millis() as i128;
         let ahead = self.peer_ms as i128 + elapsed - local_ms as i128;
@@ -42,7 +44,7 @@ impl ClockSample {
     }
 }
 
-/// When a question was sent.
+/// The time at which a request was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestSendTime(Instant);
 
@@ -68,7 +70,7 @@ impl PeerClocks {
         RequestSendTime(Instant::now())
     }
 
-    /// Takes the clock out of an answer. 0 comes from a program that does not say.
+    /// Records the timestamp of a peer's response. A value of 0 comes from a version that sends none.
     pub(crate) fn record_response(&self, sent_at: RequestSendTime, from: MemberId, peer_ms: u64) {
         let round_trip = sent_at.0.elapsed();
         if peer_ms == 0 || round_trip > MAX_ROUND_TRIP {
@@ -89,14 +91,14 @@ impl PeerClocks {
         self.readings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The readings that still count.
+    /// Returns the readings that have not expired.
     pub(crate) fn fresh_readings(&self) -> BTreeMap<MemberId, ClockSample> {
         let mut readings = self.readings();
         readings.retain(|_, reading| reading.at.elapsed() <= MAX_READING_AGE);
         readings.clone()
     }
 
-    /// What the voters' clocks say of ours, when it says `ours_ms` now.
+    /// Compares the current local time, `local_ms`, with the other voters' clocks.
     pub(crate) fn verdict(
         &self,
         local_ms: u64,

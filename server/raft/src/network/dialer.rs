@@ -1,3 +1,5 @@
+//! Opens gRPC channels to other managers, with or without TLS.
+
 use std::{
     io,
     pin::Pin,
@@ -16,7 +18,7 @@ use tokio::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-/// What requests to another manager go through.
+/// The transport that carries requests to another manager.
 #[cfg(not(test))]
 pub(crate) type Transport = Channel;
 #[cfg(test)]
@@ -32,9 +34,9 @@ fn transport(channel: Channel) -> Transport {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
-/// A peer that answers no ping for this long is dialled anew.
+/// A connection is redialled if the peer does not respond to a ping within this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// A peer with another secret is told of at most this often.
+/// Minimum time between warnings about a peer with a different group secret.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 trait AsyncStream: AsyncRead + AsyncWrite + Send {}
@@ -59,8 +61,8 @@ impl PeerDialer {
         self.tls.clone()
     }
 
-    /// A connection that is dialled at its first use, and again whenever it is needed and broken; each time where
-    /// `address` says, with the certificate and the trust of then.
+    /// Returns a channel that connects on first use and reconnects on demand. Each attempt calls `address` again and uses the
+    /// current certificate and trust roots.
     pub(crate) fn connect_lazy(
         &self,
         address: impl Fn() -> String + Send + Sync + 'static,
@@ -78,7 +80,7 @@ impl PeerDialer {
         Ok(transport(endpoint.connect_with_connector_lazy(connector)))
     }
 
-    /// A connection that stands on return.
+    /// Connects immediately and returns the established channel.
     pub(crate) async fn connect(&self, address: &str) -> Result<Transport, tower::BoxError> {
         #[cfg(test)]
         if crate::simulation::is_running() {
@@ -130,7 +132,7 @@ impl PeerDialer {
     }
 }
 
-/// TLS is made by the connector, so that it can change; the scheme therefore never says so.
+/// The scheme is always `http`, because the connector handles TLS itself so that the TLS configuration can change.
 fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)

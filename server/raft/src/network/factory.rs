@@ -1,3 +1,5 @@
+//! Implements openraft's network factory.
+
 use std::sync::Arc;
 
 use openraft::RaftNetworkFactory;
@@ -5,7 +7,7 @@ use openraft::RaftNetworkFactory;
 use super::{LocalManager, PeerDialer, client::PeerConnection};
 use crate::types::{GroupMember, MemberId, TypeConfig};
 
-/// Gives Raft its connections: entries, heartbeats and snapshots each get their own, so none waits behind another.
+/// Creates Raft's connections. Entries, heartbeats and snapshots each get their own, so that they do not block each other.
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkFactory {
     dialer: PeerDialer,

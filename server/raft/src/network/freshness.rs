@@ -1,10 +1,12 @@
+//! Tracks how stale a follower's state is.
+
 use crate::rt::Instant;
 use std::sync::{Mutex, PoisonError};
 
-/// How fresh a follower's state is: since when it contains everything that its leader had committed.
+/// Tracks when a follower's state last included everything that its leader had committed.
 ///
-/// A message from the leader alone does not make the state fresh: a follower that lags has heard of entries that it
-/// does not have.
+/// A message from the leader is not enough to make the state fresh, because a lagging follower learns of commits that it has not
+/// applied yet.
 #[derive(Debug)]
 pub(crate) struct FreshnessTracker {
     timestamps: Mutex<FreshnessTimestamps>,
@@ -12,11 +14,11 @@ pub(crate) struct FreshnessTracker {
 
 #[derive(Debug, Default)]
 struct FreshnessTimestamps {
-    /// The leader was heard then, whether the state has everything or not.
+    /// When the leader last made contact, whether or not the state was up to date.
     last_contact: Option<Instant>,
-    /// The state had everything that was committed then.
+    /// The state includes everything that was committed at this time.
     up_to_date_at: Option<Instant>,
-    /// The leader said then that it had committed up to here, and we have not applied it yet.
+    /// A commit index that is not applied yet, and when the leader reported it.
     pending: Option<(u64, Instant)>,
 }
 
@@ -27,7 +29,7 @@ impl FreshnessTracker {
         }
     }
 
-    /// The leader said at `at` that it has committed up to `committed`; `applied` is where we are.
+    /// Records that the leader reported commit index `committed` at time `at`. `applied` is the local applied index.
     pub(crate) fn record_contact(&self, committed: u64, at: Instant, applied: u64) {
         let mut timestamps = self
             .timestamps
@@ -38,12 +40,13 @@ impl FreshnessTracker {
         if committed <= applied {
             timestamps.up_to_date_at = timestamps.up_to_date_at.max(Some(at));
         } else if timestamps.pending.is_none() {
-            // The oldest one waits: younger ones would put the moment off for ever under load.
+            // Keep the oldest pending index. Under load, replacing it with newer ones would mean that it is never reached.
             timestamps.pending = Some((committed, at));
         }
     }
 
-    /// Since when the state is known to be complete; `None` when no leader was heard since the start.
+    /// Returns the latest time as of which the state is known to be complete; `None` if it has not caught up with any leader
+    /// since startup.
     pub(crate) fn up_to_date_at(&self, applied: u64) -> Option<Instant> {
         let mut timestamps = self
             .timestamps
@@ -55,7 +58,7 @@ impl FreshnessTracker {
 }
 
 impl FreshnessTracker {
-    /// When a living leader was heard last.
+    /// Returns when a live leader last made contact.
     pub(crate) fn last_contact(&self) -> Option<Instant> {
         self.timestamps
             .lock()

@@ -1,3 +1,5 @@
+//! This manager's identity, and the handshake that identifies managers to each other.
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -25,40 +27,40 @@ use crate::{
     types::{GroupMember, LogId, ManagerNode, MemberId},
 };
 
-/// Managers whose answers are remembered; a group has few.
+/// Maximum number of peers whose feature level is tracked. A real group has far fewer.
 const MAX_PEERS: usize = 64;
-/// Version of this program.
+/// Version of this binary.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Who this manager is, and whom it talks to.
+/// This manager's identity, and what it has learnt about its peers.
 #[derive(Debug)]
 pub(crate) struct LocalManager {
     data_dir: PathBuf,
     node: ManagerNode,
     identity: Mutex<ManagerIdentity>,
     shared: Arc<SharedAppliedState>,
-    /// Where moved members are.
+    /// The new addresses of members that have moved.
     pub(crate) address_book: AddressBook,
-    /// This run of the process.
+    /// A random id that changes with every restart of the process.
     pub(crate) run_id: Uuid,
     started: Instant,
     freshness: FreshnessTracker,
-    /// The last entry that others may know from this manager to be committed.
+    /// The highest commit index that this manager has sent to any peer.
     sent_commit_index: AtomicU64,
     clocks: PeerClocks,
-    /// Feature levels of the others.
+    /// The feature levels that the peers have reported.
     supported: Mutex<BTreeMap<MemberId, ReportedFeatureLevel>>,
-    /// Group secrets of this manager and the others, by name.
+    /// The ids of the group secrets that this manager and its peers hold.
     pub(crate) secrets: PeerSecretTracker,
-    /// Whose disk is nearly full.
+    /// The managers whose disk is nearly full.
     pub(crate) low_disks: LowDiskTracker,
     pub(super) rejection_log: RejectionLogThrottle,
     pub(crate) unanswered: UnresponsivePeers,
     pub(crate) address_checks: AddressChecks,
 }
 
-/// The feature level that a manager supports, as it said with its last call and with its last answer. The lower one counts:
-/// the other may be from before it was started again, in an earlier version.
+/// The supported feature level that a peer reported in its last request and in its last response. The lower one counts, because
+/// the higher one may predate a downgrade.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReportedFeatureLevel {
     in_request: Option<u32>,
@@ -126,7 +128,7 @@ impl LocalManager {
         }
     }
 
-    /// Changes the identity. Durable on return; on failure nothing has changed. Blocks for an fsync.
+    /// Updates the identity durably, blocking for an fsync. On failure, nothing has changed.
     pub(crate) fn update_identity(
         &self,
         update_identity: impl FnOnce(&mut ManagerIdentity),
@@ -145,7 +147,7 @@ impl LocalManager {
         &self.clocks
     }
 
-    /// Takes out of an answer what it says of whoever gave it.
+    /// Records the clock, secrets, disk status and feature level that a peer's response reports.
     pub(crate) fn record_response(&self, sent_at: RequestSendTime, from: MemberId, reply: &Reply) {
         self.unanswered.record_response(from);
         self.clocks.record_response(sent_at, from, reply.time_ms);
@@ -154,7 +156,7 @@ impl LocalManager {
         self.record_level(from, reply.feature_level, |it| &mut it.in_response);
     }
 
-    /// 0 comes from a program that does not say.
+    /// Records a peer's supported feature level. A level of 0 comes from a version that sends none.
     fn record_level(
         &self,
         from: MemberId,
@@ -173,19 +175,19 @@ impl LocalManager {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The leader, alive at `at`, had committed up to `committed`.
+    /// Records that the leader was alive at `at`, with commit index `committed`.
     pub(crate) fn record_leader_contact(&self, committed: u64, at: Instant) {
         self.freshness
             .record_contact(committed, at, self.applied_index());
     }
 
-    /// Said before another manager is told what is committed.
+    /// Must be called before a commit index is sent to a peer.
     pub(super) fn record_sent_commit(&self, committed: Option<LogId>) {
         let index = committed.map_or(0, |it| it.index);
         self.sent_commit_index.fetch_max(index, Ordering::SeqCst);
     }
 
-    /// No other manager has applied an entry behind this one, as far as it heard of it from here.
+    /// Returns the highest index that a peer can have applied based on messages from this manager.
     pub(crate) fn sent_commit_index(&self) -> u64 {
         self.sent_commit_index.load(Ordering::SeqCst)
     }
@@ -195,14 +197,14 @@ impl LocalManager {
         current.last_applied.map_or(0, |it| it.index)
     }
 
-    /// Whether a living leader was heard within this time.
+    /// Whether a live leader has made contact within the last `max_age`.
     pub(crate) fn had_leader_contact(&self, max_age: std::time::Duration) -> bool {
         let last_contact = self.freshness.last_contact();
         last_contact.is_some_and(|at| at.elapsed() <= max_age)
     }
 
-    /// How long ago the state was known to have everything that was committed, in milliseconds. A manager that has
-    /// heard no leader since its start goes by the stamp of its newest entry.
+    /// Returns how long ago the state last included everything committed, in milliseconds. Without any leader contact since
+    /// startup, uses the timestamp of the newest applied entry.
     pub(crate) fn staleness_ms(&self) -> u64 {
         if let Some(since) = self.freshness.up_to_date_at(self.applied_index()) {
             return since.elapsed().as_millis() as u64;
@@ -215,7 +217,7 @@ impl LocalManager {
         by_clock.max(self.started.elapsed().as_millis() as u64)
     }
 
-    /// What is sent along to prove who speaks. `to` is left out while it is not known.
+    /// Builds the handshake that identifies this manager. `to` is the recipient, if known.
     pub(crate) fn handshake(&self, to: Option<(MemberId, Uuid)>) -> Handshake {
         let identity = self.lock();
         let bytes = |id: Uuid| bytes::Bytes::copy_from_slice(id.as_bytes());
@@ -231,7 +233,7 @@ impl LocalManager {
         }
     }
 
-    /// Refuses, by name, whoever means another manager, another disk or another group.
+    /// Rejects a request meant for a different manager, data directory or group, naming the mismatch.
     pub(crate) fn verify(&self, handshake: Option<&Handshake>) -> Result<MemberId, Status> {
         let handshake = handshake.ok_or_else(|| reject("the handshake is missing".into()))?;
         self.verify_protocol(handshake)?;
@@ -247,7 +249,7 @@ impl LocalManager {
         Ok(from)
     }
 
-    /// The id and the data directory that a caller names, if it names this group too.
+    /// Returns the caller's manager id and store id, if the caller claims to be in this group.
     pub(crate) fn caller_in_group(&self, handshake: &Handshake) -> Option<(MemberId, Uuid)> {
         let uuid = |bytes: &[u8]| Uuid::from_slice(bytes).ok();
         if uuid(&handshake.group_id)? != self.identity().group_id? {
@@ -257,8 +259,8 @@ impl LocalManager {
         Some((id, uuid(&handshake.from_store)?))
     }
 
-    /// Where to dial `member`, for a connection that outlives changes of its address. Raft keeps its connections when the
-    /// membership changes, and the address book forgets a move once the membership has it.
+    /// Returns a function that looks up the current address of `member`. Raft keeps its connections when the membership changes,
+    /// and the address book forgets a move once the membership has it.
     pub(crate) fn address_source(
         self: &Arc<Self>,
         id: MemberId,
@@ -277,7 +279,7 @@ impl LocalManager {
         }
     }
 
-    /// Remembers where a member is; `store` where it proved its data directory.
+    /// Records a member's address. If `store` is given, it must match the member's store id.
     pub(crate) fn record_address(&self, id: MemberId, store: Option<Uuid>, node: ManagerNode) {
         if id == self.id() {
             return;
@@ -290,15 +292,15 @@ impl LocalManager {
         }
     }
 
-    /// For calls that come before there is a group.
+    /// Verifies the handshake of a caller that need not belong to the group yet.
     pub(crate) fn verify_non_member(&self, handshake: Option<&Handshake>) -> Result<(), Status> {
         let handshake = handshake.ok_or_else(|| reject("the handshake is missing".into()))?;
         self.verify_protocol(handshake)?;
         self.verify_target(handshake)
     }
 
-    /// Before anything else is understood: the same protocol, at most one minor version apart, and able to apply what
-    /// the group uses already.
+    /// Checks compatibility before anything else: the caller must use the same protocol, be at most one minor version apart, and
+    /// support the group's feature level.
     fn verify_protocol(&self, handshake: &Handshake) -> Result<(), Status> {
         if handshake.protocol != PROTOCOL_VERSION {
             return Err(reject(format!(
@@ -321,12 +323,12 @@ impl LocalManager {
         Ok(())
     }
 
-    /// The level that the group uses.
+    /// Returns the group's current feature level.
     pub(crate) fn feature_level(&self) -> u32 {
         self.shared.read().state.meta().feature_level
     }
 
-    /// What each manager supports that has called or answered since the start, this one included.
+    /// Returns the supported feature level of this manager and of every peer seen since startup.
     pub(crate) fn supported(&self) -> BTreeMap<MemberId, u32> {
         let reported = self.peer_levels().clone().into_iter();
         let mut supported: BTreeMap<_, _> = reported
@@ -364,7 +366,7 @@ impl LocalManager {
         match (identity.group_id, identity.grant) {
             (Some(ours), _) if ours == theirs => Ok(()),
             (Some(ours), _) => Err(reject(self.group_mismatch(ours, theirs))),
-            // The promise is kept: whoever speaks for the promised group has initialised it.
+            // A request from the granted group proves that it was initialised, so honour the grant.
             (None, Some(grant)) if grant.group_id == theirs => self.adopt_group(theirs),
             (None, _) => Err(reject(format!(
                 "this manager has not joined group {theirs}"
@@ -372,7 +374,8 @@ impl LocalManager {
         }
     }
 
-    /// The promise stays with the group's id: until there is an entry in the log, it tells who was to begin that group.
+    /// Persists the id of the granted group. The grant is retained, because until the log has an entry, it identifies the group's
+    /// initiator.
     fn adopt_group(&self, group: Uuid) -> Result<(), Status> {
         let mut is_promised = false;
         let saved = self.update_identity(|identity| {

@@ -1,3 +1,5 @@
+//! Tracks which managers are low on disk space.
+
 use std::{
     collections::BTreeSet,
     sync::{
@@ -8,10 +10,10 @@ use std::{
 
 use crate::types::MemberId;
 
-/// Managers whose word is remembered; a group has few.
+/// Maximum number of peers tracked. A real group has far fewer.
 const MAX_PEERS: usize = 64;
 
-/// Whose disk is nearly full, as each manager says with every answer.
+/// The managers whose disk is nearly full. Each manager reports this in every response.
 #[derive(Debug, Default)]
 pub(crate) struct LowDiskTracker {
     own_low: AtomicBool,
@@ -27,7 +29,7 @@ impl LowDiskTracker {
         self.own_low.store(low, Ordering::Relaxed);
     }
 
-    /// An answer of another manager. An older program never says that its disk is low.
+    /// Records the flag in a peer's response. Older versions never report a low disk.
     pub(crate) fn record_response(&self, from: MemberId, is_low: bool) {
         let mut low = self.low();
         if !is_low {
@@ -37,7 +39,7 @@ impl LowDiskTracker {
         }
     }
 
-    /// Whether anybody lacks room at all.
+    /// Whether any manager, including this one, is low on disk space.
     pub(crate) fn is_any_low(&self) -> bool {
         self.own_low() || !self.low().is_empty()
     }
@@ -46,8 +48,8 @@ impl LowDiskTracker {
         self.low.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The voters without room, when those that have some are no majority any more: then an entry would soon find no
-    /// quorum of disks. `me` is this manager.
+    /// Returns the voters that are low on disk space, if the remaining voters are not a majority. A quorum would then soon be
+    /// unable to persist entries. `me` is this manager.
     pub(crate) fn blocking_voters(
         &self,
         voters: &BTreeSet<MemberId>,

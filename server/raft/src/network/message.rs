@@ -1,4 +1,4 @@
-//! What is said besides Raft's own messages.
+//! The messages that managers exchange in addition to Raft's own.
 
 use krakend_domain::Command;
 use krakend_storage::GrantMember;
@@ -10,7 +10,7 @@ use crate::{
     types::{LogId, ManagerNode, MemberId, SnapshotMeta, Vote},
 };
 
-/// A command on its way to the leader.
+/// A command forwarded to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ProposeRequest {
     pub command: Command,
@@ -18,7 +18,7 @@ pub(crate) struct ProposeRequest {
     pub timeout_ms: u64,
 }
 
-/// Asked by a leader: whether the other manager's vote is still with it.
+/// Sent by a leader to check that the recipient has not since voted for another candidate.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmLeaderRequest {
     pub leader: MemberId,
@@ -41,7 +41,7 @@ pub(crate) enum ReadIndexReply {
     },
 }
 
-/// A question to whoever runs above the group on the leader.
+/// An opaque application request for the recipient's relay handler.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RelayRequest {
     pub body: Vec<u8>,
@@ -53,7 +53,7 @@ pub(crate) enum RelayReply {
     NotLeader,
 }
 
-/// A change of the membership, carried out by the leader.
+/// A membership change for the leader to perform.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum MembershipChange {
     AddLearner {
@@ -79,10 +79,10 @@ pub(crate) enum MembershipChangeReply {
     Failed(MembershipError),
 }
 
-/// What the leader alone knows of the members.
+/// The members' replication progress and reachability, which only the leader knows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MemberProgressReply {
-    /// `None`: the asked manager does not lead.
+    /// `None` if the responding manager is not the leader.
     pub members: Option<Vec<MemberProgress>>,
     pub last_log_index: Option<u64>,
 }
@@ -94,11 +94,11 @@ pub(crate) struct MemberProgress {
     pub reachable: bool,
 }
 
-/// The run of a manager's process that answers: a restarted one has another.
+/// Identifies one run of a manager's process. It changes with every restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessRunId(pub Uuid);
 
-/// Whether the leader's process has ended, as the asked manager saw it.
+/// Requests confirmation that the recipient has also seen the leader's process exit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct LeaderDeathRequest {
     pub leader: MemberId,
@@ -111,25 +111,25 @@ pub(crate) struct LeaderDeathReply {
     pub last_log: Option<LogId>,
 }
 
-/// Asks who is there.
+/// Requests the identity of the manager at an address.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ProbeRequest {
-    /// Where the caller is, when it is a member that wants to be found.
+    /// The caller's name and addresses, if it is a member that is announcing them.
     pub advertised: Option<ManagerNode>,
 }
 
-/// Who is there.
+/// The identity of a probed manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProbeReply {
     pub manager_id: Uuid,
     pub store_id: Uuid,
     pub group_id: Option<Uuid>,
     pub node: ManagerNode,
-    /// Members that it has heard of elsewhere than the membership says.
+    /// The members whose address the responder knows to differ from the membership.
     pub moved: Vec<(MemberId, ManagerNode)>,
 }
 
-/// Asks for the promise to become a member of a group that does not exist yet.
+/// Requests a promise to join a group that is being bootstrapped.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct GrantRequest {
     pub group_id: Uuid,
@@ -144,7 +144,7 @@ pub(crate) enum GrantReply {
     Refused { reason: String },
 }
 
-/// Asks to become a member of a group that exists.
+/// A request to join an existing group.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     pub manager_id: Uuid,
@@ -158,10 +158,10 @@ pub(crate) enum JoinReply {
     Failed(MembershipError),
 }
 
-/// Asks that a manager whose log was damaged takes the place of its old id.
+/// Sent by a manager whose log was damaged, to replace its old id with its new one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplaceMemberRequest {
-    /// Must be what the membership knows: it shows that the data directory is the same.
+    /// The old ids. They must match the membership, which proves that the data directory is the same.
     pub old: GrantMember,
     pub id: MemberId,
     pub store_id: Uuid,
@@ -171,31 +171,31 @@ pub(crate) struct ReplaceMemberRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ReplaceMemberReply {
     Done,
-    /// Not yet, or not at all; asking again is safe.
+    /// The replacement failed or is not possible yet. Retrying is safe.
     Failed(MembershipError),
 }
 
-/// Asks for the hash of the state at an entry.
+/// Requests the hash of the state at a log index.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StateHashRequest {
     pub index: u64,
-    /// What the majority has; whoever has another hash is quarantined.
+    /// The majority's hash. A recipient with a different hash quarantines itself.
     pub expected: Option<[u8; 32]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StateHashReply {
-    /// `None` where it is not known, or not yet.
+    /// `None` if the hash at that index is unavailable or still being computed.
     pub hash: Option<[u8; 32]>,
 }
 
-/// Asks for a snapshot that contains this entry.
+/// Requests a snapshot that includes entry `min_index`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FetchSnapshotRequest {
     pub min_index: u64,
 }
 
-/// First message of a snapshot.
+/// The first message of a snapshot transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     pub vote: Vote,

@@ -1,4 +1,4 @@
-//! Managers among themselves: 7001/tcp.
+//! The gRPC protocol between managers, on TCP port 7001.
 
 mod address_book;
 mod address_checks;
@@ -38,9 +38,9 @@ pub(crate) use peer_client::{PeerClient, PeerRequestError};
 pub(crate) use secrets::ReportedSecrets;
 pub(crate) use snapshot_receiver::receive_snapshot;
 
-/// Largest command, encoded. Larger documents are proposed in pieces.
+/// Maximum size of an encoded command. Larger documents are proposed in chunks.
 pub const MAX_COMMAND_BYTES: usize = 3 * 1024 * 1024;
-/// Largest message on the wire: a batch of entries may exceed its aim of 1 MiB by one entry.
+/// Maximum size of a message on the wire. A batch of entries may exceed its 1 MiB target by one entry.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 * 1024 * 1024;
-/// Version of this protocol; both ends must speak the same.
+/// Version of the peer protocol. Both ends must use the same one.
 pub(crate) const PROTOCOL_VERSION: u32 = 1;

@@ -1,3 +1,5 @@
+//! The client for requests between managers that are not part of Raft itself.
+
 use std::{collections::HashMap, future::Future, sync::Arc, time::Duration};
 
 use krakend_proto::manager::{Envelope, Reply, manager_peer_client::ManagerPeerClient};
@@ -12,10 +14,10 @@ use crate::{
     {codec, types::MemberId},
 };
 
-/// Connections that are kept; a group has few members.
+/// Maximum number of cached connections. A real group has far fewer members.
 const MAX_CONNECTIONS: usize = 64;
 
-/// Standing connections for what managers ask each other besides Raft.
+/// Sends non-Raft requests to other managers over cached connections.
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     dialer: PeerDialer,
@@ -23,16 +25,16 @@ pub(crate) struct PeerClient {
     channels: Mutex<HashMap<String, Transport>>,
 }
 
-/// A question that got no answer.
+/// A request to another manager failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerRequestError {
-    /// The question never left.
+    /// The request was never sent.
     #[error("{address} cannot be reached: {reason}")]
     NotSent { address: String, reason: String },
-    /// The other side says no, before it did anything.
+    /// The peer rejected the request without acting on it.
     #[error("{address} refuses: {reason}")]
     Rejected { address: String, reason: String },
-    /// It may have been acted upon.
+    /// The peer may or may not have processed the request.
     #[error("{address} did not answer: {reason}")]
     Unknown { address: String, reason: String },
 }
@@ -46,7 +48,7 @@ impl PeerClient {
         }
     }
 
-    /// Asks the manager at `address`; `to` says who has to be there, where that is known.
+    /// Sends a request to the manager at `address`. `to` holds the expected manager id and store id, if known.
     pub(crate) async fn send<Q, A, F, Fut>(
         &self,
         address: &str,
@@ -104,7 +106,7 @@ impl PeerClient {
                     });
                 }
                 self.channels.lock().await.remove(address);
-                // A kept connection had broken and was dialled anew in vain: the question has not left.
+                // The cached connection was broken and reconnecting failed, so the request was never sent.
                 if is_connect_error(&status) {
                     return Err(PeerRequestError::NotSent {
                         address: address.into(),
@@ -117,7 +119,8 @@ impl PeerClient {
         }
     }
 
-    /// A connection of its own to a member, open until its process ends. `None`: it was not opened.
+    /// Opens a dedicated connection to a member, with a stream that stays open until the member's process exits. Returns `None`
+    /// on failure.
     pub(crate) async fn open_watch_stream(
         dialer: &PeerDialer,
         local: &LocalManager,
@@ -151,7 +154,7 @@ impl PeerClient {
             address: address.into(),
             reason,
         };
-        // Dialled before the question is sent, so that a peer that is down is no indeterminate answer.
+        // Connect before sending, so that a peer that is down yields `NotSent` instead of an indeterminate result.
         let channel = rt::timeout(timeout, self.dialer.connect(address))
             .await
             .map_err(|_| not_sent(format!("no connection in {timeout:?}")))?
@@ -176,7 +179,7 @@ fn is_connect_error(status: &Status) -> bool {
     false
 }
 
-/// The transport's own text says "transport error"; its cause says which.
+/// Returns the message of the innermost cause, because tonic's own message is only "transport error".
 fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {

@@ -1,3 +1,5 @@
+//! Throttles the log lines about rejected requests between managers.
+
 use std::{
     collections::VecDeque,
     sync::{Mutex, PoisonError},
@@ -7,16 +9,16 @@ use std::{
 use crate::rt::Instant;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Reasons that are remembered; a group has few.
+/// Maximum number of distinct reasons tracked. A real group produces only a few.
 const MAX_REASONS: usize = 64;
 
-/// Refusals between managers that the log has told of. Whoever is refused tries again several times a second, perhaps for days:
-/// a disk was emptied, or an address leads to another manager.
+/// Remembers which rejections between managers were logged recently. A rejected manager retries several times a second, possibly
+/// for days, for example after a disk was wiped or when an address leads to the wrong manager.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionLogThrottle(Mutex<VecDeque<(String, Instant)>>);
 
 impl RejectionLogThrottle {
-    /// Whether the log is to tell of this one: once a minute.
+    /// Whether to log this rejection. Each reason is logged at most once a minute.
     pub(super) fn should_log(&self, reason: &str, now: Instant) -> bool {
         let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         logged.retain(|(_, at)| now.saturating_duration_since(*at) < LOG_INTERVAL);

@@ -1,4 +1,6 @@
-/// Whether two versions of the program may be in one group: the same major one, at most one minor version apart.
+//! Decides which releases can run together in one group.
+
+/// Whether two releases may be in the same group: they must have the same major version, and be at most one minor version apart.
 pub(crate) fn are_compatible(ours: &str, theirs: &str) -> bool {
     match (parse(ours), parse(theirs)) {
         (Some((major, minor)), Some((their_major, their_minor))) => {

@@ -1,3 +1,5 @@
+//! Tracks which group secrets each manager uses and holds.
+
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError, RwLock},
@@ -8,26 +10,26 @@ use krakend_domain::SecretId;
 
 use crate::types::MemberId;
 
-/// Managers whose word is remembered; a group has few.
+/// Maximum number of peers tracked. A real group has far fewer.
 const MAX_PEERS: usize = 64;
 
-/// Which group secrets each manager says that it uses and holds, by name.
+/// The ids of the group secrets that each manager reports using and holding.
 #[derive(Debug, Default)]
 pub(crate) struct PeerSecretTracker {
     own: RwLock<Bytes>,
     peers: Mutex<BTreeMap<MemberId, Bytes>>,
 }
 
-/// What one manager says.
+/// The secret ids that one manager reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportedSecrets {
     pub uses: SecretId,
-    /// Newest first.
+    /// All secrets that the manager holds, newest first.
     pub holds: Vec<SecretId>,
 }
 
 impl PeerSecretTracker {
-    /// What this manager's answers say.
+    /// Returns the encoded report that this manager includes in its responses.
     pub(crate) fn own(&self) -> Bytes {
         self.own
             .read()
@@ -41,7 +43,7 @@ impl PeerSecretTracker {
         *self.own.write().unwrap_or_else(PoisonError::into_inner) = bytes.into();
     }
 
-    /// An answer of another manager. An older program says nothing.
+    /// Records the report in a peer's response. Older versions send an empty one.
     pub(crate) fn record_response(&self, from: MemberId, report: &Bytes) {
         let mut peers = self.peers();
         let known = peers.get(&from);
@@ -54,7 +56,7 @@ impl PeerSecretTracker {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is known of a manager; `me` is this one.
+    /// Returns the latest report of manager `id`. `me` is this manager.
     pub(crate) fn get(&self, id: MemberId, me: MemberId) -> Option<ReportedSecrets> {
         let report = match id == me {
             true => self.own(),

@@ -1,3 +1,5 @@
+//! The server side of the gRPC protocol between managers.
+
 use std::{
     collections::VecDeque,
     fmt,
@@ -28,13 +30,13 @@ use crate::{
     types::{MemberId, Snapshot, TypeConfig},
 };
 
-/// Decides whether a client certificate (its DER) may speak as a manager. The error says why not.
+/// Checks that a client certificate (in DER) belongs to a manager. The error gives the reason for rejecting it.
 pub type PeerCertVerifier = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
 
-/// Answers to append streams that wait to be sent.
+/// Maximum number of responses queued on an append stream.
 const MAX_QUEUED_REPLIES: usize = 64;
 
-/// What a manager answers on port 7001.
+/// The gRPC service that a manager serves on port 7001.
 #[derive(Clone)]
 pub struct PeerService {
     inner: Arc<GroupInner>,
@@ -52,7 +54,8 @@ impl PeerService {
         Self { inner, verify }
     }
 
-    /// A certificate of the group is not enough: nodes have one too.
+    /// Checks that the caller has a manager's certificate. Being signed by the group's CA is not enough, because node
+    /// certificates are too.
     fn verify_role<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let Some(verify) = &self.verify else {
             return Ok(());
@@ -84,7 +87,7 @@ impl PeerService {
         })
     }
 
-    /// Opens an envelope of a member.
+    /// Verifies that the caller belongs to the group, and decodes its message.
     fn decode_member<T: DeserializeOwned>(
         &self,
         request: &Request<Envelope>,
@@ -95,7 +98,7 @@ impl PeerService {
         Ok((from, decode_payload(envelope)?))
     }
 
-    /// Opens an envelope of somebody who need not be a member.
+    /// Verifies a caller that need not belong to the group, and decodes its message.
     fn decode_non_member<T: DeserializeOwned>(
         &self,
         request: &Request<Envelope>,
@@ -108,7 +111,7 @@ impl PeerService {
         decode_payload(envelope)
     }
 
-    /// Notes what the leader said with the oldest request that had no result yet.
+    /// Records the commit index and arrival time of the oldest pending append, which has just succeeded.
     fn record_leader_contact(&self, pending: &PendingCommitIndexes) {
         let oldest = pending
             .lock()
@@ -134,7 +137,7 @@ impl PeerService {
         self.encode(message).map(Response::new)
     }
 
-    /// Decided without Raft's core: see [`crate::store::Votes`].
+    /// Responds to a leadership confirmation without involving the Raft core: see [`crate::store::LatestVote`].
     fn confirm_leader(&self, envelope: &Envelope) -> Result<Reply, Status> {
         let message: ConfirmLeaderRequest = decode_payload(envelope)?;
         let is_confirmed = self
@@ -157,7 +160,7 @@ impl PeerService {
             .map(codec::position)
             .ok_or_else(|| Status::invalid_argument("the snapshot contains nothing"))?;
         let chunks = chunks.map(|chunk| chunk.map(|it| it.payload));
-        // On disk and verified before Raft hears of it.
+        // The snapshot is durable and verified before it is passed to Raft.
         let file = receive_snapshot(&self.inner.files, position, chunks).await?;
         let bytes = file.bytes;
         let snapshot = Snapshot {
@@ -205,7 +208,7 @@ impl ManagerPeer for PeerService {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED_REPLIES);
         let service = self.clone();
         let mut messages = request.into_inner();
-        // Answered before the first message is there: the leader may have nothing to send yet.
+        // Return the response stream before the first message arrives, because the leader may have nothing to send yet.
         rt::spawn(async move {
             let first = match messages.message().await {
                 Ok(Some(first)) => first,
@@ -302,7 +305,7 @@ impl ManagerPeer for PeerService {
         self.decode_member::<()>(&request)?;
         let (sender, receiver) = mpsc::channel(1);
         let _ = sender.try_send(self.encode(&ProcessRunId(self.inner.local.run_id)));
-        // Held until the caller hangs up: what ends it before is the end of this process.
+        // Keep the stream open until the caller disconnects, so that it closes earlier only if this process exits.
         rt::spawn(async move { sender.closed().await });
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
@@ -313,7 +316,7 @@ impl ManagerPeer for PeerService {
     ) -> Result<Response<Self::ConfirmStream>, Status> {
         self.verify_role(&request)?;
         let (service, mut has_handshake) = (self.clone(), false);
-        // Answered where the question is read: a leader's readers wait for it.
+        // Respond in the task that reads the request, because the leader's linearizable reads are waiting.
         let responses = request.into_inner().map_while(move |message| {
             let envelope = message.ok()?;
             if has_handshake {
@@ -371,10 +374,11 @@ impl ManagerPeer for PeerService {
     }
 }
 
-/// What the leader had committed with each request that waits for its result, and when the request came.
+/// The leader's commit index and the arrival time of each append request that has no result yet.
 type PendingCommitIndexes = Mutex<VecDeque<(u64, Instant)>>;
 
-/// Requests whose marks are kept; beyond, the oldest are forgotten and the state counts as older than it is.
+/// Maximum number of pending commit indexes tracked per append stream. Beyond that, the oldest are dropped, which makes the
+/// staleness estimate less accurate.
 const MAX_PENDING_COMMITS: usize = 4096;
 
 fn leader_contact(rpc: &AppendEntriesRequest<TypeConfig>) -> (u64, Instant) {
@@ -382,7 +386,7 @@ fn leader_contact(rpc: &AppendEntriesRequest<TypeConfig>) -> (u64, Instant) {
     (committed, Instant::now())
 }
 
-/// The entries of an append stream. Ends with the first message that cannot be read; the leader begins anew.
+/// Decodes the requests of an append stream. Ends at the first unreadable message, after which the leader opens a new stream.
 fn decode_appends(
     first: Envelope,
     rest: Streaming<Envelope>,

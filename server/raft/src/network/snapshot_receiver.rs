@@ -1,3 +1,5 @@
+//! Receives a snapshot from another manager and writes it to disk.
+
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -7,10 +9,10 @@ use tonic::Status;
 
 use crate::rt;
 
-/// Writes a snapshot as it comes from another manager. On disk and verified on return.
+/// Writes a snapshot as it arrives from another manager. The file is durable and verified on return.
 ///
-/// Threads that may block do the work, and the next piece is taken when the last one is written. So what waits is no
-/// more than the connection lets through unread, and a slow disk slows the sender down.
+/// The writes run on blocking threads, and the next chunk is read only after the previous one is written. Buffering is therefore
+/// limited to the connection's flow-control window, and a slow disk applies backpressure to the sender.
 pub(crate) async fn receive_snapshot(
     files: &SnapshotFiles,
     position: LogPosition,

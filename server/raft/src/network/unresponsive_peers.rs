@@ -1,3 +1,5 @@
+//! Tracks which peers do not respond and why, for status reports.
+
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -6,16 +8,17 @@ use std::{
 
 use crate::{rt::Instant, types::MemberId};
 
-/// A call that is younger may yet be answered.
+/// A peer is not reported until a call has been outstanding for this long, because the response may still arrive.
 const GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// Who has not been called for so long may be there by now.
+/// A peer that has not been called for this long is no longer reported, because it may have recovered.
 const EXPIRY: Duration = Duration::from_secs(15);
 
-/// Who has not answered this manager's newest calls, and why: a group without a leader has nothing else to go by.
+/// The peers that have not responded to this manager's latest calls, with the errors. In a group without a leader, this is the
+/// only information about reachability.
 #[derive(Debug, Default)]
 pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<MemberId, UnansweredCalls>>);
 
-/// Calls since the last answer.
+/// The calls made to one peer since its last response.
 #[derive(Debug)]
 struct UnansweredCalls {
     first: Instant,
@@ -24,7 +27,7 @@ struct UnansweredCalls {
 }
 
 impl UnresponsivePeers {
-    /// Another call begins.
+    /// Records the start of a call to `peer`.
     pub(super) fn record_request(&self, peer: MemberId, now: Instant) {
         let mut calls = self.lock();
         let calls = calls.entry(peer).or_insert(UnansweredCalls {
@@ -35,7 +38,7 @@ impl UnresponsivePeers {
         calls.last = now;
     }
 
-    /// The newest call failed at once.
+    /// Records the error with which the latest call failed.
     pub(super) fn record_failure(&self, peer: MemberId, reason: &str) {
         if let Some(calls) = self.lock().get_mut(&peer) {
             calls.reason = Some(reason.to_owned());
@@ -46,7 +49,8 @@ impl UnresponsivePeers {
         self.lock().remove(&from);
     }
 
-    /// Why there is no answer, for people; `None` where there is one, or nobody asked lately.
+    /// Returns a message for operators on why `peer` does not respond. Returns `None` if it does respond, or was not called
+    /// recently.
     pub(crate) fn reason(&self, peer: MemberId, now: Instant) -> Option<String> {
         let calls = self.lock();
         let calls = calls.get(&peer).filter(|it| {

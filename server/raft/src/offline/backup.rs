@@ -1,3 +1,5 @@
+//! Writes, reads and verifies backup files.
+
 use std::{collections::BTreeMap, io::Write, path::Path};
 
 use krakend_domain::{ClusterState, RecordKey};
@@ -8,25 +10,26 @@ use uuid::Uuid;
 use super::OfflineError;
 use crate::store::AppliedState;
 
-/// Where a backup comes from. Stored as JSON, so that any tool can read it.
+/// Describes the origin of a backup. Stored as JSON, so that any tool can read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupMeta {
     pub group_id: Uuid,
     pub epoch: u64,
     pub generation: u64,
-    /// The last log entry in it.
+    /// Index of the last log entry that the backup includes.
     pub index: u64,
     pub term: u64,
-    /// UTC milliseconds of that entry: the same index gives the same file, whoever writes it and when.
+    /// Timestamp of the last included entry, in UTC milliseconds. The same index therefore yields the same file, on any manager
+    /// and at any time.
     pub time_ms: u64,
-    /// Version of the program that wrote it.
+    /// Version of the binary that wrote the backup.
     pub version: String,
-    /// Names of the managers, for people.
+    /// The managers' names, for display only.
     pub managers: Vec<String>,
 }
 
-/// A state that no longer moves, and where it stands. Shares structure with the living one, so holding it costs what
-/// changes meanwhile.
+/// An immutable copy of the state and its log position, from which a backup is written. It shares structure with the live state,
+/// so it costs memory only for what changes while it is held.
 #[derive(Clone, Debug, Default)]
 pub struct BackupSource {
     current: AppliedState,
@@ -37,7 +40,8 @@ impl BackupSource {
         Self { current }
     }
 
-    /// `None` while nothing is applied or the group has not begun: there is nothing to back up.
+    /// Returns the backup's metadata, or `None` if there is nothing to back up because no entry is applied or the group is not
+    /// bootstrapped.
     pub fn meta(&self) -> Option<BackupMeta> {
         let state = &self.current.state;
         let position = self.current.last_applied?;
@@ -56,14 +60,14 @@ impl BackupSource {
         })
     }
 
-    /// The ids of this group, and of those whose state it continues.
+    /// Returns the ids of this group and of the groups that it was restored or recovered from.
     pub fn lineage(&self) -> Vec<Uuid> {
         let state = &self.current.state;
         let former = state.lineage().map(|it| it.group_id);
         former.chain(state.meta().group_id).collect()
     }
 
-    /// Writes the backup, record by record. Blocks; `out` sets the pace.
+    /// Writes the backup record by record, blocking until `out` has accepted all of it.
     pub fn write<W: Write>(
         &self,
         out: W,
@@ -78,11 +82,11 @@ impl BackupSource {
     }
 }
 
-/// Records of one kind.
+/// The number and total size of the records of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordKindStats {
     pub count: u64,
-    /// Keys and values before compression.
+    /// Total size of the keys and values before compression.
     pub bytes: u64,
 }
 
@@ -93,12 +97,12 @@ pub struct BackupContents {
     /// Length and SHA-256 of the file.
     pub bytes: u64,
     pub sha256: [u8; 32],
-    /// By kind, in the order of their names.
+    /// Statistics for each kind of record, sorted by name.
     pub kinds: BTreeMap<&'static str, RecordKindStats>,
     pub state: ClusterState,
 }
 
-/// Verifies a backup's digest and structure without keeping its records: where it comes from, its length and SHA-256.
+/// Verifies a backup's digest and structure without retaining its records. Returns its metadata, length and SHA-256.
 pub fn verify_backup(file: &Path) -> Result<(BackupMeta, WrittenBackup), OfflineError> {
     let mut reader = BackupReader::open(file)?;
     let meta = parse_meta(reader.meta(), file)?;
@@ -109,7 +113,7 @@ pub fn verify_backup(file: &Path) -> Result<(BackupMeta, WrittenBackup), Offline
     Ok((meta, WrittenBackup { bytes, sha256 }))
 }
 
-/// Reads a backup's origin from its head, without verifying the rest.
+/// Reads a backup's metadata from its header, without verifying the rest.
 pub fn peek_backup(file: &Path) -> Result<BackupMeta, OfflineError> {
     parse_meta(&BackupReader::peek_meta(file)?, file)
 }
@@ -121,7 +125,7 @@ fn parse_meta(meta: &[u8], file: &Path) -> Result<BackupMeta, OfflineError> {
     })
 }
 
-/// Reads a backup and verifies all of it: digest, every record, and that head and state speak of the same group.
+/// Reads a backup and verifies the digest, every record, and that the header and the state belong to the same group.
 pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
     let invalid = |reason: String| OfflineError::BackupContent {
         file: file.into(),
@@ -164,7 +168,7 @@ pub fn read_backup(file: &Path) -> Result<BackupContents, OfflineError> {
     })
 }
 
-/// What operators call the records of a kind.
+/// Returns the label under which a record's kind is shown to operators.
 fn kind_label(key: &RecordKey) -> &'static str {
     match key {
         RecordKey::Meta

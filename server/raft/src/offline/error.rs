@@ -1,3 +1,5 @@
+//! The error type of the backup, restore and recovery operations.
+
 use std::path::PathBuf;
 
 use krakend_domain::{CommandError, RecordDecodeError};
@@ -6,7 +8,7 @@ use krakend_storage::{
 };
 use uuid::Uuid;
 
-/// Work on a data directory, or on a backup, that was not done. The directory is as it was.
+/// An operation on a data directory or a backup failed. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
     #[error("{} does not exist: name the data directory of a manager with --data-dir", dir.display())]

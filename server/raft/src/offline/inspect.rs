@@ -1,3 +1,5 @@
+//! Reads the data directory of a stopped manager, and reports what a recovery would keep.
+
 use std::path::{Path, PathBuf};
 
 use krakend_domain::{ClusterState, LogEntry};
@@ -15,10 +17,10 @@ use crate::{
     types::{ManagerNode, MemberId, StoredMembership},
 };
 
-/// Log bytes that are read in one go.
+/// Maximum number of log bytes per read.
 const READ_BATCH_BYTES: usize = 1024 * 1024;
 
-/// What a data directory holds and what would become of it.
+/// The contents of a data directory, and what a recovery would make of them.
 #[derive(Clone, Debug)]
 pub struct DataDirReport {
     pub data_dir: PathBuf,
@@ -29,13 +31,13 @@ pub struct DataDirReport {
     /// The last entry in the log.
     pub last_index: u64,
     pub last_term: u64,
-    /// Up to here this directory knows that a quorum had the entries; `None` when it knows of none.
+    /// The highest index that this directory knows to be committed, if any.
     pub committed_index: Option<u64>,
     pub members: Vec<StoredMember>,
     pub state: ClusterState,
 }
 
-/// A manager of the group as this directory knows it.
+/// A member of the group, according to the membership stored in this directory.
 #[derive(Clone, Debug)]
 pub struct StoredMember {
     pub id: Uuid,
@@ -44,13 +46,13 @@ pub struct StoredMember {
 }
 
 impl DataDirReport {
-    /// Entries of which this directory does not know whether a quorum had them. They are kept.
+    /// Returns the number of entries that are not known to be committed. A recovery keeps them.
     pub fn unconfirmed_entries(&self) -> u64 {
         self.last_index
             .saturating_sub(self.committed_index.unwrap_or(0))
     }
 
-    /// The other members: they are not in the group any more afterwards.
+    /// Returns the other members, which a recovery removes from the group.
     pub fn dropped_members(&self) -> impl Iterator<Item = &StoredMember> {
         self.members
             .iter()
@@ -58,7 +60,7 @@ impl DataDirReport {
     }
 }
 
-/// A data directory, taken and read.
+/// A data directory that has been locked and read.
 pub(super) struct LockedDataDir {
     pub report: DataDirReport,
     pub base: InheritedState,
@@ -66,8 +68,8 @@ pub(super) struct LockedDataDir {
     pub _lock: DataDirLock,
 }
 
-/// Looks at a data directory that no manager uses. Changes nothing but what any start changes: an interrupted
-/// replacement is finished, and a record that was being written when the power went is cut from the log's end.
+/// Inspects a data directory that no manager is using. Makes only the changes that any start would make: it finishes an
+/// interrupted directory replacement, and truncates a torn record at the end of the log.
 pub async fn inspect_data_dir(data_dir: &Path) -> Result<DataDirReport, OfflineError> {
     Ok(lock_and_read(data_dir).await?.report)
 }
@@ -127,9 +129,9 @@ struct ReplayedState {
     snapshot: Option<LogPosition>,
 }
 
-/// The newest snapshot and every entry of the log behind it, whether known committed or not: an entry that a quorum
-/// acknowledged must not be dropped because this directory had not heard of it yet. The records beside them are left
-/// alone, because they can only be older.
+/// Loads the newest snapshot and applies all later log entries, including those not known to be committed: a quorum may have
+/// acknowledged an entry without this manager having learnt of it. The stored applied state is ignored, because it can only be
+/// older.
 async fn replay(data_dir: &Path, log: &LogStore) -> Result<ReplayedState, OfflineError> {
     let summary = log.summary().await?;
     let mut replayed = newest_snapshot(data_dir)?;
@@ -196,7 +198,7 @@ fn apply(replayed: &mut ReplayedState, record: &krakend_storage::LogRecord) -> s
         EntryPayload::Normal(payload) => {
             check_level_supported(entry.log_id.index, replayed.state.meta().feature_level)?;
             let command: LogEntry = codec::decode(&payload.0)?;
-            // What it answered went out long ago.
+            // No client is waiting for the result of a replayed command.
             drop(replayed.state.apply(entry.log_id.index, &command));
         }
         EntryPayload::Membership(membership) => {

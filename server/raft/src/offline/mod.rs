@@ -1,9 +1,10 @@
-//! What is done to a manager's data directory while no manager runs on it, and the backups that leave a group.
+//! Backups, and operations on the data directory of a stopped manager.
 //!
-//! A backup is taken from a frozen state ([`Frozen`]), read by [`read_backup`], and made a group of one by
-//! [`restore`]. A directory whose group has lost its quorum for good is looked at by [`survey`] and made a group of
-//! one by [`recover`]. Both give the group a new id and the next epoch, so that nodes obey it and members of the old
-//! group are refused by name; the group secret, and so the certificate authority, stays.
+//! A backup is written from an immutable copy of the state ([`BackupSource`]), read by [`read_backup`], and turned into a
+//! single-member group by [`restore`]. The directory of a group that has permanently lost its quorum is examined by
+//! [`inspect_data_dir`] and turned into a single-member group by [`recover`]. Restore and recovery both assign a new group id and
+//! the next epoch, so that nodes obey the new group and members of the old one are rejected with a specific error. The group
+//! secret, and therefore the CA, stays the same.
 
 mod backup;
 mod error;

@@ -1,3 +1,5 @@
+//! Creates a single-member group from an existing state. This is the last step of both restore and recovery.
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -19,16 +21,16 @@ use crate::{
     types::{GroupMember, ManagerNode, MemberId, SnapshotMeta, StoredMembership, Vote},
 };
 
-/// Terms that are left out. Gossip's hints are ordered by term: the new group's leader must outrank any that the old
-/// group elected after the state at hand, or nodes would be pointed at managers that are gone.
+/// Number of terms that the new group skips. Gossip orders leader hints by term, so the new leader must outrank any that the old
+/// group elected after the inherited state. Otherwise nodes would be directed to managers that no longer exist.
 const SKIPPED_TERMS: u64 = 1_000;
 
-/// Log indexes that are left out, more than a group writes in years. Readers go on from the index that they saw last: one that
-/// the old group wrote after the state at hand must never be an index of the new group, or they would miss what that did
-/// before it came there. Numbers stay exact in JavaScript for thousands of restores.
+/// Number of log indexes that the new group skips: more than a group writes in years. Clients resume from the last index that
+/// they saw. If the new group reused an index that the old group wrote after the inherited state, they would miss the new group's
+/// entries up to it. Indexes remain exact in JavaScript for thousands of restores.
 const SKIPPED_INDEXES: u64 = 1_000_000_000_000;
 
-/// A group of one that stands in a data directory.
+/// The single-member group that a restore or recovery has created in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewGroup {
     pub group_id: Uuid,
@@ -40,29 +42,29 @@ pub struct NewGroup {
     pub archive: Option<PathBuf>,
 }
 
-/// The state that goes on, and where it stood.
+/// The state that the new group starts from, and its log position in the old group.
 pub(super) struct InheritedState {
     pub state: ClusterState,
     pub position: LogPosition,
-    /// The highest term that this directory voted in; 0 where there is none.
+    /// The highest term in which this directory's manager voted; 0 if it never voted.
     pub voted_term: u64,
 }
 
-/// Who goes on with it, and why.
+/// Describes the new group's only manager, and why the group is created.
 pub(super) struct NewGroupOptions {
     pub manager_id: Uuid,
     pub node: ManagerNode,
     pub cause: EpochCause,
-    /// The new epoch, where it must be higher than the next.
+    /// Overrides the new epoch, if it must be higher than the old epoch plus one.
     pub epoch: Option<u64>,
     pub message: String,
-    /// The operating system's user who wants it.
+    /// The operating system user who ran the command.
     pub user: String,
     pub now_ms: u64,
 }
 
 impl NewGroupOptions {
-    /// For the audit trail. No manager runs, so nobody has shown a token.
+    /// Builds the actor for the audit trail. It has no token, because no manager is running to authenticate one.
     fn actor(&self) -> AuditActor {
         let command = match self.cause {
             EpochCause::Recovered => "recover",
@@ -80,8 +82,8 @@ impl NewGroupOptions {
     }
 }
 
-/// Makes `data_dir` the directory of a group of one that goes on with `base`. The caller holds the directory's lock.
-/// All or nothing, also in a crash.
+/// Turns `data_dir` into the directory of a single-member group that starts from `base`. The caller must hold the directory's
+/// lock. The change is atomic, even across a crash.
 pub(super) async fn create_group(
     data_dir: &Path,
     mut base: InheritedState,
@@ -101,7 +103,8 @@ pub(super) async fn create_group(
     });
     let entry = LogEntry {
         time_ms: options.now_ms,
-        // It goes into no log, and a group that forms has no trail, so any group may have it.
+        // `Audited` is safe at any feature level here: the entry is never written to a log, and a group that is still forming
+        // keeps no audit trail.
         command: Command::Audited {
             actor,
             command: Box::new(begin),
@@ -153,8 +156,8 @@ fn write_snapshot(
     Ok(())
 }
 
-/// An empty log that goes on behind the snapshot, and a vote: without one the first election would be held in term 1,
-/// below that of the snapshot.
+/// Writes an empty log that starts after the snapshot, and a vote. Without the vote, the first election would use term 1, which
+/// is below the snapshot's term.
 async fn write_log(dir: &Path, position: LogPosition, id: Uuid) -> Result<(), OfflineError> {
     let log = LogStore::open(&dir.join("log"), LogSettings::default())?;
     let leader = openraft::vote::RaftLeaderId::new(position.term, MemberId(id));

@@ -1,3 +1,5 @@
+//! Recovers a group that has permanently lost its quorum, from one manager's data directory.
+
 use std::path::Path;
 
 use krakend_domain::EpochCause;
@@ -9,8 +11,9 @@ use super::{
     new_group::{NewGroupOptions, create_group},
 };
 
-/// Makes the manager of this directory a group of one with everything in its log, because the others are gone for
-/// good. `group_id` is the group that the operator means, `by` the operating system's user; `now_ms` is UTC in milliseconds.
+/// Turns this directory's manager into a single-member group that keeps everything in its log. Use it when the other managers are
+/// permanently lost. `group_id` is the group that the operator intends to recover, `user` is the operating system user, and
+/// `now_ms` is UTC in milliseconds.
 pub async fn recover(
     data_dir: &Path,
     group_id: Uuid,

@@ -1,3 +1,5 @@
+//! Restores a backup into an empty data directory.
+
 use std::{fs, path::Path};
 
 use krakend_domain::EpochCause;
@@ -10,24 +12,25 @@ use super::{
 };
 use crate::types::ManagerNode;
 
-/// What may lie in a directory that counts as empty: the secret, which the manager needs all the same, and what a
-/// file system or an attempt that ended early leaves.
+/// Entries that a directory may contain and still count as empty: the group secret, which the manager needs anyway, and entries
+/// left by the file system or an interrupted restore.
 const IGNORED_ENTRIES: [&str; 4] = ["group-secret", "lock", "lost+found", "replacement.new"];
 
-/// How a backup is restored.
+/// Options for restoring a backup.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
-    /// How the manager is called and reached.
+    /// The new manager's name and advertised addresses.
     pub node: ManagerNode,
-    /// The new epoch, where nodes have obeyed a higher one than the backup's; `None`: the backup's and one.
+    /// The new epoch, needed if nodes have already seen a higher epoch than the backup's. `None` means the backup's epoch plus
+    /// one.
     pub epoch: Option<u64>,
-    /// The operating system's user who wants it.
+    /// The operating system user who ran the command.
     pub user: String,
-    /// UTC in milliseconds.
+    /// The current time, in UTC milliseconds.
     pub now_ms: u64,
 }
 
-/// Makes an empty `data_dir` the directory of a new manager, a group of one with the backup's state.
+/// Sets up a new manager in an empty `data_dir`, as a single-member group with the backup's state.
 pub async fn restore(
     contents: BackupContents,
     file: &Path,

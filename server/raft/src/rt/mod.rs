@@ -1,6 +1,6 @@
-//! Time, tasks, threads, files and chance: all that a simulation has to have in its hands, and that the rest of this
-//! crate takes from here alone. In a build it is tokio and the system; in this crate's own tests, inside a simulation,
-//! it is the simulation.
+//! Abstracts time, tasks, threads, files and randomness, which a simulation has to control. The rest of the crate accesses them
+//! only through this module. Normal builds use tokio and the operating system; this crate's unit tests use the simulator while a
+//! simulation runs.
 
 #[cfg(test)]
 mod raft;
@@ -14,7 +14,7 @@ pub(crate) use real::*;
 #[cfg(test)]
 pub(crate) use test_runtime::*;
 
-/// Which scheduler runs the caller's task; `None` outside of all.
+/// Identifies a tokio runtime; `None` outside of any runtime.
 pub(crate) type RuntimeId = Option<tokio::runtime::Id>;
 
 pub(crate) fn current_runtime_id() -> RuntimeId {

@@ -1,4 +1,4 @@
-//! openraft's view of [`super`], in tests.
+//! Implements openraft's `AsyncRuntime` on top of [`super`], for tests.
 
 use std::{future::Future, io, time::Duration};
 
@@ -8,7 +8,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use super::test_runtime::{self, JoinError, JoinHandle, Sleep, Timeout, TimeoutError};
 use crate::simulation::{SeededRng, is_running, world};
 
-/// A moment with the arithmetic that both need.
+/// Defines an instant type with the arithmetic that both this crate and openraft need.
 macro_rules! instant {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -52,7 +52,7 @@ macro_rules! instant {
 pub(super) use instant;
 
 instant! {
-    /// A moment as Raft sees it.
+    /// The instant type that openraft uses.
     RaftInstant
 }
 
@@ -62,7 +62,7 @@ impl openraft::Instant for RaftInstant {
     }
 }
 
-/// What Raft's own tasks run on.
+/// The async runtime for openraft's tasks.
 #[derive(Debug)]
 pub(crate) struct Runtime;
 
@@ -125,7 +125,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
-        // openraft's own tests alone ask for this.
+        // Only openraft's own test suite calls this.
         TokioRuntime::new(2).block_on(future)
     }
 

@@ -1,3 +1,5 @@
+//! The production runtime: tokio and the operating system.
+
 use std::{future::Future, io};
 
 use tokio::{
@@ -6,7 +8,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-/// What Raft's own tasks run on.
+/// The async runtime for openraft's tasks.
 pub(crate) use openraft::impls::TokioRuntime as Runtime;
 pub(crate) use std::time::Instant;
 pub(crate) use tokio::{
@@ -20,23 +22,23 @@ pub(crate) fn timeout_at<F: Future>(deadline: Instant, future: F) -> Timeout<F> 
     tokio_timeout_at(deadline.into(), future)
 }
 
-/// An id that nobody else has.
+/// Returns a new random id.
 pub(crate) fn new_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// Whether somebody listens there.
+/// Checks that `address` accepts TCP connections.
 pub(crate) async fn dial(address: &str) -> io::Result<()> {
     TcpStream::connect(address).await.map(drop)
 }
 
-/// For work that takes long and that nobody waits for.
+/// Runs long work on a detached thread.
 pub(crate) fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = std::thread::Builder::new().name(name.into());
     thread.spawn(work).map(drop)
 }
 
-/// For work that takes long and that nothing waits for but its own end.
+/// Runs long, non-urgent work on a low-priority thread, and awaits its result.
 pub(crate) async fn spawn_background<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -49,7 +51,7 @@ pub(crate) async fn spawn_background<T: Send + 'static>(
     told.await.map_err(io::Error::other)
 }
 
-/// Threads for Raft alone.
+/// A tokio runtime dedicated to Raft.
 pub(crate) struct Pool(tokio::runtime::Runtime);
 
 impl Pool {
@@ -70,7 +72,7 @@ impl Pool {
         self.0.spawn(future)
     }
 
-    /// For whoever has tasks begun there by others.
+    /// Returns a handle that a caller can enter, so that tasks spawned by libraries run on this pool.
     pub(crate) fn handle(&self) -> Option<tokio::runtime::Handle> {
         Some(self.0.handle().clone())
     }

@@ -1,4 +1,5 @@
-//! The same as `real`, and what the simulation has instead where this thread is inside of one.
+//! The runtime for unit tests. It has the same interface as `real`, but uses the simulator if the current thread is running a
+//! simulation.
 
 use std::{
     fmt,
@@ -21,7 +22,7 @@ pub(crate) use super::raft::Runtime;
 use crate::simulation::{self, is_running, world};
 
 super::raft::instant! {
-    /// A moment, by the steady clock.
+    /// An instant of the monotonic clock, real or simulated.
     Instant
 }
 
@@ -46,7 +47,7 @@ impl Instant {
     }
 }
 
-/// Ends after a time.
+/// A future that completes after a real or simulated delay.
 pub(crate) enum Sleep {
     Real(Pin<Box<tokio::time::Sleep>>),
     Simulated(simulation::SimulatedSleep),
@@ -77,7 +78,7 @@ pub(crate) fn sleep_until(deadline: Instant) -> Sleep {
     }
 }
 
-/// Lets others run first.
+/// Yields to other tasks.
 pub(crate) async fn yield_now() {
     match is_running() {
         true => sleep(Duration::ZERO).await,
@@ -85,7 +86,7 @@ pub(crate) async fn yield_now() {
     }
 }
 
-/// The time is over.
+/// The error returned when a timeout expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeoutError;
 
@@ -95,7 +96,7 @@ impl fmt::Display for TimeoutError {
     }
 }
 
-/// A future that is given up after a time.
+/// Wraps a future and cancels it when a timeout expires.
 pub(crate) struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Sleep,
@@ -128,7 +129,7 @@ pub(crate) fn timeout_at<F: Future>(deadline: Instant, future: F) -> Timeout<F> 
     }
 }
 
-/// Ticks at once, and then every so often.
+/// Ticks immediately, and then once per period.
 pub(crate) struct Interval {
     period: Duration,
     has_ticked: bool,
@@ -149,13 +150,13 @@ impl Interval {
     }
 }
 
-/// What a task comes to.
+/// A handle for awaiting the result of a real or simulated task.
 pub(crate) enum JoinHandle<T> {
     Real(tokio::task::JoinHandle<T>),
     Simulated(oneshot::Receiver<T>),
 }
 
-/// The task was ended before it was done.
+/// The task panicked or was cancelled before it completed.
 #[derive(Debug)]
 pub(crate) struct JoinError {
     pub panicked: bool,
@@ -200,7 +201,7 @@ where
     }
 }
 
-/// Inside a simulation the work is done in one go, and then it has taken some time.
+/// In a simulation, runs the work inline and then sleeps for a random simulated time.
 pub(crate) async fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
@@ -212,7 +213,7 @@ pub(crate) async fn spawn_blocking<T: Send + 'static>(
     Ok(output)
 }
 
-/// At the usual priority, so that tests do not wait for one another.
+/// Unlike in production, runs at normal priority, so that parallel tests do not starve each other.
 pub(crate) async fn spawn_background<T: Send + 'static>(
     _: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -245,7 +246,7 @@ pub(crate) async fn dial(address: &str) -> io::Result<()> {
     TcpStream::connect(address).await.map(drop)
 }
 
-/// A file that is read in place.
+/// A file that is read synchronously on the calling thread.
 pub(crate) struct File(std::fs::File);
 
 impl File {
@@ -265,7 +266,7 @@ impl AsyncRead for File {
     }
 }
 
-/// Threads for Raft alone; inside a simulation, the manager's own process.
+/// A tokio runtime dedicated to Raft. In a simulation, tasks run in the manager's simulated process instead.
 pub(crate) enum Pool {
     Real(tokio::runtime::Runtime),
     Simulated,

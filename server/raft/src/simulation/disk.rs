@@ -1,4 +1,4 @@
-//! A manager's disk: what was fsynced lasts, what was written after that may be lost when the power goes.
+//! A simulated disk. Fsynced writes are durable, and later writes may be lost in a power failure.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::{SeededRng, world::world};
 use crate::store::AppliedState;
 
-/// One manager's disk. It outlives the runs of its process.
+/// One manager's disk. It survives restarts of the manager's process.
 #[derive(Clone, Default)]
 pub(crate) struct SimulatedDisk {
     content: Arc<Mutex<DiskState>>,
@@ -22,18 +22,18 @@ pub(crate) struct SimulatedDisk {
 
 #[derive(Default)]
 struct DiskState {
-    /// As a reader sees it.
+    /// The contents that reads return, including unsynced writes.
     visible: LogContents,
-    /// As it is after the power was gone.
+    /// The contents that survive a power loss.
     durable: LogContents,
-    /// What lies between the two, oldest first.
+    /// The writes that are visible but not yet durable, oldest first.
     unsynced: Vec<LogChange>,
     callbacks: Vec<FsyncCallback>,
-    /// The applied state, as the writer behind left it: a state of some earlier moment.
+    /// The applied state as last stored by the simulated write-behind, so somewhat out of date.
     state: Option<AppliedState>,
-    /// How long an fsync takes.
+    /// Minimum and maximum fsync latency, in microseconds.
     sync_us: (u64, u64),
-    /// How long the next one takes instead.
+    /// Overrides the latency of the next fsync.
     stall: Option<Duration>,
 }
 
@@ -90,7 +90,7 @@ impl SimulatedDisk {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A slow disk takes a good part of an election timeout for an fsync.
+    /// On a slow disk, an fsync takes a large fraction of an election timeout.
     pub(super) fn set_speed(&self, slow: bool) {
         self.lock().sync_us = match slow {
             true => (20_000, 400_000),
@@ -98,18 +98,18 @@ impl SimulatedDisk {
         };
     }
 
-    /// The next fsync takes so long, and all others wait for it.
+    /// Makes the next fsync take `duration`, which also delays all later ones.
     pub(super) fn stall(&self, duration: Duration) {
         self.lock().stall = Some(duration);
     }
 
-    /// Nothing is left.
+    /// Erases the whole disk.
     pub(super) fn wipe(&self) {
         *self.lock() = DiskState::default();
         self.set_speed(false);
     }
 
-    /// Writes, and has `done` called once it is fsynced.
+    /// Writes a change, and calls `on_synced` once it is fsynced.
     pub(super) fn write(&self, change: LogChange, on_synced: Option<FsyncCallback>) {
         let mut content = self.lock();
         content.visible.apply(&change);
@@ -119,7 +119,7 @@ impl SimulatedDisk {
         self.dirty.notify_one();
     }
 
-    /// Fsyncs, one at a time, for as long as the process lives; each covers everything that came before.
+    /// Performs one fsync at a time for as long as the process runs. Each covers all earlier writes.
     pub(super) async fn sync_forever(self) {
         loop {
             self.dirty.notified().await;
@@ -147,8 +147,8 @@ impl SimulatedDisk {
         }
     }
 
-    /// What the next run of the process finds. After a killed process that is everything it wrote; after a power loss,
-    /// what was fsynced and any beginning of the rest.
+    /// Simulates a crash and returns the number of lost writes. All writes survive a process kill. After a power loss, the
+    /// fsynced writes and a random prefix of the others survive.
     pub(super) fn crash(&self, is_power_loss: bool, random: &mut SeededRng) -> usize {
         let mut content = self.lock();
         let unsynced = std::mem::take(&mut content.unsynced);
@@ -167,7 +167,7 @@ impl SimulatedDisk {
         unsynced.len() - surviving
     }
 
-    /// The power is gone, and with it the newest entries; the applied state is not.
+    /// Simulates a power loss that drops the last `count` log entries but preserves the applied state.
     pub(super) fn lose_entries(&self, state: AppliedState, count: usize) {
         let mut content = self.lock();
         content.state = Some(state);

@@ -1,5 +1,5 @@
-//! What the timers of one site promise ([`crate::Timers::lan`]), by the clock of the simulation: a leader that is cut
-//! off is succeeded soon, and nothing less makes another one.
+//! Checks the guarantees of the LAN timers ([`crate::RaftTimers::lan`]) in simulated time: a partitioned leader is replaced
+//! quickly, and lesser faults cause no election.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::group::LeadershipStatus;
 
-/// Longer than a group needs to elect somebody.
+/// Longer than a group needs to elect a leader.
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
 
 const WRITE: PublishRequest = PublishRequest {
@@ -23,33 +23,33 @@ const WRITE: PublishRequest = PublishRequest {
     is_idempotent: true,
 };
 
-/// What may happen to a group. All but the last are about its leader.
+/// A situation that should not cause an election.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ElectionScenario {
-    /// Its process stands still for so long.
+    /// The leader's process is paused for this long.
     Pause(Duration),
-    /// An fsync takes so long.
+    /// One fsync on the leader takes this long.
     Stall(Duration),
-    /// Nobody wants anything for so long.
+    /// The group receives no requests for this long.
     Idle(Duration),
-    /// Another manager is cut off for ten seconds.
+    /// A follower is partitioned for ten seconds.
     IsolateFollower(FollowerIsolation),
 }
 
-/// A manager that is cut off, and comes back.
+/// Describes the temporary partition of a follower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FollowerIsolation {
-    /// Whether it still hears the others.
+    /// Whether the follower still receives messages from the other managers.
     pub(super) can_receive: bool,
-    /// Whether the others still hear it.
+    /// Whether the follower's messages still reach the other managers.
     pub(super) can_send: bool,
-    /// Whether it asks who would vote for it before it begins a term.
+    /// Whether the follower runs a pre-vote before starting a new term.
     pub(super) uses_pre_vote: bool,
 }
 
 const ISOLATION_DURATION: Duration = Duration::from_secs(10);
 
-/// The leader is cut off and nobody is told. How long a write takes that is asked for then, through another manager.
+/// Partitions the leader without closing its connections, and measures how long a write through another manager then takes.
 pub(super) fn run_with_silent_partition(seed: u64) -> (SimulationOutcome, Duration) {
     let (sender, mut receiver) = oneshot::channel();
     let outcome = SimulationOutcome::simulate(seed, |dir| async move {
@@ -79,7 +79,7 @@ async fn time_write_after_partition(dir: &Path) -> Result<Duration, &'static str
     }
 }
 
-/// Fails when there was another election after the trial.
+/// Runs the scenario, and fails if it causes an election.
 pub(super) fn run_election_scenario(seed: u64, scenario: ElectionScenario) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, move |dir| async move {
         if let Err(reason) = check_leader_survives(&dir, scenario).await {
@@ -121,7 +121,7 @@ async fn check_leader_survives(dir: &Path, scenario: ElectionScenario) -> Result
     }
 }
 
-/// Cuts a manager that does not lead off from the others, and connects it again.
+/// Partitions a follower from the other managers, and later heals the partition.
 async fn isolate_follower(
     machines: &[SimulatedMachine],
     isolation: FollowerIsolation,
@@ -145,7 +145,7 @@ async fn isolate_follower(
     Ok(())
 }
 
-/// A group that has begun, and its leader.
+/// Starts the machines and waits until their group serves reads. Returns the machines and the leader.
 pub(super) async fn start_stable_group(
     machines: Vec<SimulatedMachine>,
 ) -> Result<(Vec<SimulatedMachine>, SimulatedMachine), &'static str> {
@@ -154,7 +154,7 @@ pub(super) async fn start_stable_group(
     if !wait_until_serving(&world, &machines).await {
         return Err("the group does not begin");
     }
-    // Each seed finds another moment between two heartbeats.
+    // A random pause, so that each seed continues at a different point between two heartbeats.
     let pause = world.random(|random| random.millis(1_000..1_200));
     world.sleep(pause).await;
     let leader = machines.iter().find(|it| it.is_leader()).cloned();
@@ -170,7 +170,7 @@ fn client(machines: Vec<SimulatedMachine>) -> SimulatedClient {
     }
 }
 
-/// Who leads which term, as each manager knows it.
+/// Returns each manager's view of the current leader and term.
 pub(super) fn leadership_views(machines: &[SimulatedMachine]) -> Vec<Option<LeadershipStatus>> {
     let leadership_views = |machine: &SimulatedMachine| {
         let (_, group) = machine.group()?;

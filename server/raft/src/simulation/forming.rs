@@ -1,4 +1,4 @@
-//! Groups that are disturbed while they form, before there is anything that a majority could hold on to.
+//! Scenarios with faults during group formation, before a majority has committed anything.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -9,19 +9,19 @@ use super::{
     world::{SimulatedWorld, world},
 };
 
-/// Longer than the first note of a group takes.
+/// Longer than the initiator needs to persist the group id.
 const GROUP_ID_TIMEOUT: Duration = Duration::from_secs(20);
 const FAULT_DURATION: Duration = Duration::from_millis(3_000);
 
-/// Who loses its disk when the initiator dies, and comes back as somebody else.
+/// Which manager loses its disk when the initiator crashes, and restarts with a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WipeTarget {
     Initiator,
-    /// One of the others; its new id is the lowest of all.
+    /// A manager other than the initiator. Its new id is the lowest of all.
     Another,
 }
 
-/// The initiator dies between its note of the group's id and the group's first entry.
+/// Crashes the initiator after it has persisted the group id, but before the group's first entry.
 pub(super) fn run_interrupted(seed: u64, target: WipeTarget) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, move |dir| async move {
         let world = world();
@@ -49,7 +49,7 @@ pub(super) fn run_interrupted(seed: u64, target: WipeTarget) -> SimulationOutcom
     })
 }
 
-/// The first machine whose manager says that it belongs to a group.
+/// Waits for the first manager that has a group id, and returns its machine.
 async fn wait_for_initiator<'a>(
     world: &SimulatedWorld,
     machines: &'a [SimulatedMachine],
@@ -66,7 +66,7 @@ async fn wait_for_initiator<'a>(
     None
 }
 
-/// Network and machines break as they do later, and a minority of the disks is lost.
+/// Injects the usual network and machine faults during formation, and wipes a minority of the disks.
 pub(super) fn run_forming_with_faults(seed: u64) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, move |dir| async move {
         let world = world();
@@ -101,7 +101,7 @@ async fn lose_disks(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     }
 }
 
-/// One group, and everybody votes in it.
+/// Ends all faults, and verifies that there is one group in which every manager is a voter.
 async fn heal_and_verify(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     nemesis::repair(world, machines);
     if wait_until_serving(world, machines).await && wait_until_all_vote(world, machines).await {

@@ -1,6 +1,6 @@
-//! What must hold at every moment, whatever breaks. Every manager tells what it applies, so the order of writes is
-//! known and nothing has to be searched: a read is right when it shows the state at its own index and that index is
-//! not below anything that was known before it was asked.
+//! The invariants that must hold under any fault. Every manager reports what it applies, so the order of writes is known and no
+//! linearizability search is needed. A read is correct if it returns the state at its own index, and that index is at least the
+//! highest one that any client had observed before the read began.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,19 +24,19 @@ pub(super) struct InvariantChecker(Mutex<ObservedHistory>);
 
 #[derive(Default)]
 struct ObservedHistory {
-    /// Who led each term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, Uuid>,
-    /// What was applied at each index, and what it came to, by whoever was first.
+    /// The entry and result at each index, as reported by the first manager to apply it.
     applied: BTreeMap<u64, AppliedEntry>,
     voters: Vec<BTreeSet<MemberId>>,
-    /// Highest index that a client knows of.
+    /// The highest index that any client has observed.
     observed_index: u64,
     acknowledged: BTreeMap<u64, AcknowledgedWrite>,
-    /// The version that each publication is to follow; without that one it must not be done.
+    /// The parent that each publication named. The publication must not succeed on top of any other version.
     parents: BTreeMap<u64, Option<Digest>>,
-    /// Publications that were refused: they must not be there.
+    /// Rejected publications, which must never appear in the state.
     rejected: BTreeSet<u64>,
-    /// Every version that ever was, by number: the state forgets old ones.
+    /// Every version ever published, by number. The state itself prunes old versions.
     versions: BTreeMap<u64, PublishedVersion>,
 }
 
@@ -50,27 +50,27 @@ struct PublishedVersion {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct AppliedEntry {
     term: u64,
-    /// Entry and answer.
+    /// Combined hash of the entry and its result.
     hash: u64,
-    /// Newest version after it.
+    /// Number of the newest version after this entry.
     newest: Option<u64>,
 }
 
-/// A publication that a client was told is done.
+/// A publication that was acknowledged to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AcknowledgedWrite {
     pub number: u64,
     pub index: u64,
 }
 
-/// FNV-1a.
+/// Computes the FNV-1a hash.
 pub(super) fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
-/// What is kept of an entry until it is applied.
+/// The details of an entry that the checker needs after the state machine has consumed it.
 pub(crate) struct EntrySummary {
     index: u64,
     term: u64,
@@ -78,7 +78,7 @@ pub(crate) struct EntrySummary {
     voters: Option<Vec<BTreeSet<MemberId>>>,
 }
 
-/// Looks at an entry that a state machine is about to apply.
+/// Summarises an entry that a state machine is about to apply.
 pub(crate) fn summarize_entry(entry: &RaftEntry) -> EntrySummary {
     let voters = match &entry.payload {
         EntryPayload::Membership(membership) => Some(membership.get_joint_config().clone()),
@@ -92,7 +92,7 @@ pub(crate) fn summarize_entry(entry: &RaftEntry) -> EntrySummary {
     }
 }
 
-/// Compares what a state machine made of an entry with what the others did.
+/// Checks that applying an entry gave the same result as on the other managers.
 pub(crate) fn check_applied(
     entry: EntrySummary,
     response: &ApplyResponse,
@@ -113,7 +113,7 @@ pub(super) fn newest_version(state: &krakend_domain::ClusterState) -> Option<(u6
 }
 
 impl ObservedHistory {
-    /// The first time that a version is seen, it must be on the very one that its client has named.
+    /// Records a version when it first appears, and checks that it follows the parent that its client named.
     fn record_version(&mut self, index: u64, newest: &VersionRecord) {
         if self.versions.contains_key(&newest.number) {
             return;
@@ -196,7 +196,7 @@ impl InvariantChecker {
         }
     }
 
-    /// Whether these managers vote and no others do, by the newest entry that was applied anywhere.
+    /// Whether the voters are exactly `ids`, according to the newest membership applied on any manager.
     pub(super) fn are_voters(&self, ids: BTreeSet<MemberId>) -> bool {
         self.lock().voters == [ids]
     }
@@ -211,7 +211,7 @@ impl InvariantChecker {
         }
     }
 
-    /// What everything that is asked from now on must not be older than.
+    /// Returns the highest index that any client has observed. Operations that start later must not see an older state.
     pub(super) fn observed_index(&self) -> u64 {
         self.lock().observed_index
     }
@@ -234,12 +234,12 @@ impl InvariantChecker {
         history.observed_index = history.observed_index.max(index);
     }
 
-    /// A client is about to ask for a publication after `parent`.
+    /// Records that a client is about to propose a publication on top of `parent`.
     pub(super) fn record_parent(&self, operation: u64, parent: Option<Digest>) {
         self.lock().parents.insert(operation, parent);
     }
 
-    /// A client was told that its publication is version `number`, by the entry `index`.
+    /// Records that a publication was acknowledged, with its version number and log index.
     pub(super) fn record_acknowledged(
         &self,
         operation: u64,
@@ -266,12 +266,12 @@ impl InvariantChecker {
         }
     }
 
-    /// A client was told that its publication is not done and will not be.
+    /// Records that a publication was definitively rejected.
     pub(super) fn record_rejected(&self, operation: u64) {
         self.lock().rejected.insert(operation);
     }
 
-    /// Compares the final state, which all managers have, with what the clients were told.
+    /// Checks the final state, on which all managers agree, against the responses that the clients received.
     pub(super) fn check_final_state(&self, state: &krakend_domain::ClusterState) {
         let history = self.lock();
         let mut published = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! A leader is slow to apply what it has committed. The others are not, and show it to whoever reads there; a read that
-//! comes after that must not show less, whichever manager it asks.
+//! Scenario: the leader is slow to apply a committed entry, while the followers apply it and serve it to readers. A later read
+//! must not return an older state, on any manager.
 
 use std::{cell::Cell, path::Path, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use super::{
     world::{ProcessId, is_running, world},
 };
 
-/// Longer than an entry takes to be on all disks, and its commit to be known.
+/// Longer than it takes for an entry to reach all disks and for the followers to learn that it is committed.
 const APPLY_WAIT: Duration = Duration::from_millis(300);
 const STALL_DURATION: Duration = Duration::from_millis(900);
 
@@ -18,7 +18,7 @@ thread_local! {
     static STALLED_PROCESS: Cell<Option<ProcessId>> = const { Cell::new(None) };
 }
 
-/// Where the manager that is running is the slow one, its state machine waits here before each entry.
+/// Called by the state machine before each entry. Blocks while the current process is the stalled one.
 pub(crate) async fn before_applying() {
     while is_running() && STALLED_PROCESS.get() == Some(world().current_process()) {
         world().sleep(Duration::from_millis(1)).await;

@@ -1,5 +1,5 @@
-//! A leader stands still while answers to its messages are on their way. Meanwhile those who gave them elect another and
-//! a write is acknowledged; then it goes on, is asked for a read, and the old answers arrive.
+//! Scenario: a leader is paused while responses to its messages are in flight. The followers elect a new leader, which
+//! acknowledges a write. The old leader then resumes and receives a read, followed by the outdated responses.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
@@ -15,12 +15,12 @@ use super::{
 };
 use crate::rt::Instant;
 
-/// Right after the entry at which a leader has states compared; the next one comes four seconds later.
+/// Right after a divergence check has written its entry. The next check is four seconds later.
 const START_TIME: Duration = Duration::from_millis(4_500);
-/// Longer than a message and its fsync take on a way that is not slow.
+/// Longer than a message and its fsync take on a link that is not slowed down.
 const REPLICATION_WAIT: Duration = Duration::from_millis(80);
 const ELECTION_WAIT: Duration = Duration::from_secs(3);
-/// A leader that has asked for votes waits less long for them.
+/// Longer than a leader waits for the voters to confirm its leadership.
 const CONFIRMATION_WAIT: Duration = Duration::from_millis(250);
 
 pub(super) fn run_with_late_response(seed: u64) -> SimulationOutcome {
@@ -47,7 +47,7 @@ async fn scenario(dir: &Path) -> Result<(), &'static str> {
         .collect();
     let (inbound, both) = links(old_leader, &others);
 
-    // Two entries get to everybody, in a message each, and the answers are held.
+    // Replicate two entries to every follower in separate messages, while the responses are held back.
     world.net().set_cut(inbound);
     append(&world, old_leader).await?;
     append(&world, old_leader).await?;
@@ -95,7 +95,7 @@ async fn scenario(dir: &Path) -> Result<(), &'static str> {
 
 type LinkSet = BTreeSet<(MachineId, MachineId)>;
 
-/// From the others to that machine, and those with the ways there.
+/// Returns the links from `others` to `machine`, and the links between them in both directions.
 fn links(machine: &SimulatedMachine, others: &[&SimulatedMachine]) -> (LinkSet, LinkSet) {
     let machine = machine.machine_id();
     let machine_ids = others.iter().map(|it| it.machine_id());
@@ -105,12 +105,12 @@ fn links(machine: &SimulatedMachine, others: &[&SimulatedMachine]) -> (LinkSet, 
     (inbound, both)
 }
 
-/// Has the leader write an entry, and gives it the time to get to the others.
+/// Proposes an entry on the leader, and waits long enough for it to reach the followers.
 async fn append(world: &SimulatedWorld, leader: &SimulatedMachine) -> Result<(), &'static str> {
     let (host, group) = leader.group().ok_or("the leader has ended")?;
     world.spawn(host, async move {
         let deadline = Instant::now() + Duration::from_secs(10);
-        // What comes of it does not matter.
+        // The proposal's result does not matter.
         let _ = group.propose(Command::Tick, deadline).await;
     });
     world.sleep(REPLICATION_WAIT).await;

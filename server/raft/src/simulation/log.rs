@@ -1,3 +1,5 @@
+//! A log store for unit tests that can run on a simulated disk.
+
 use std::{io, path::Path, time::Duration};
 
 use krakend_storage::{
@@ -7,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::disk::{LogChange, SimulatedDisk};
 
-/// The log as the rest of this crate knows it: the real one, or one on a simulated disk, which needs no thread.
+/// The log store that this crate uses in unit tests: either the real one, or one on a simulated disk, which needs no thread.
 #[derive(Clone, Debug)]
 pub(crate) enum LogStore {
     Real(krakend_storage::LogStore),

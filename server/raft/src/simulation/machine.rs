@@ -1,4 +1,4 @@
-//! A machine that a manager runs on: its disk stays, its process comes and goes.
+//! A simulated machine that runs one manager. Its disk persists while the process crashes and restarts.
 
 use std::{
     path::{Path, PathBuf},
@@ -31,23 +31,23 @@ use crate::{
     types::ManagerNode,
 };
 
-/// Noon of some day; the clocks of all machines begin there.
+/// The arbitrary wall-clock time at which all machines' clocks start.
 const START_TIME_MS: u64 = 1_800_000_000_000;
 
-/// Clones are the same machine.
+/// A handle to a simulated machine. Clones refer to the same machine.
 #[derive(Clone)]
 pub(super) struct SimulatedMachine(Arc<MachineState>);
 
 struct MachineState {
     machine_id: MachineId,
-    /// Who runs here: somebody else after each wipe.
+    /// The id of the manager on this machine. It changes with each wipe.
     id: Mutex<Uuid>,
     dir: PathBuf,
     disk: SimulatedDisk,
     peers: Vec<String>,
     expect: usize,
     timers: Mutex<RaftTimers>,
-    /// How far its clock is off.
+    /// How far this machine's clock is ahead of the true time.
     ahead_ms: Arc<AtomicI64>,
     process: Mutex<ManagerProcess>,
 }
@@ -71,7 +71,7 @@ fn node(machine_id: MachineId) -> ManagerNode {
     }
 }
 
-/// Makes the data directory of a manager that is new, and says who it is.
+/// Creates the data directory of a new manager, and returns the manager's id.
 fn create_data_dir(dir: &Path) -> Uuid {
     let mut identity = ManagerIdentity::generate();
     identity.manager_id = rt::new_id();
@@ -82,7 +82,7 @@ fn create_data_dir(dir: &Path) -> Uuid {
 }
 
 impl SimulatedMachine {
-    /// An empty one. It forms its group with `peers`, or, where it expects no others, joins theirs.
+    /// Creates a machine with an empty disk. Its manager forms a group with `peers`, or joins their group if `expect` is 1.
     pub(super) fn new(
         machine_id: MachineId,
         dir: PathBuf,
@@ -119,7 +119,7 @@ impl SimulatedMachine {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The manager that runs here, once it has opened its data.
+    /// Returns the running manager's process id and handle, once it has opened its data.
     pub(super) fn group(&self) -> Option<(ProcessId, GroupHandle)> {
         let process = self.process();
         process.process_id.zip(process.group.clone())
@@ -129,7 +129,7 @@ impl SimulatedMachine {
         self.process().process_id
     }
 
-    /// Has the manager that runs here do something. `None`: it has opened nothing yet, dies meanwhile or takes longer.
+    /// Runs `work` in the manager's process. Returns `None` if the manager has not started yet, crashes, or exceeds `timeout`.
     pub(super) async fn call<T, F>(
         &self,
         timeout: Duration,
@@ -151,7 +151,7 @@ impl SimulatedMachine {
             .is_some_and(|(_, group)| group.leadership().borrow().is_me)
     }
 
-    /// From its next start on.
+    /// Sets the Raft timers, which take effect at the next start.
     pub(super) fn set_timers(&self, timers: RaftTimers) {
         *self.timers() = timers;
     }
@@ -172,7 +172,7 @@ impl SimulatedMachine {
         self.0.disk.stall(duration);
     }
 
-    /// Starts the manager, unless it runs.
+    /// Starts the manager, unless it is already running.
     pub(super) fn start(&self) {
         let world = world();
         if self.process_id().is_some() {
@@ -187,7 +187,7 @@ impl SimulatedMachine {
         world.spawn(process_id, async move { machine.run(process_id).await });
     }
 
-    /// Ends the manager's process at once; with the power gone, what was not fsynced may be gone as well.
+    /// Kills the manager's process. A power loss may also lose writes that were not fsynced.
     pub(super) fn crash(&self, is_power_loss: bool) {
         let world = world();
         let ManagerProcess { process_id, group } = std::mem::take(&mut *self.process());
@@ -207,7 +207,7 @@ impl SimulatedMachine {
         );
     }
 
-    /// The manager ends and all that it had is gone. Whoever is started here next is new.
+    /// Kills the manager and erases its data. The next start runs a new manager with a new id.
     pub(super) fn wipe(&self) {
         self.crash(true);
         self.0.disk.wipe();
@@ -216,7 +216,7 @@ impl SimulatedMachine {
         *self.0.id.lock().unwrap_or_else(PoisonError::into_inner) = id;
     }
 
-    /// The process and the newest entries of its log are gone; what it had applied is on disk.
+    /// Kills the process and drops the last `count` log entries, but preserves the applied state on disk.
     pub(super) fn lose_entries(&self, count: usize) {
         let Some((_, group)) = self.group() else {
             return;
@@ -320,7 +320,7 @@ impl SimulatedMachine {
     }
 }
 
-/// Tells each term in which this manager leads.
+/// Reports each term in which this manager leads to the invariant checker.
 async fn watch_leader(world: SimulatedWorld, group: GroupHandle) {
     let mut metrics = group.metrics();
     loop {
@@ -338,7 +338,7 @@ async fn watch_leader(world: SimulatedWorld, group: GroupHandle) {
     }
 }
 
-/// What sled is for: the applied state on disk, some moments old.
+/// Stands in for sled: stores the applied state on the simulated disk at random intervals.
 async fn persist_state(
     world: SimulatedWorld,
     disk: SimulatedDisk,
@@ -356,7 +356,7 @@ async fn watch_fault(world: SimulatedWorld, machine_id: MachineId, group: GroupH
     world.fail(format!("machine {machine_id}: Raft has died: {reason}"));
 }
 
-/// What the manager's control loops do while it leads.
+/// Stands in for the control loops that a real manager runs while it is the leader.
 async fn run_leader_tasks(group: GroupHandle) {
     let mut leadership = group.leadership();
     loop {
@@ -389,7 +389,7 @@ async fn begin_term(group: &GroupHandle, term: u64) {
                 expires_ms: None,
             },
         };
-        // Whoever leads next tries again.
+        // If this fails, the next leader retries it.
         let _ = group.propose(first, deadline()).await;
     }
     let elected = Command::LeaderElected {

@@ -1,4 +1,4 @@
-//! The manager's keeper of the membership, in small: the same planner, fed with what the leader sees.
+//! A reduced version of the manager's membership control loop. It feeds the leader's observations to the same planner.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ use crate::{
 
 const MAX_CAUGHT_UP_LAG: u64 = 250;
 const JOINT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Shorter than in a real group, so that a run sees them happen.
+/// Shorter delays than in production, so that promotions and removals happen within a run.
 const SETTINGS: AutopilotSettings = AutopilotSettings {
     promote_after_ms: 800,
     dead_after_ms: Some(6_000),
@@ -36,14 +36,14 @@ impl MembershipReconciler {
         }
     }
 
-    /// Looks once, and makes at most one change.
+    /// Observes the group once, and makes at most one membership change.
     pub(super) async fn step(&mut self, group: &GroupHandle) {
         let observed = self.observe(group);
         let Some(step) = plan_managers(&observed, &SETTINGS) else {
             return;
         };
         let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
-        // What fails is planned again.
+        // A failed change is planned again in the next step.
         let _ = match step {
             MembershipStep::FinishJoint => group.finish_joint().await,
             MembershipStep::Promote(id) => group.promote(id, deadline).await,

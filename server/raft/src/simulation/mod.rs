@@ -1,12 +1,12 @@
-//! Managers in one process, in a world where a seed decides everything: when what runs, how long a message takes, who
-//! loses power and what was on its disk then. The same seed gives the same run, event by event.
+//! Deterministic simulation of several managers in one process. A seed decides the scheduling, message latencies, power losses
+//! and what survives on disk. The same seed gives the same run, event by event.
 //!
-//! Real are Raft, our stores' and our network's code, the state and all that [`crate::group`] does. Simulated are time,
-//! tasks, chance ([`world`]), the way between two managers below gRPC ([`network`]) and the disk below the log
-//! ([`disk`]). Nothing here knows tokio's runtime: what would escape into it panics.
+//! Raft, the storage and network adapters, the state machine and all of [`crate::group`] are real. Time, tasks and randomness
+//! ([`world`]), the links below gRPC ([`network`]) and the disk below the log ([`disk`]) are simulated. No tokio runtime exists
+//! here, so code that tries to use one panics.
 //!
-//! Neither tokio's paused clock nor turmoil would do: tokio takes randomness that no seed reaches (the order in which `watch`
-//! wakes, the branches of `select!`), and turmoil adds HTTP/2 and a TCP of its own, at a multiple of the time.
+//! Neither tokio's paused clock nor turmoil is suitable. tokio uses randomness that cannot be seeded (the wake order of `watch`,
+//! the branches of `select!`), and turmoil adds HTTP/2 and its own TCP, which makes runs several times slower.
 
 mod disk;
 mod elections;
@@ -40,7 +40,7 @@ pub(crate) use random::SeededRng;
 pub(crate) use trace::EventTrace;
 pub(crate) use world::{SimulatedSleep, is_running, world};
 
-/// Begins a task of the manager that is running.
+/// Spawns a task in the simulated process that is currently running.
 pub(crate) fn spawn<F>(future: F) -> oneshot::Receiver<F::Output>
 where
     F: Future + Send + 'static,

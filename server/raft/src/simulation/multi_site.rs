@@ -1,5 +1,5 @@
-//! Managers on several sites, and what the timers for them promise ([`crate::Timers::wan`]): a leader that is cut off for some
-//! seconds stays leader, and one that is cut off for good is succeeded.
+//! Checks the guarantees of the WAN timers ([`crate::RaftTimers::wan`]) for managers on several sites: a leader survives a
+//! partition of a few seconds, and is replaced if the partition lasts.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
@@ -12,12 +12,12 @@ use super::{
 };
 use crate::timers::RaftTimers;
 
-/// From one site to another; there and back it is as far as around half the world.
+/// Latency between two sites. The round trip corresponds to sites on opposite sides of the world.
 const ONE_WAY_LATENCY: Duration = Duration::from_millis(150);
 const IDLE_DURATION: Duration = Duration::from_secs(60);
-/// A leader that nobody has answered for five seconds stops its heartbeats, so that there can be another.
+/// Less than the five seconds without responses after which a leader stops its heartbeats to allow an election.
 const SHORT_PARTITION: Duration = Duration::from_secs(3);
-/// A follower waits for up to ten seconds, and then asks the others.
+/// Longer than the ten seconds that a follower may wait before it starts an election.
 const FAILOVER_WAIT: Duration = Duration::from_secs(12);
 
 pub(super) fn run_multi_site(seed: u64, timers: RaftTimers) -> SimulationOutcome {

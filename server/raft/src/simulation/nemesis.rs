@@ -1,4 +1,5 @@
-//! Faults as the seed says: one lane for the network, one for machines, one for who is a member, so that they overlap.
+//! Injects faults chosen by the seed. Network faults, machine faults and membership changes run concurrently, so that they
+//! overlap.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,10 +12,10 @@ use super::{
 };
 use crate::{group::MEMBERSHIP_CHANGE_TIMEOUT, rt::Instant, types::MemberId};
 
-/// How long whoever exchanges a manager waits for the group's answer; the group may take longer.
+/// How long the simulated operator waits for a response. The operation itself may take longer.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Breaks something now and then until the time is over, and mends what it broke last.
+/// Injects random network faults until the deadline, healing each one before the next.
 pub(super) async fn inject_network_faults(
     machines: Arc<Vec<SimulatedMachine>>,
     deadline: Duration,
@@ -93,7 +94,7 @@ fn one_way(world: &SimulatedWorld, machine_ids: &[MachineId]) -> BTreeSet<(Machi
     from.map(|from| (*from, to)).collect()
 }
 
-/// Two halves that only one machine reaches both of.
+/// Partitions the machines into two halves, except for one machine that reaches both.
 fn bridge(world: &SimulatedWorld, machine_ids: &[MachineId]) -> BTreeSet<(MachineId, MachineId)> {
     let bridge_id = world.random(|random| *random.choose(machine_ids));
     let rest: Vec<MachineId> = machine_ids
@@ -119,7 +120,7 @@ fn random_links(
     links
 }
 
-/// Breaks machines now and then until the time is over.
+/// Injects random machine faults until the deadline.
 pub(super) async fn inject_machine_faults(
     machines: Arc<Vec<SimulatedMachine>>,
     deadline: Duration,
@@ -149,7 +150,8 @@ pub(super) async fn inject_machine_faults(
     }
 }
 
-/// Down for a moment or for longer, by a kill or by a power loss, sometimes with slow disks before.
+/// Crashes the machines by a kill or a power loss, and restarts them after a short or long downtime. Sometimes slows their disks
+/// first.
 async fn restart(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     if world.random(|random| random.percent(40)) {
         machines.iter().for_each(|it| it.set_slow_disk(true));
@@ -206,8 +208,8 @@ fn transfer_leadership(world: &SimulatedWorld, leader: &SimulatedMachine, to: &S
     });
 }
 
-/// Exchanges managers now and then until the time is over. One at a time, and only in a group that is whole: with two
-/// disks gone, lost data would be no bug.
+/// Replaces random managers until the deadline. Replaces one at a time, and only while all are voters, because losing data after
+/// two wiped disks would not be a bug.
 pub(super) async fn replace_members(machines: Arc<Vec<SimulatedMachine>>, deadline: Duration) {
     let world = world();
     while world.elapsed() < deadline {
@@ -219,14 +221,14 @@ pub(super) async fn replace_members(machines: Arc<Vec<SimulatedMachine>>, deadli
     }
 }
 
-/// Whether the managers of these machines vote, and no others.
+/// Whether the voters are exactly the managers of these machines.
 pub(super) fn all_are_voters(world: &SimulatedWorld, machines: &[SimulatedMachine]) -> bool {
     let ids = machines.iter().map(|it| MemberId(it.id())).collect();
     world.invariants().are_voters(ids)
 }
 
-/// Another manager runs on that machine from now on: the one before was taken out by order, or its disk was lost and
-/// nobody said a word.
+/// Replaces the machine's manager with a new one. Either an operator removes the old manager first, or its disk is wiped without
+/// notice.
 pub(super) async fn replace_manager(
     world: &SimulatedWorld,
     machines: &[SimulatedMachine],
@@ -245,9 +247,9 @@ pub(super) async fn replace_manager(
             let deadline = Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT;
             group.remove(id, deadline).await
         });
-        // Where it fails, the keeper does it as soon as the next manager votes.
+        // If the removal fails, the reconciler performs it once the new manager is a voter.
         let _ = removed.await;
-        // It runs on, and may not know.
+        // The removed manager keeps running for a while, possibly unaware of its removal.
         random_sleep(world, 0..400).await;
     }
     machine.wipe();
@@ -255,7 +257,7 @@ pub(super) async fn replace_manager(
     machine.start();
 }
 
-/// Has the group use all that its managers know: most groups from their first moments on, some from any later one, a few never.
+/// Raises the group to the highest feature level: immediately for most seeds, after a random delay for some, and never for a few.
 pub(super) async fn raise_level_eventually(machines: Arc<Vec<SimulatedMachine>>) {
     let world = world();
     let delay = world.random(|random| match random.in_range(0..8) {
@@ -274,7 +276,8 @@ pub(super) async fn raise_level_eventually(machines: Arc<Vec<SimulatedMachine>>)
     }
 }
 
-/// A group that has not been raised forgets whom it has removed. Refused while a voter has not answered the leader.
+/// Tries to raise the feature level, without which a group does not remember removed managers. Fails while a voter has not
+/// responded to the leader.
 async fn raise_level(machine: &SimulatedMachine) -> bool {
     let raise = Command::RaiseFeatureLevel {
         level: FEATURE_LEVEL,
@@ -286,7 +289,7 @@ async fn raise_level(machine: &SimulatedMachine) -> bool {
     matches!(raised.await, Some(Ok(_)))
 }
 
-/// Ends all faults.
+/// Ends all faults, and restarts any stopped manager.
 pub(super) fn repair(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     heal(world);
     for machine in machines {

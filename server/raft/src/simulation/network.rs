@@ -1,6 +1,6 @@
-//! The network between simulated machines. Each call is a connection of its own: its messages keep their order, as TCP
-//! does it, and overtake those of all others. Nothing is lost silently: what meets a cut waits for its end, or the
-//! connection breaks, as keep-alive pings would have it.
+//! The network between simulated machines. Each call is a separate connection: its messages stay in order, as with TCP, but may
+//! overtake those of other calls. No message is lost silently. On a cut link it waits until the link heals, or until the
+//! connection breaks as it would after a keep-alive timeout.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,11 +24,11 @@ use tower::{BoxError, Service};
 use super::world::{ProcessId, SimulatedWorld, world};
 use crate::network::PeerService;
 
-/// Keep-alive gives a connection up that was cut for so long.
+/// A connection breaks once its link has been cut for this long.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A machine's place; it stays the same when its manager is restarted.
+/// Identifies a machine. It stays the same when the machine's manager restarts.
 pub(super) type MachineId = u64;
 type PeerServer = ManagerPeerServer<PeerService>;
 
@@ -39,18 +39,18 @@ pub(super) struct SimulatedNetwork {
 
 #[derive(Default)]
 struct NetworkState {
-    /// Who listens where.
+    /// The machine at each address, and its server if one is running.
     listeners: BTreeMap<String, (MachineId, Option<(ProcessId, PeerServer)>)>,
     machines: BTreeMap<ProcessId, MachineId>,
-    /// Ways that nothing passes.
+    /// The directed links that are cut, and deliver nothing.
     cut: BTreeSet<(MachineId, MachineId)>,
-    /// Machines without power: they do not even refuse.
+    /// Machines without power. Connections to them time out instead of being refused.
     powered_off: BTreeSet<MachineId>,
-    /// Ways that are slow.
+    /// The directed links with high latency.
     slow: BTreeSet<(MachineId, MachineId)>,
-    /// What every message takes on top, because the machines are that far apart.
+    /// Latency added to every message, to model the distance between the machines.
     base_latency: Duration,
-    /// How often the connections of a way were reset.
+    /// How many times the connections on each link were reset.
     resets: BTreeMap<(MachineId, MachineId), u64>,
 }
 
@@ -117,7 +117,7 @@ impl SimulatedNetwork {
     }
 }
 
-/// The way between two machines.
+/// A directed link between two machines.
 #[derive(Clone, Copy, Debug)]
 struct NetworkLink {
     from: MachineId,
@@ -154,7 +154,7 @@ impl NetworkLink {
         base_latency + latency
     }
 
-    /// Waits until a message that arrives at `at` is through. True where it met a cut.
+    /// Waits until a message that is due at `at` is delivered. Returns `true` if a cut delayed it.
     async fn deliver(self, world: &SimulatedWorld, at: Duration) -> bool {
         world.sleep_until(at).await;
         let mut changed = world.net().changed.subscribe();
@@ -168,7 +168,7 @@ impl NetworkLink {
         was_delayed
     }
 
-    /// Ends when a connection on this way does not stand any more.
+    /// Resolves when a connection on this link breaks, by a reset or a keep-alive timeout.
     async fn broken(self, world: &SimulatedWorld) {
         let key = (self.from, self.to);
         let mut changed = world.net().changed.subscribe();
@@ -201,7 +201,7 @@ impl NetworkLink {
     }
 }
 
-/// Requests to another manager: over a real connection, or through the simulation.
+/// Carries requests to another manager, over a real connection or the simulated network.
 #[derive(Clone, Debug)]
 pub(crate) enum Transport {
     Real(Channel),
@@ -251,7 +251,7 @@ impl Service<http::Request<Body>> for Transport {
     }
 }
 
-/// Who listens there, and the way. As slow in refusing as the network is.
+/// Returns the link to `address` and the server there. A refused connection takes one round trip.
 async fn find_listener(
     world: &SimulatedWorld,
     address: &str,
@@ -289,7 +289,7 @@ async fn find_listener(
     }
 }
 
-/// Whether somebody listens there.
+/// Checks that `address` accepts connections.
 pub(crate) async fn dial(address: &str) -> io::Result<()> {
     let world = world();
     let (link, ..) = find_listener(&world, address, true).await?;
@@ -311,7 +311,7 @@ async fn send_request(
 ) -> Result<http::Response<Body>, BoxError> {
     let world = world();
     let caller = world.current_process();
-    // A connection that stands already does not notice a cut at once.
+    // Half of the calls model an established connection, which does not notice a cut immediately.
     let is_new_connection = world.random(|random| random.percent(50));
     let found = find_listener(&world, &address, is_new_connection).await;
     let (link, process, server) = found.map_err(|error| tonic::ConnectError(error.into()))?;
@@ -341,7 +341,7 @@ async fn send_request(
                 link.reverse().deliver(&world, arrival).await;
                 Ok((parts, receiver))
             }
-            // The process at the other end is gone; its kernel says so.
+            // The remote process has exited, and its kernel resets the connection.
             Err(_) => {
                 let arrival = world.elapsed() + link.reverse().latency(&world);
                 link.reverse().deliver(&world, arrival).await;
@@ -359,7 +359,7 @@ async fn send_request(
     }
 }
 
-/// On the other machine.
+/// Handles a request on the receiving machine.
 async fn serve(
     link: NetworkLink,
     mut server: PeerServer,
@@ -412,8 +412,8 @@ struct PipeSender {
 
 struct PipeReceiver {
     link: NetworkLink,
-    /// Nothing more arrives before. What lay behind a cut is sent again from the first segment on, and TCP waits for the
-    /// acknowledgement of that one before it sends the rest.
+    /// The earliest time of the next delivery. After a cut, TCP retransmits the first segment and waits for its acknowledgement
+    /// before sending the rest.
     not_before: Duration,
     items: mpsc::UnboundedReceiver<(Duration, StreamItem)>,
 }
@@ -433,7 +433,7 @@ fn pipe(link: NetworkLink) -> (PipeSender, PipeReceiver) {
     (sender, receiver)
 }
 
-/// Sends what there is until its end. Ended before, it leaves a broken connection.
+/// Sends the whole body through the pipe. If cancelled, the receiver sees a broken connection.
 async fn pump(mut sender: PipeSender, mut body: Body) {
     let world = world();
     loop {

@@ -1,8 +1,10 @@
+//! The simulation's seeded random number generator.
+
 use std::{convert::Infallible, ops::Range, time::Duration};
 
 use rand_core::TryRng;
 
-/// SplitMix64: small, and the same on every machine.
+/// The SplitMix64 generator, which is small and gives the same sequence on every platform.
 #[derive(Clone, Debug)]
 pub(crate) struct SeededRng(u64);
 
@@ -19,12 +21,12 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// One of the numbers of `range`, which is not empty.
+    /// Returns a random number in `range`, which must not be empty.
     pub(super) fn in_range(&mut self, range: Range<u64>) -> u64 {
         range.start + self.next() % (range.end - range.start)
     }
 
-    /// True in `percent` of a hundred cases.
+    /// Returns `true` with a probability of `percent` in 100.
     pub(super) fn percent(&mut self, percent: u64) -> bool {
         self.in_range(0..100) < percent
     }

@@ -1,3 +1,5 @@
+//! The main random-fault scenario, some targeted scenarios, and the helpers that all scenarios share.
+
 use std::{
     path::{Path, PathBuf},
     sync::{
@@ -16,19 +18,19 @@ use super::{
 };
 use crate::store::state_hash;
 
-/// Longer than a group that is whole needs to serve again.
+/// Longer than a group needs to serve again after all faults have ended.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
 const FAULT_DURATION: Duration = Duration::from_millis(3_500);
 const CLIENTS: u64 = 3;
 
-/// What came of a seed.
+/// The result of simulating one seed.
 pub(super) struct SimulationOutcome {
     pub trace: EventTrace,
     pub elapsed: Duration,
     pub result: Result<(), String>,
 }
 
-/// Lives through one seed.
+/// Runs the random-fault scenario with one seed.
 pub(super) fn run(seed: u64) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, |dir| random_faults_scenario(dir, seed))
 }
@@ -48,7 +50,7 @@ pub(super) fn three_machines(dir: &Path) -> Vec<SimulatedMachine> {
         .collect()
 }
 
-/// In memory where there is such a place: what lies there needs no real disk to be safe.
+/// Creates a temporary directory, in memory if possible, because simulated files need no real durability.
 fn scratch_dir() -> tempfile::TempDir {
     let memory = PathBuf::from("/dev/shm");
     let dir = match memory.is_dir() {
@@ -89,7 +91,7 @@ async fn random_faults_scenario(dir: PathBuf, seed: u64) {
         world.spawn(HARNESS, client.run());
     }
     world.spawn(HARNESS, nemesis::raise_level_eventually(machines.clone()));
-    // Some groups are disturbed while they form.
+    // The delay is short enough that some groups are still forming when the faults begin.
     let quiet_period = world.random(|random| random.millis(300..1_500));
     world.sleep(quiet_period).await;
     let deadline = world.elapsed() + FAULT_DURATION;
@@ -103,7 +105,7 @@ async fn random_faults_scenario(dir: PathBuf, seed: u64) {
             nemesis::replace_members(machines.clone(), deadline).await;
         }
     };
-    // The last fault of a lane may end after the time; what comes then counts on there being no more.
+    // Wait for every injector: its last fault may outlast the deadline, and the checks below assume that all faults have ended.
     futures::join!(
         nemesis::inject_network_faults(machines.clone(), deadline),
         nemesis::inject_machine_faults(machines.clone(), deadline),
@@ -119,7 +121,7 @@ async fn random_faults_scenario(dir: PathBuf, seed: u64) {
     verify_convergence(&world, &machines).await;
 }
 
-/// Waits until every manager answers a read; false when that takes too long.
+/// Waits until every manager serves a linearizable read. Returns `false` on timeout.
 pub(super) async fn wait_until_serving(
     world: &SimulatedWorld,
     machines: &[SimulatedMachine],
@@ -140,7 +142,7 @@ pub(super) async fn wait_until_serving(
     true
 }
 
-/// Waits until all managers vote, and nobody who is gone; false when that takes too long.
+/// Waits until the voters are exactly the current managers. Returns `false` on timeout.
 pub(super) async fn wait_until_all_vote(
     world: &SimulatedWorld,
     machines: &[SimulatedMachine],
@@ -158,7 +160,7 @@ pub(super) async fn wait_until_all_vote(
     true
 }
 
-/// On each machine in turn another manager takes the place of the one before.
+/// Replaces the manager on each machine with a new one, one machine at a time.
 pub(super) fn run_with_replacements(seed: u64) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, |dir| async move {
         let world = world();
@@ -178,7 +180,7 @@ pub(super) fn run_with_replacements(seed: u64) -> SimulationOutcome {
     })
 }
 
-/// A power loss takes the end of a log and leaves the state that was applied beyond it, on one machine after the other.
+/// Repeatedly simulates a power loss that drops the end of a follower's log, leaving its applied state ahead of the log.
 pub(super) fn run_with_lost_entries(seed: u64) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, |dir| async move {
         let world = world();
@@ -193,9 +195,10 @@ pub(super) fn run_with_lost_entries(seed: u64) -> SimulationOutcome {
         world.spawn(HARNESS, client.run());
         for lost in [1, 5, 12] {
             world.sleep(Duration::from_secs(3)).await;
-            // A leader counts its own log as well, so this can only happen to a follower.
+            // A leader's commits also depend on its own log, so this can only happen to a follower.
             let follower = machines.iter().find(|it| !it.is_leader());
-            // What it has acknowledged is lost too, which nobody may remember of it: openraft takes that for a bug.
+            // The follower also loses entries that it acknowledged, which openraft treats as a bug. Restart the leader, so that
+            // it forgets those acknowledgements.
             let leader = machines.iter().find(|it| it.is_leader());
             if let Some(follower) = follower {
                 follower.lose_entries(lost);
@@ -212,7 +215,8 @@ pub(super) fn run_with_lost_entries(seed: u64) -> SimulationOutcome {
     })
 }
 
-/// A leader lets a newcomer in that alone hears of it, and dies; the others go on without that entry.
+/// A leader adds a new member, replicates that entry only to the new member, and crashes. The other managers continue without the
+/// entry.
 pub(super) fn run_with_lost_join(seed: u64) -> SimulationOutcome {
     SimulationOutcome::simulate(seed, |dir| async move {
         let world = world();
@@ -238,7 +242,7 @@ pub(super) fn run_with_lost_join(seed: u64) -> SimulationOutcome {
             world.sleep(Duration::from_millis(1)).await;
         }
         leader.crash(false);
-        // Long enough for the others to elect one of theirs.
+        // Wait long enough for the other managers to elect a new leader.
         world.sleep(Duration::from_secs(4)).await;
         nemesis::repair(&world, &machines);
         machines.push(newcomer);
@@ -248,7 +252,7 @@ pub(super) fn run_with_lost_join(seed: u64) -> SimulationOutcome {
     })
 }
 
-/// Waits until all managers have applied the same, and compares.
+/// Waits until all managers have the same applied index, then compares their states and runs the final checks.
 pub(super) async fn verify_convergence(world: &SimulatedWorld, machines: &[SimulatedMachine]) {
     let deadline = world.elapsed() + RECOVERY_TIMEOUT;
     loop {
@@ -273,7 +277,7 @@ pub(super) async fn verify_convergence(world: &SimulatedWorld, machines: &[Simul
 }
 
 impl SimulationOutcome {
-    /// Lives through `life`, which gets a directory of its own.
+    /// Simulates `scenario`, which gets its own temporary directory.
     pub(super) fn simulate<F>(seed: u64, scenario: impl FnOnce(PathBuf) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -287,7 +291,7 @@ impl SimulationOutcome {
         }
     }
 
-    /// For whoever has to look into it.
+    /// Formats the last events, the failure reason and the command that reproduces the run.
     pub(super) fn failure_report(&self, seed: u64) -> String {
         let newest: Vec<&String> = self.trace.lines().collect();
         let first_shown = newest.len().saturating_sub(40);

@@ -1,3 +1,5 @@
+//! Runs the simulation scenarios over many seeds.
+
 mod timer_guarantees;
 
 use std::{
@@ -18,10 +20,10 @@ use super::{
 };
 use crate::planted_bugs::{PlantedBug, SIMULATED_BUG};
 
-/// While somebody works on it. A whole test run lives five times as many lives of each kind (`KRAKEND_SIM_TIMES`).
+/// The number of seeds during development. A full test run uses five times as many for each scenario (`KRAKEND_SIM_TIMES`).
 const SEEDS: u64 = 100;
 const THREADS: usize = 2;
-/// Within so many seeds each planted bug has to be found.
+/// Each planted bug must be found within this many seeds.
 const MAX_SEEDS_PER_BUG: u64 = 400;
 
 fn env_number(variable: &str) -> Option<u64> {
@@ -29,7 +31,7 @@ fn env_number(variable: &str) -> Option<u64> {
     Some(text.parse().expect("a number"))
 }
 
-/// What many seeds came to.
+/// The combined result of simulating many seeds.
 #[derive(Default)]
 struct SimulationSummary {
     events: u64,
@@ -40,7 +42,7 @@ struct SimulationSummary {
 
 type ScenarioFn = fn(u64) -> SimulationOutcome;
 
-/// Runs seeds on all cores until one fails.
+/// Runs seeds in parallel until one fails.
 fn first_failure(
     seeds: std::ops::Range<u64>,
     bug: Option<PlantedBug>,
@@ -85,7 +87,8 @@ fn the_same_seed_gives_the_same_run() {
     assert_ne!(run(1).trace.hash(), run(3).trace.hash(), "the seed decides");
 }
 
-/// `KRAKEND_SIM_SEEDS` says how many, `KRAKEND_SIM_SEED` from which on; one alone is told event by event.
+/// Asserts that the scenario passes for a range of seeds. `KRAKEND_SIM_SEEDS` sets the count and `KRAKEND_SIM_SEED` the first
+/// seed. With a single seed, every event is printed.
 fn assert_seeds_pass(default_count: u64, scenario: ScenarioFn) {
     let default_count = default_count * env_number("KRAKEND_SIM_TIMES").unwrap_or(1);
     let first = env_number("KRAKEND_SIM_SEED");
@@ -115,7 +118,7 @@ fn no_seed_breaks_a_group() {
     assert_seeds_pass(SEEDS, run);
 }
 
-/// Right after it has noted the group, and mostly before the first entry is on disk.
+/// The initiator crashes right after persisting the group id, usually before the first entry is on disk.
 #[test]
 fn a_group_forms_when_the_one_that_begins_it_dies() {
     assert_seeds_pass(4, |seed| run_interrupted(seed, WipeTarget::Initiator));
@@ -152,7 +155,7 @@ fn reads_never_go_backwards_when_the_leader_applies_late() {
     assert_seeds_pass(2, run_with_late_apply);
 }
 
-/// Silence means something only where a bug is found.
+/// Checks that the simulation finds each planted bug. Otherwise a passing run would prove nothing.
 mod planted {
     use super::{
         MAX_SEEDS_PER_BUG, PlantedBug, SIMULATED_BUG, first_failure, run, run_with_late_response,
@@ -165,7 +168,7 @@ mod planted {
         println!("{bug:?} is found by seed {seed}: {reason}");
     }
 
-    /// By a life that leads there.
+    /// Uses the scenario that was built to trigger this bug, instead of random faults.
     #[test]
     fn heartbeats_that_are_believed_are_found() {
         for seed in 0..5 {

@@ -1,19 +1,21 @@
+//! Records a simulation's events, for checking determinism and for debugging failures.
+
 use std::time::Duration;
 
-/// Lines that are kept for whoever looks at a failure.
+/// Maximum number of lines retained for debugging a failure.
 const MAX_LINES: usize = 100_000;
 
-/// What happened, as one number, and the newest of it in words.
+/// A hash of all events of a run, and a readable log of the most recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct EventTrace {
     hash: u64,
-    /// Everything that was run, sent, written or applied.
+    /// Number of recorded events, such as task polls, messages and applied entries.
     pub events: u64,
     lines: std::collections::VecDeque<String>,
 }
 
 impl EventTrace {
-    /// Takes an event into the hash (FNV-1a, word by word).
+    /// Mixes an event into the hash (FNV-1a on 64-bit words).
     pub(super) fn record(&mut self, event: &str, numbers: &[u64]) {
         self.events += 1;
         for byte in event.bytes() {
@@ -37,12 +39,12 @@ impl EventTrace {
             .push_back(format!("{now:>12.6?} {event} {numbers:?}"));
     }
 
-    /// The same seed gives the same number.
+    /// Returns the hash of all events, which is the same for every run of a seed.
     pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// The newest events in words, oldest first.
+    /// Returns the log lines of the most recent events, oldest first.
     pub(crate) fn lines(&self) -> impl Iterator<Item = &String> {
         self.lines.iter()
     }

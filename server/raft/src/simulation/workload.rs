@@ -1,4 +1,4 @@
-//! Clients: they read and publish through any manager, and tell what came of it.
+//! Simulated clients that read and publish through random managers, and report the results to the invariant checker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,11 +14,11 @@ use crate::{error::ProposeError, rt::Instant};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// Runs until it is told to stop.
+/// A client that issues random reads and writes until `stop` is set.
 pub(super) struct SimulatedClient {
     pub machines: Arc<Vec<SimulatedMachine>>,
     pub stop: Arc<std::sync::atomic::AtomicBool>,
-    /// Its operations are numbered from here.
+    /// This client's operations are numbered upwards from this value.
     pub first_operation: u64,
 }
 
@@ -26,7 +26,7 @@ impl SimulatedClient {
     pub(super) async fn run(self) {
         let world = world();
         let mut operation = self.first_operation;
-        // The newest version that it knows of.
+        // The newest version that this client has seen.
         let mut parent = None;
         while !self.stop.load(std::sync::atomic::Ordering::Relaxed) {
             let pause = world.random(|random| random.millis(5..140));
@@ -52,7 +52,7 @@ impl SimulatedClient {
         }
     }
 
-    /// One publication through `machine`; true when it was acknowledged.
+    /// Publishes once through `machine`. Returns `true` if the write was acknowledged.
     pub(super) async fn write(&self, request: PublishRequest, machine: SimulatedMachine) -> bool {
         self.publish(&world(), request, machine).await == Some(Some(request.digest()))
     }
@@ -61,7 +61,7 @@ impl SimulatedClient {
         world.random(|random| random.choose(&self.machines).clone())
     }
 
-    /// Returns the newest version where it has learnt that.
+    /// Publishes a version. Returns the digest of the newest version if the response reveals it.
     async fn publish(
         &self,
         world: &SimulatedWorld,
@@ -109,12 +109,12 @@ impl SimulatedClient {
     }
 }
 
-/// A publication that a client wants.
+/// A client's request to publish a version.
 #[derive(Clone, Copy)]
 pub(super) struct PublishRequest {
     pub operation: u64,
     pub parent: Option<Digest>,
-    /// With a key, so that it may be repeated.
+    /// Whether the request has an idempotency key, and so may be retried.
     pub is_idempotent: bool,
 }
 
@@ -146,10 +146,10 @@ impl PublishRequest {
     }
 }
 
-/// What a client knows of its write.
+/// The outcome of a write, as the client sees it.
 enum WriteOutcome {
     Done(u64, CommandOutput),
-    /// Never done; the newest version where the answer says it.
+    /// The state machine rejected the write. Holds the newest version if the error names it.
     Rejected(Option<Option<Digest>>),
     NotWritten,
     Indeterminate,
@@ -164,7 +164,7 @@ async fn propose(machine: &SimulatedMachine, command: Command) -> WriteOutcome {
             .propose(command, Instant::now() + REQUEST_TIMEOUT)
             .await
     });
-    // A manager that died, or stands still, leaves its client without an answer.
+    // The client receives no response if the manager has crashed or is paused.
     let Some(response) = request.await else {
         return WriteOutcome::Indeterminate;
     };
@@ -193,7 +193,7 @@ fn current_version(rejected: &CommandError) -> Option<Option<Digest>> {
     }
 }
 
-/// The newest version, where the read was answered.
+/// Performs a linearizable read. Returns the digest of the newest version if the read succeeds.
 pub(super) async fn read(
     world: &SimulatedWorld,
     machine: &SimulatedMachine,

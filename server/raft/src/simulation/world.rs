@@ -1,8 +1,7 @@
-//! One thread, one clock that stands still while anything can run, one source of chance.
+//! The deterministic executor: one thread, one random number generator, and a clock that advances only when no task can run.
 //!
-//! Everything that was woken is run in rounds: the round's tasks are ordered by number and then shuffled by the seed.
-//! So it does not matter who woke whom first (tokio's `watch` wakes its waiters in a random order), and each seed tries
-//! another interleaving.
+//! Woken tasks run in rounds. Each round's tasks are sorted by id and then shuffled by the seed. The wake order therefore does
+//! not matter (tokio's `watch` wakes its waiters in random order), and each seed tries a different interleaving.
 
 use std::{
     cell::RefCell,
@@ -20,10 +19,10 @@ use super::{EventTrace, SeededRng, invariants::InvariantChecker, network::Simula
 type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 type TaskId = u64;
 
-/// More rounds than anything sensible takes.
+/// A run fails as a livelock after this many rounds without the clock advancing.
 const MAX_ROUNDS: u64 = 100_000;
 
-/// One run of a manager's process. Host 0 is the world outside: network, clients, faults.
+/// Identifies one run of a manager's process. Id 0 is the test harness: the network, clients and fault injectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ProcessId(pub u64);
 
@@ -38,18 +37,18 @@ pub(crate) fn is_running() -> bool {
     CURRENT.with_borrow(Option::is_some)
 }
 
-/// The simulation that this thread is inside of.
+/// Returns the simulation that is running on this thread.
 pub(crate) fn world() -> SimulatedWorld {
     let world = CURRENT.with_borrow(Clone::clone);
     world.expect("inside a simulation")
 }
 
-/// A simulation. Clones are the same one.
+/// A handle to a simulation. Clones refer to the same simulation.
 #[derive(Clone)]
 pub(crate) struct SimulatedWorld {
     state: Arc<Mutex<SchedulerState>>,
     ready: Arc<Mutex<BTreeSet<TaskId>>>,
-    /// What the clock of the simulation counts from; only differences are ever looked at.
+    /// The origin of the simulated clock. Its value does not matter, because only differences are used.
     origin: Instant,
     net: Arc<SimulatedNetwork>,
     invariants: Arc<InvariantChecker>,
@@ -61,22 +60,22 @@ struct SchedulerState {
     trace: EventTrace,
     tasks: BTreeMap<TaskId, SimulatedTask>,
     timers: BTreeMap<(Duration, u64), Waker>,
-    /// Tasks and timers that there have been.
+    /// The last id assigned to a task, timer or process.
     last_id: u64,
-    /// Whose task is running.
+    /// The process whose task is being polled.
     current_process: ProcessId,
     paused: BTreeSet<ProcessId>,
     killed: BTreeSet<ProcessId>,
-    /// Rounds without any time passing.
+    /// Number of rounds since the clock last advanced.
     rounds: u64,
-    /// The first thing that went wrong.
+    /// The first failure of the run.
     failure: Option<String>,
 }
 
 struct SimulatedTask {
     process: ProcessId,
     waker: Waker,
-    /// Absent while it runs.
+    /// `None` while the task is being polled.
     future: Option<TaskFuture>,
 }
 
@@ -96,7 +95,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SimulatedWorld {
-    /// Runs `main` to its end, and says how often anything was run, what went by, and what went wrong.
+    /// Runs `main` to completion. Returns the event trace, the elapsed simulated time and the first failure, if any.
     pub(super) fn run(
         seed: u64,
         main: impl Future<Output = ()> + Send + 'static,
@@ -136,7 +135,8 @@ impl SimulatedWorld {
         (trace, state.now, result)
     }
 
-    /// Runs what is awake, else lets time pass to the next timer. False: there is neither.
+    /// Polls the ready tasks or, if there are none, advances the clock to the next timer. Returns `false` if there is no timer
+    /// either.
     fn run_round(&self) -> bool {
         let batch = self.batch();
         if batch.is_empty() {
@@ -195,7 +195,7 @@ impl SimulatedWorld {
                     task.future = Some(future);
                     return;
                 }
-                // Its host has ended meanwhile.
+                // The task's process was killed during the poll.
                 None
             }
             Ok(Poll::Ready(())) => state.tasks.remove(&id),
@@ -235,7 +235,7 @@ impl SimulatedWorld {
         lock(&self.state).tasks.contains_key(&id)
     }
 
-    /// Begins a task of a host, unless that one has ended.
+    /// Spawns a task in `process`, unless that process has been killed.
     pub(super) fn spawn(
         &self,
         process: ProcessId,
@@ -264,7 +264,7 @@ impl SimulatedWorld {
         id
     }
 
-    /// The process ends at once: nothing of it ever runs again.
+    /// Kills a process immediately. None of its tasks ever runs again.
     pub(super) fn kill(&self, process: ProcessId) {
         let removed: Vec<SimulatedTask> = {
             let mut state = lock(&self.state);
@@ -281,7 +281,7 @@ impl SimulatedWorld {
         drop(removed);
     }
 
-    /// The process stands still, or goes on.
+    /// Pauses or resumes a process.
     pub(super) fn pause(&self, process: ProcessId, paused: bool) {
         let mut state = lock(&self.state);
         if paused {
@@ -291,7 +291,7 @@ impl SimulatedWorld {
         }
     }
 
-    /// Whose task is running.
+    /// Returns the process whose task is being polled.
     pub(super) fn current_process(&self) -> ProcessId {
         lock(&self.state).current_process
     }
@@ -338,7 +338,7 @@ impl SimulatedWorld {
         lock(&self.state).failure.clone()
     }
 
-    /// Wakes `waker` at an instant; returns what [`Self::cancel`] takes.
+    /// Sets a timer that wakes `waker` at `at`. Returns the key for [`Self::cancel`].
     fn wake_at(&self, at: Duration, waker: Waker) -> (Duration, u64) {
         let mut state = lock(&self.state);
         state.last_id += 1;
@@ -369,7 +369,7 @@ impl SimulatedWorld {
     }
 }
 
-/// Ends when the simulation's clock says so.
+/// A future that completes when the simulated clock reaches its deadline.
 pub(crate) struct SimulatedSleep {
     world: SimulatedWorld,
     at: Duration,

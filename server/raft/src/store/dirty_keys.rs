@@ -1,22 +1,24 @@
+//! Collects the keys of the records that have changed since the last write to disk.
+
 use krakend_domain::RecordKey;
 
-/// Below this many nobody looks for keys that are there twice.
+/// Appending does not deduplicate the keys while there are fewer than this.
 const DEDUP_THRESHOLD: usize = 1 << 20;
 
-/// Keys of records that changed. Whoever applies only appends: looking each of them up in a set costs it more than all
-/// the rest of what it does for the disk. Those that are there twice are sorted out by whoever writes, and here only
-/// when there are far more than a batch usually has; so they stay fewer than twice the records of the state, and these.
+/// The keys of changed records. The state machine only appends, because a set lookup per key would cost it more than all its
+/// other persistence work. The writer removes duplicates. Appending does so only when there are far more keys than in a normal
+/// batch, which bounds the list by `DEDUP_THRESHOLD` or twice the state's record count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyKeys {
     keys: Vec<RecordKey>,
-    /// The records that every entry changes, once each.
+    /// The two keys that every entry changes, stored once each.
     hot_keys: [Option<RecordKey>; 2],
-    /// Of the last time at which they were sorted out.
+    /// Number of keys after the last deduplication.
     distinct: usize,
 }
 
 impl DirtyKeys {
-    /// With room for as many as `before`.
+    /// Creates an empty list with capacity for as many keys as `previous` holds.
     pub(crate) fn with_capacity_of(previous: &Self) -> Self {
         Self {
             keys: Vec::with_capacity(previous.keys.len().min(DEDUP_THRESHOLD)),
@@ -37,7 +39,7 @@ impl DirtyKeys {
         }
     }
 
-    /// Each of them once, in their order.
+    /// Returns the keys, sorted and deduplicated.
     pub(crate) fn into_sorted(mut self) -> Vec<RecordKey> {
         self.keys
             .extend(self.hot_keys.iter_mut().filter_map(Option::take));

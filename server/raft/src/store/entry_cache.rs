@@ -1,3 +1,5 @@
+//! An in-memory cache of the newest log entries.
+
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -7,20 +9,20 @@ use openraft::EntryPayload;
 
 use crate::types::{LogId, RaftEntry};
 
-/// A follower that is this far behind reads from the log itself.
+/// Size limit of the cache. A follower that is further behind is served from the log store.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 const MAX_ENTRIES: usize = 16 * 1024;
-/// What an entry takes besides its payload, roughly.
+/// Approximate memory use of an entry, excluding its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
-/// The log's newest entries as Raft wrote them: replication and apply read each of them moments later, and need
-/// neither the log's thread nor another decoding for that. Cheap to clone; clones share.
+/// Caches the newest log entries in decoded form. Replication and the state machine read each entry right after it is appended,
+/// and the cache saves them a trip to the log thread and a decode. Clones are cheap and share the cache.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogEntryCache {
     entries: Arc<Mutex<CachedEntries>>,
 }
 
-/// Without gaps, oldest first.
+/// A contiguous range of log entries, oldest first.
 #[derive(Debug, Default)]
 struct CachedEntries {
     queue: VecDeque<RaftEntry>,
@@ -73,7 +75,7 @@ impl LogEntryCache {
         }
     }
 
-    /// Forgets what the log forgets at its end.
+    /// Removes the entries after `keep`, to mirror a truncation of the log.
     pub(crate) fn truncate_after(&self, keep: Option<&LogId>) {
         let mut entries = self.entries();
         while let Some(last) = entries.queue.back()
@@ -92,7 +94,7 @@ impl LogEntryCache {
         }
     }
 
-    /// Entries `from..to`, at least one and then no more than `max_bytes`; `None` when not all of them are here.
+    /// Returns the entries `from..to`, limited to `max_bytes` but at least one. Returns `None` unless the whole range is cached.
     pub(crate) fn read(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<RaftEntry>> {
         let entries = self.entries();
         let first = entries.queue.front()?.log_id.index;

@@ -1,5 +1,4 @@
-//! What the installation of a snapshot takes of memory: the most that a process of its own ever occupied. That process is
-//! this test program, started again.
+//! Tests the peak memory use of installing a snapshot. It is measured in a child process that runs this same test binary.
 
 use std::{
     fs,
@@ -22,7 +21,7 @@ const DIR_VAR: &str = "FOOTPRINT_TEST_DIR";
 const INDEX_VAR: &str = "FOOTPRINT_TEST_INDEX";
 const DOCUMENT_BYTES: usize = 256 * 1024;
 const STATE_BYTES: usize = 128 * 1024 * 1024;
-/// For caches, buffers and the program. A second copy of the state has no room in it.
+/// Memory allowed for caches, buffers and the binary. It is too small for a second copy of the state.
 const MAX_OVERHEAD_BYTES: usize = 120 * 1024 * 1024;
 
 pub(super) fn publish(number: u64) -> Command {
@@ -57,7 +56,7 @@ pub(super) fn bootstrap() -> Command {
     }
 }
 
-/// Has the group publish up to the entry `last`, and writes its snapshot.
+/// Applies publications up to log index `last`, and writes a snapshot of the result.
 fn write_snapshot(state: &mut ClusterState, last: u64, files: &SnapshotFiles) {
     let reached = state.events().next().map_or(0, |newest| newest.index);
     for index in reached + 1..=last {
@@ -89,7 +88,7 @@ fn install_in_child_process(dir: &Path, index: u64) {
         .args(["--ignored", "--nocapture"])
         .env(DIR_VAR, dir)
         .env(INDEX_VAR, index.to_string())
-        // Documents that are freed go back to the system at once: what counts is what is held.
+        // Return freed documents to the operating system immediately, so that only live memory is measured.
         .env("MALLOC_MMAP_THRESHOLD_", "65536")
         .output()
         .expect("started");
@@ -105,14 +104,14 @@ fn an_installation_takes_little_memory_beside_the_state() {
     let files = SnapshotFiles::open(&dir.path().join("sent")).expect("opened");
     let mut state = ClusterState::default();
     let documents = (STATE_BYTES / DOCUMENT_BYTES) as u64;
-    // Into an empty manager, and into one that has missed a little.
+    // Install first on an empty manager, and then on one that is slightly behind.
     for index in [documents, documents + 20] {
         write_snapshot(&mut state, index, &files);
         install_in_child_process(dir.path(), index);
     }
 }
 
-/// Not a test: what [`install_in_a_process`] starts.
+/// Not a test: the child process that [`install_in_child_process`] starts.
 #[tokio::test]
 #[ignore = "started by the test in this file"]
 async fn the_process_that_installs() {
@@ -150,7 +149,7 @@ async fn the_process_that_installs() {
     );
 }
 
-/// Bytes of memory, file mappings included.
+/// Returns the process's peak resident memory in bytes, including file mappings.
 fn peak_rss_bytes() -> usize {
     let status = fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

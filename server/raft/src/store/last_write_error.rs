@@ -1,7 +1,9 @@
+//! Passes the errors of background writes to the task that raises alarms.
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Why something is not on disk that will be written again, for as long as that is so. Whoever writes only notes it here:
-/// some of them begin before there are alarms.
+/// The error of a failed background write, retained until a retry succeeds. Writers record it here instead of raising an alarm,
+/// because some of them start before the alarms exist.
 #[derive(Debug, Default)]
 pub(crate) struct LastWriteError(Mutex<Option<String>>);
 

@@ -1,9 +1,11 @@
+//! Exposes this manager's latest vote outside the Raft core, for confirming leadership.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::types::{MemberId, Vote};
 
-/// The newest vote of this manager, known from the moment at which it begins to be saved: no answer that gives it leaves
-/// before it is on disk. So who finds an older one here knows that nobody has been told of a newer one. Clones share it.
+/// This manager's latest vote, updated before the vote is saved. A vote is sent only after it is on disk, so no peer can have
+/// received a newer vote than the one stored here. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LatestVote(Arc<Mutex<Option<Vote>>>);
 
@@ -12,12 +14,12 @@ impl LatestVote {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Before anything else is done with it.
+    /// Records a vote. Must be called before the vote is saved or sent.
     pub(crate) fn set(&self, vote: &Vote) {
         *self.lock() = Some(*vote);
     }
 
-    /// Whether this manager has told nobody that it votes for another leader than `leader` in `term` or later.
+    /// Whether this manager has voted neither in a later term than `term`, nor for a candidate other than `leader` in `term`.
     pub(crate) fn confirms_leader(&self, leader: MemberId, term: u64) -> bool {
         #[cfg(any(test, feature = "planted-bugs"))]
         if crate::planted_bugs::is_active(crate::planted_bugs::PlantedBug::VotesNotAsked) {
@@ -29,7 +31,7 @@ impl LatestVote {
         })
     }
 
-    /// Whether the newest vote is the one by which `leader` leads in `term`.
+    /// Whether the latest vote is the committed vote that made `leader` the leader of `term`.
     pub(crate) fn is_elected(&self, leader: MemberId, term: u64) -> bool {
         self.lock().is_some_and(|vote| {
             let leader_id = &vote.leader_id;

@@ -1,3 +1,5 @@
+//! Implements openraft's log storage traits.
+
 use std::{
     fmt, io,
     ops::{Bound, RangeBounds},
@@ -14,10 +16,10 @@ use crate::{
     types::{LogId, RaftEntry, TypeConfig, Vote},
 };
 
-/// Most that is read, and so sent, in one go. One entry may be larger.
+/// Maximum number of bytes per read, and therefore per replication message. A single entry may exceed it.
 const MAX_READ_BYTES: usize = 1024 * 1024;
 
-/// Raft's view of the log. Cheap to clone.
+/// Adapts the log store to openraft. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStorage {
     log: LogStore,
@@ -76,8 +78,8 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         end: u64,
     ) -> Result<Vec<RaftEntry>, io::Error> {
         let entries = self.read(start, end, MAX_READ_BYTES).await?;
-        // Whoever sends to a connection that just broke may ask for what was purged since, and must not send what is behind
-        // the gap.
+        // A replication task whose connection just broke may request entries that have since been purged. It must not send the
+        // entries after that gap.
         match entries.first() {
             Some(first) if first.log_id.index == start => Ok(entries),
             _ => Ok(Vec::new()),

@@ -1,3 +1,5 @@
+//! The in-memory applied state, and the channels that announce its changes.
+
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use krakend_domain::{ClusterEvent, ClusterState, RecordKey};
@@ -6,11 +8,11 @@ use tokio::sync::{broadcast, watch};
 use super::{LastWriteError, StateHashCache, dirty_keys::DirtyKeys};
 use crate::types::{LogId, StoredMembership};
 
-/// Batches of events that a slow subscriber may lag behind.
+/// Number of event batches that a slow subscriber may fall behind before it loses some.
 const EVENT_QUEUE_CAPACITY: usize = 4096;
 
-/// The applied state, shared by Raft, readers and the writer behind. The lock is held for moments only: readers take
-/// a frozen copy, which shares structure with the living one.
+/// The applied state, shared by Raft, readers and the write-behind thread. The lock is held only briefly: readers take an
+/// immutable copy, which shares structure with the live state.
 #[derive(Debug)]
 pub(crate) struct SharedAppliedState {
     current: RwLock<AppliedState>,
@@ -21,7 +23,7 @@ pub(crate) struct SharedAppliedState {
     pub(crate) state_error: LastWriteError,
 }
 
-/// The state and where it stands, always changed together.
+/// The cluster state with its log position and membership, which are always updated together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
     pub state: ClusterState,
@@ -34,14 +36,14 @@ pub(crate) struct AppliedState {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnwrittenChanges {
     pub keys: DirtyKeys,
-    /// Everything differs: a snapshot was installed.
+    /// Whether all records must be rewritten, after a snapshot was installed or a write failed.
     pub needs_full_rewrite: bool,
-    /// At least the position differs.
+    /// Whether anything must be written, even if only the log position.
     pub is_dirty: bool,
 }
 
 impl UnwrittenChanges {
-    /// What is left where nothing on disk can be relied on.
+    /// Marks everything as unwritten, for when the stored state cannot be relied on.
     pub(super) fn full_rewrite() -> Self {
         Self {
             needs_full_rewrite: true,
@@ -50,8 +52,7 @@ impl UnwrittenChanges {
         }
     }
 
-    /// Notes changed records, unless all are written anyway: then their keys would only take memory until that comes to
-    /// pass.
+    /// Records changed keys, unless a full rewrite is pending, in which case they would only waste memory.
     pub(crate) fn extend(&mut self, changed: impl IntoIterator<Item = RecordKey>) {
         if !self.needs_full_rewrite {
             self.keys.extend(changed);
@@ -86,7 +87,7 @@ impl SharedAppliedState {
 
     pub(crate) fn publish_events(&self, index: u64, events: Vec<ClusterEvent>) {
         if !events.is_empty() {
-            // Nobody may be listening, and that is fine.
+            // Sending fails if there are no subscribers, which is fine.
             let _ = self.events.send((index, Arc::new(events)));
         }
     }

@@ -1,3 +1,5 @@
+//! Builds snapshot files from the applied state.
+
 use std::{io, path::PathBuf, sync::Arc};
 
 use krakend_storage::{LogPosition, SnapshotFile, SnapshotFiles};
@@ -9,13 +11,13 @@ use crate::{
     types::{Snapshot, SnapshotMeta, TypeConfig},
 };
 
-/// Writes one frozen state to a file while the living one goes on.
+/// Writes an immutable copy of the state to a file, while entries continue to be applied.
 #[derive(Debug)]
 pub(crate) struct SnapshotBuilder {
     applied: AppliedState,
     files: SnapshotFiles,
     shared: Arc<SharedAppliedState>,
-    /// Raft cannot go on without it.
+    /// Whether Raft cannot continue without this snapshot.
     is_required: bool,
 }
 
@@ -38,8 +40,8 @@ impl SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
-    /// An error from here ends Raft, and a snapshot that was not written is no reason for that: log and state have
-    /// everything. It is told beside Raft, and tried again.
+    /// Returning an error stops Raft, which a failed optional snapshot does not justify, because the log and state are intact.
+    /// Such a failure is reported through an alarm instead, and retried.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let applied = self.applied.clone();
         let files = self.files.clone();
@@ -58,7 +60,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Raft reads the position alone of what it had built, and goes on with its newest snapshot where that is not behind.
+/// Returns an empty snapshot that Raft ignores: Raft reads only the position of a built snapshot, and keeps its current one
+/// unless the new one is ahead.
 fn placeholder_snapshot() -> Snapshot {
     Snapshot {
         meta: SnapshotMeta::default(),
@@ -70,7 +73,7 @@ fn placeholder_snapshot() -> Snapshot {
     }
 }
 
-/// Blocks. Durable on return.
+/// Writes a snapshot file, blocking until it is durable.
 pub(crate) fn build(applied: &AppliedState, files: &SnapshotFiles) -> io::Result<Snapshot> {
     let meta = SnapshotMeta {
         last_log_id: applied.last_applied,

@@ -1,3 +1,5 @@
+//! Computes and caches state hashes for the divergence check.
+
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -11,10 +13,10 @@ use crate::rt;
 /// SHA-256 over every record of a state, in order.
 pub(crate) type StateHash = [u8; 32];
 
-/// Hashes that are remembered.
+/// Number of recent hashes that are cached.
 const MAX_HASHES: usize = 8;
 
-/// The hashes of this manager's state at the newest entries where one was asked for.
+/// The hashes of this manager's state at the most recent `CheckState` entries.
 #[derive(Debug, Default)]
 pub(crate) struct StateHashCache {
     cache: Mutex<HashCacheState>,
@@ -23,12 +25,13 @@ pub(crate) struct StateHashCache {
 #[derive(Debug, Default)]
 struct HashCacheState {
     hashes: VecDeque<(u64, StateHash)>,
-    /// One is being computed; another entry that comes meanwhile is passed over.
+    /// Whether a hash is being computed. A `CheckState` entry that arrives in the meantime is skipped.
     busy: bool,
 }
 
 impl StateHashCache {
-    /// Begins to compute, on a thread of its own: the frozen state shares structure with the living one, which goes on.
+    /// Starts hashing on a separate thread. `state` is a copy that shares structure with the live state, so entries can still be
+    /// applied.
     pub(crate) fn start_hashing(self: &Arc<Self>, index: u64, state: ClusterState) {
         {
             let mut cache = self.lock();

@@ -1,3 +1,5 @@
+//! Implements openraft's state machine: applies entries and installs snapshots.
+
 use std::{io, sync::Arc};
 
 use futures::{Stream, StreamExt};
@@ -22,10 +24,10 @@ use crate::{
     },
 };
 
-/// Answers that are kept back until others are ready.
+/// Maximum number of responses that are buffered to be sent together.
 const MAX_BUFFERED_RESPONSES: usize = 64;
 
-/// Applies entries to the state in memory, and answers from there; the disk follows behind.
+/// Applies entries to the in-memory state and responds immediately. The state is written to disk in the background.
 #[derive(Debug)]
 pub(crate) struct StateMachine {
     shared: Arc<SharedAppliedState>,
@@ -46,7 +48,7 @@ impl StateMachine {
         }
     }
 
-    /// Everything up to `last` is applied.
+    /// Publishes `last` as the applied index, and sends the buffered responses.
     fn respond(&self, last: u64, responses: &mut Vec<(ApplyResponder<TypeConfig>, ApplyResponse)>) {
         self.shared.publish_applied(last);
         for (responder, response) in responses.drain(..) {
@@ -99,7 +101,7 @@ impl StateMachine {
     }
 }
 
-/// Who applies what it does not know has another state than the others.
+/// Fails if this binary does not support the group's feature level, because applying entries anyway would make its state diverge.
 pub(crate) fn check_level_supported(index: u64, level: u32) -> io::Result<()> {
     let checked = check_level(level);
     checked.map_err(|error| io::Error::other(format!("entry {index}: {error}")))
@@ -118,7 +120,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        // Answers go out together: one by one, each would wake a thread.
+        // Send the responses in batches, because sending them one by one would wake a thread for each.
         let mut responses = Vec::new();
         let mut last = None;
         while let Some(next) = entries.next().await {
@@ -175,14 +177,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Blocks. Readers have the old state until the new one is whole.
+/// Installs a snapshot, blocking until done. Readers see the old state until the new one is complete.
 fn install(
     shared: &SharedAppliedState,
     files: &SnapshotFiles,
     meta: &SnapshotMeta,
     snapshot: &SnapshotFile,
 ) -> io::Result<()> {
-    // The file comes first: the log may be purged as soon as this returns.
+    // Store the file first, because the log may be purged as soon as this function returns.
     let file = files.adopt(snapshot)?;
     let previous = shared.read().state.clone();
     let (file_meta, state) = read_state(&file, &previous)?;
@@ -202,14 +204,14 @@ fn install(
     };
     let replaced = std::mem::replace(&mut *shared.write(), installed);
     shared.publish_applied(index);
-    // It takes a while when it is large: here nobody waits for it, and no lock is held.
+    // Dropping a large state is slow, so do it here, where no lock is held and no reader waits.
     drop((previous, replaced));
     tracing::info!(index, "installed a snapshot");
     failpoint::reach("installed");
     Ok(())
 }
 
-/// A command that this version does not know must stop it: whoever skips one diverges.
+/// Decodes a log entry. An unknown command must stop the manager, because skipping it would make the state diverge.
 fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     codec::decode(bytes).map_err(|error| {
         let reason = format!(
@@ -219,8 +221,8 @@ fn decode_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     })
 }
 
-/// The newest snapshot, verified before anybody gets it. Where that one turns out damaged the next must not take its
-/// place, since the log may begin behind it: a new one is built from the state.
+/// Returns the newest snapshot after verifying it. If it is damaged, builds a new one from the state. An older snapshot is no
+/// substitute, because the log may have been purged beyond it.
 fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<Option<Snapshot>> {
     let Some(newest) = files.newest()? else {
         return Ok(None);
@@ -240,8 +242,8 @@ fn current_snapshot(state: &AppliedState, files: &SnapshotFiles) -> io::Result<O
     }))
 }
 
-/// Reads a whole snapshot; nothing of it counts before its last checksum is verified. What `before` has as well is in
-/// memory once.
+/// Reads a whole snapshot, and returns it only after the final checksum is verified. Data that `previous` also has is shared with
+/// it to save memory.
 pub(crate) fn read_state(
     file: &SnapshotFile,
     previous: &ClusterState,

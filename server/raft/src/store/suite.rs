@@ -1,4 +1,4 @@
-//! openraft's own test suite for stores.
+//! Runs openraft's storage test suite against this crate's log storage and state machine.
 
 use krakend_storage::{LogSettings, SnapshotFiles};
 use openraft::{

@@ -1,3 +1,5 @@
+//! Persists the applied state in the background, in batches.
+
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -25,21 +27,22 @@ use crate::{
     types::{LogId, StoredMembership},
 };
 
-/// Changes within this time become one batch, and within [`SHARE`] times what the last batch took to write: under load
-/// most records change again before they are written, and the disk gets a fixed share of this machine.
+/// Changes are collected into one batch for at least this long, or for [`BATCH_DELAY_FACTOR`] times the last batch's write time
+/// if that is longer. Under load, most records then change several times per write, and writing takes a fixed share of the
+/// machine's time.
 const MIN_BATCH_DELAY: Duration = Duration::from_millis(50);
 const BATCH_DELAY_FACTOR: u32 = 20;
-/// A crash has the log replayed from the last batch on, so batches must not be too far apart.
+/// Upper limit on the delay between batches, because after a crash the log is replayed from the last batch.
 const MAX_BATCH_DELAY: Duration = Duration::from_secs(5);
-/// After a batch that was not written; twice as long after each further one.
+/// Delay after a failed batch. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Reading less is over before anybody wonders what a manager does.
+/// Loading the state is logged from this size upwards. A smaller state loads without a noticeable delay.
 const LOG_LOADING_THRESHOLD_MIB: u64 = 128;
 
-/// Writes changed records to disk some moments after they were applied. A record that changes often is written once
-/// for each batch, so the queue is never longer than the state is large.
+/// Writes changed records to disk shortly after they were applied. A record is written once per batch however often it changed,
+/// so the backlog never exceeds the size of the state.
 #[derive(Debug)]
 pub(crate) struct WriteBehind {
     notifier: Arc<FlushNotifier>,
@@ -47,7 +50,7 @@ pub(crate) struct WriteBehind {
     bytes: Arc<AtomicU64>,
 }
 
-/// How the writer learns that there is something to write. While it gathers it is left asleep.
+/// Notifies the writer thread of changes. The thread is not woken while it waits for a batch to fill.
 #[derive(Debug, Default)]
 struct FlushNotifier {
     state: Mutex<NotifierState>,
@@ -56,7 +59,7 @@ struct FlushNotifier {
 
 #[derive(Debug, Default)]
 struct NotifierState {
-    /// The writer waits for the first change.
+    /// Whether the writer is waiting for the first change of a batch.
     idle: bool,
     dirty: bool,
     closed: bool,
@@ -80,7 +83,7 @@ impl FlushNotifier {
         self.condvar.notify_one();
     }
 
-    /// Waits for a change, then for what comes within `gather`. True: nothing more will come.
+    /// Waits for a change, and then for `delay` so that more can accumulate. Returns `true` if the notifier was closed.
     fn wait(&self, delay: Duration) -> bool {
         let mut state = self.state();
         state.idle = true;
@@ -97,8 +100,8 @@ impl FlushNotifier {
 }
 
 impl WriteBehind {
-    /// Reads the stored state. Damage is reported and the store emptied: Raft then rebuilds it from the newest
-    /// snapshot file and the log.
+    /// Loads the stored state. If it is damaged, logs that and empties the store, so that Raft rebuilds the state from the newest
+    /// snapshot and the log.
     pub(crate) fn load(dir: &Path) -> Result<(StateStore, AppliedState), OpenError> {
         let mib = StateStore::bytes_on_disk(dir) >> 20;
         if mib >= LOG_LOADING_THRESHOLD_MIB {
@@ -134,7 +137,7 @@ impl WriteBehind {
         }))
     }
 
-    /// Writes nothing: a simulation keeps the state itself.
+    /// Returns an instance that writes nothing, for simulations, which store the state themselves.
     #[cfg(test)]
     pub(crate) fn disabled() -> Arc<Self> {
         Arc::new(Self {
@@ -144,17 +147,17 @@ impl WriteBehind {
         })
     }
 
-    /// What the state's records take, as they were written last.
+    /// Returns the size of the state's records as last written.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Says that there is something to write.
+    /// Notifies the writer thread that there are changes to write.
     pub(crate) fn wake(&self) {
         self.notifier.notify();
     }
 
-    /// Writes what is left and ends the thread. Blocks.
+    /// Writes the remaining changes and blocks until the thread has exited.
     pub(crate) fn close(&self) {
         self.notifier.close();
         let thread = self
@@ -171,15 +174,15 @@ impl WriteBehind {
 }
 
 impl Drop for WriteBehind {
-    /// Whoever stops without closing leaves no thread behind.
+    /// Stops the writer thread even if `close` was never called.
     fn drop(&mut self) {
         self.notifier.close();
     }
 }
 
-/// Two threads: this one takes what is to be written, under the lock that Raft waits for as well; the other writes it.
-/// Neither has a low priority: a thread that does not get on with a write keeps the file system's journal open, and every
-/// fsync of the log waits for that.
+/// Runs two threads: this one takes each batch under the lock that Raft also needs, and a second one writes it. Neither runs at
+/// low priority, because a thread that is starved during a write holds the file system's journal open, which blocks every fsync
+/// of the log.
 fn run(store: &StateStore, shared: &SharedAppliedState, notifier: &FlushNotifier) {
     let (batch_sender, batches) = sync_channel(0);
     let (written, results) = sync_channel(1);
@@ -227,14 +230,14 @@ fn run(store: &StateStore, shared: &SharedAppliedState, notifier: &FlushNotifier
     }
 }
 
-/// Ends when there is no more work.
+/// Writes each received batch, until the channel closes.
 fn write_all(
     store: &StateStore,
     batches: &Receiver<AppliedState>,
     results: &SyncSender<Result<(), String>>,
 ) {
     for batch in batches {
-        // The engine panics at some errors of the disk.
+        // The storage engine panics on some disk errors.
         let write = AssertUnwindSafe(|| write(store, batch));
         let result = match catch_unwind(write) {
             Ok(result) => result.map_err(|error| error.to_string()),
@@ -246,8 +249,8 @@ fn write_all(
     }
 }
 
-/// Nothing is lost: memory has it all, and a start rebuilds it from snapshot and log. But after a failure nobody knows what
-/// of the store is good.
+/// Records a failed write and schedules a full rewrite, because the store's contents are now unknown. No data is lost: the state
+/// is in memory, and a restart rebuilds it from the snapshot and the log.
 fn record_failure(shared: &SharedAppliedState, reason: String) {
     let before = std::mem::replace(
         &mut shared.write().unwritten,
@@ -260,8 +263,8 @@ fn record_failure(shared: &SharedAppliedState, reason: String) {
     shared.state_error.set(reason);
 }
 
-/// Keys and state are taken together: a batch holds exactly the changes up to its position. An error: after a failure
-/// everything is written anew, and there is no room for that.
+/// Takes the dirty keys and a copy of the state atomically, so that a batch holds exactly the changes up to its log position.
+/// Fails if there is no disk space for the full rewrite that follows a failure.
 fn take_batch(
     shared: &SharedAppliedState,
     store: &StateStore,
@@ -273,7 +276,7 @@ fn take_batch(
     }
     let mut current = shared.write();
     let unwritten = std::mem::take(&mut current.unwritten);
-    // As many are to be expected again: growing step by step costs the thread that applies.
+    // Preallocate for a similar number of keys, so that the applying thread does not pay for growing the vector.
     current.unwritten.keys = DirtyKeys::with_capacity_of(&unwritten.keys);
     Ok(unwritten.is_dirty.then(|| AppliedState {
         state: current.state.clone(),
@@ -292,7 +295,7 @@ fn write(store: &StateStore, batch: AppliedState) -> Result<(), StateStoreError>
     let meta = codec::encode(&(batch.last_applied, batch.membership)).unwrap_or_default();
     let state = batch.state;
     if !everything {
-        // In the order of the tree, so that neighbours are written together.
+        // Sort the keys in tree order, so that adjacent records are written together.
         let keys = keys.into_sorted();
         let changes = keys
             .iter()

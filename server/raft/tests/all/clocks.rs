@@ -1,4 +1,4 @@
-//! A leader's wrong clock stamps nothing.
+//! Tests that a leader with a wrong clock never timestamps an entry.
 
 use std::{
     sync::atomic::Ordering,
@@ -33,7 +33,7 @@ async fn check_skewed_leader(ahead_ms: i64) {
         off || skewed.stale().leader != Some(skewed.identity().manager_id)
     })
     .await;
-    // Written through the manager whose clock is wrong: held until another one leads.
+    // A write through the manager with the wrong clock is retried until another manager leads.
     propose(&skewed, write(1)).await;
     assert_ne!(wait_for_leader(&managers).await, first, "it has handed on");
     let view = skewed.linearizable(test_deadline()).await.unwrap();
@@ -97,13 +97,13 @@ async fn a_group_of_one_has_nobody_to_compare_with_and_holds_the_jump() {
     let hold = state.clock_hold().expect("held").clone();
     assert!(hold.ahead_ms > MAX_JUMP_MS);
     assert!(state.meta().time_ms.abs_diff(now_ms()) < 60_000);
-    // It is still held after a restart.
+    // The clock jump is still on hold after a restart.
     manager.crash().await;
     let handle = manager.start().await;
     let state = handle.linearizable(test_deadline()).await.unwrap().state;
     assert_eq!(state.clock_hold(), Some(&hold));
     let by = "admin".to_owned();
-    // What is new waits for the group's consent.
+    // A newer command is rejected until the group's feature level is raised.
     let confirm = || Command::ConfirmClock { by: "admin".into() };
     let early = handle
         .propose(confirm(), test_deadline())
@@ -152,7 +152,7 @@ async fn a_feature_level_after_the_first_release_is_raised_when_every_voter_is_k
         by: "admin".into(),
     };
     let stopped = (leader + 1) % 3;
-    // A leader that has not heard of a voter since its own start does not know what it supports.
+    // A leader does not know a voter's feature level if it has had no contact with the voter since startup.
     managers[stopped].crash().await;
     managers[leader].crash().await;
     managers[leader].start().await;

@@ -1,4 +1,4 @@
-//! Reads and writes through every manager, whoever leads.
+//! Tests the consistency of reads and writes through any manager, across leader changes.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ async fn a_write_waits_for_a_leader_instead_of_failing() {
     let mut managers = bootstrapped_group().await;
     let first = wait_for_leader(&managers).await;
     managers[first].crash().await;
-    // Nobody leads now, and nobody is told.
+    // The leader has crashed without a handover, so the group has no leader now.
     let other = managers[(first + 1) % 3].handle();
     let written = other
         .propose(idempotent_write("k", 1), test_deadline())
@@ -53,7 +53,7 @@ async fn a_keyed_write_through_dying_leaders_is_done_once() {
         };
         managers[leader].crash().await;
         let first = writing.await.unwrap().unwrap();
-        // Somebody else writes in between; the retry must not undo that.
+        // Another write happens in between, and the retry must not undo it.
         propose(&other, write(100 + round)).await;
         let retry = other.propose(command, test_deadline()).await.unwrap();
         let index = match first.applied {
@@ -103,7 +103,7 @@ async fn a_state_is_as_old_as_the_last_living_leader_it_was_compared_with() {
     managers[leader].crash().await;
     managers[(leader + 2) % 3].crash().await;
     wait_until_stale(&handle, 3_000).await;
-    // A restart does not make it younger.
+    // A restart does not reset the staleness.
     managers[survivor].crash().await;
     let restarted = managers[survivor].start().await;
     let view = restarted.stale();
@@ -124,7 +124,7 @@ async fn a_leader_without_its_quorum_ages_and_says_what_it_does_not_know() {
         .propose(idempotent_write("k", 1), deadline)
         .await
         .unwrap_err();
-    // Appended or not: it must not claim that nothing was written unless it knows.
+    // The entry may or may not have been appended. The leader may report that nothing was written only if that is certain.
     match error {
         ProposeError::Indeterminate { .. } => {}
         ProposeError::NoLeader => {
@@ -149,7 +149,7 @@ async fn reads_confirm_leadership_by_votes_even_when_a_follower_is_down() {
         managers[leader].handle(),
         managers[(leader + 1) % 3].handle(),
     );
-    // The first question may be lost while its connection is made.
+    // The first confirmation request may be lost while its connection is being established.
     handle.linearizable(test_deadline()).await.unwrap();
     let before = handle.confirmations();
     for n in 1..=10 {
@@ -186,7 +186,7 @@ async fn past_its_deadline_a_write_without_a_leader_has_not_happened() {
     managers[leader].crash().await;
     managers[(leader + 2) % 3].crash().await;
     managers[survivor].crash().await;
-    // Freshly started it knows of no leader, so it has nobody to ask.
+    // After the restart, the manager knows no leader to forward the write to.
     let handle = managers[survivor].start().await;
     let started = Instant::now();
     let error = handle
@@ -203,7 +203,7 @@ async fn past_its_deadline_a_write_without_a_leader_has_not_happened() {
     stop_all(managers).await;
 }
 
-/// A manager that stood still would hand on what is long out of date.
+/// Otherwise, a former leader that was paused would forward decisions that are long out of date.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_leader_decided_is_written_by_no_later_one() {
     let managers = bootstrapped_group().await;

@@ -1,8 +1,8 @@
-//! A crash at every place where something is written: nothing acknowledged is lost, and the state is what a replay
-//! of snapshot and log gives.
+//! Crashes at every failpoint on the write paths, and checks that no acknowledged write is lost and that the state equals a
+//! replay of the snapshot and log.
 //!
-//! The process that dies is this test program itself, started a second time. It writes and notes what was
-//! acknowledged; the first opens what is left.
+//! The crashing process is a child that runs this same test binary. It writes, and records which writes were acknowledged. The
+//! parent then opens the remaining data.
 
 use std::{
     fs,
@@ -21,7 +21,7 @@ const DIR_VAR: &str = "CRASH_TEST_DIR";
 const FAILPOINT_VAR: &str = "CRASH_TEST_PLACE";
 const NTH_VAR: &str = "CRASH_TEST_NTH";
 const SIGABRT: i32 = 6;
-/// More writes than any failpoint lets through.
+/// Enough writes to reach every failpoint.
 const WRITES: u64 = 3_000;
 
 fn frequent_snapshots() -> SnapshotSettings {
@@ -37,12 +37,13 @@ fn is_install_failpoint(point: &str) -> bool {
     point.starts_with("install")
 }
 
-/// The first and a later time; some places are come to only once or twice in a short run.
+/// Returns on which hits of a failpoint to crash: the first, and a later one where possible. A short run hits some failpoints
+/// only once or twice.
 fn hits_to_test(point: &str) -> &'static [u64] {
     match point {
         "log-append" | "log-appended" | "log-synced" | "apply" | "applied" => &[1, 40],
         "state-write" | "state-written" => &[1, 4],
-        // When the old records are gone, and between the parts of the new ones.
+        // Crash after the old records are deleted, and between the batches of new records.
         "install-part" => &[1, 2, 3],
         _ => &[1],
     }
@@ -93,7 +94,7 @@ fn last_acknowledged(dir: &Path) -> Option<u64> {
     text.lines().last().map(|line| line.parse().unwrap())
 }
 
-/// Not a test: what [`die_at`] starts.
+/// Not a test: the child process that [`crash_child_at`] starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "started by the test in this file"]
 async fn the_process_that_dies() {
@@ -123,7 +124,7 @@ async fn the_process_that_dies() {
     }
 }
 
-/// More than an installation writes in two parts.
+/// Publishes enough data that installing a snapshot takes more than two batches.
 async fn publish_large_versions(handle: &GroupHandle) {
     for number in 1..=6_u8 {
         let publication = VersionPublication {
@@ -143,7 +144,7 @@ async fn verify_single_restart(dir: &Path, point: &str, acknowledged: Option<u64
     let mut manager = TestManager::in_dir(&dir.join("0")).await;
     manager.snapshots = frequent_snapshots();
     let handle = manager.start().await;
-    // A crash before the group was formed is made good by the next start.
+    // If the crash happened before the group was formed, this start forms it.
     tokio::time::timeout(TEST_TIMEOUT, handle.form(&[], 1))
         .await
         .unwrap_or_else(|_| panic!("{point}: the group is formed"))

@@ -1,4 +1,4 @@
-//! Damaged files on one of the managers: it says which, does not vote with them, and comes back through the others.
+//! Tests that a manager with damaged files reports them, does not vote based on them, and recovers from its peers.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use crate::support::*;
 use krakend_raft::{AlarmKind, GroupHandle, ManagerIdentity, OpenError, SnapshotSettings};
 use uuid::Uuid;
 
-/// Snapshots as soon as anything was written, and hardly any log behind them.
+/// Settings that write a snapshot after any write, and retain very little of the log.
 fn frequent_snapshots() -> SnapshotSettings {
     SnapshotSettings {
         threshold_bytes: 1,
@@ -55,7 +55,7 @@ fn overwrite_files(dir: &Path) {
     }
 }
 
-/// Waits until a manager has written down who else is there.
+/// Waits until a manager has stored all three members in `known-managers.json`.
 async fn wait_for_known_managers(manager: &TestManager) {
     let path = manager.data_dir().join("known-managers.json");
     wait_until("it writes down the other managers", || {
@@ -87,7 +87,7 @@ fn alarm_message(handle: &GroupHandle, kind: AlarmKind) -> Option<String> {
     alarm.map(|it| it.message)
 }
 
-/// The one that was damaged has its place again, under another id.
+/// Waits until the damaged manager's new id has replaced its old id as a voter.
 async fn wait_for_replacement(managers: &[TestManager], damaged: usize, old: Uuid) {
     let restarted = managers[damaged].handle();
     let new = restarted.identity().manager_id;
@@ -132,7 +132,7 @@ async fn check_recovery_from(damage: impl Fn(&Path), damages_leader: bool) {
         None,
         "nothing of it is served"
     );
-    // As the manager does after each start.
+    // The manager binary also calls `form` after every start.
     tokio::time::timeout(2 * TEST_TIMEOUT, restarted.form(&[], 1))
         .await
         .expect("the group lets it in")
@@ -144,10 +144,10 @@ async fn check_recovery_from(damage: impl Fn(&Path), damages_leader: bool) {
         alarm_message(&restarted, AlarmKind::DamagedFiles).is_some()
     })
     .await;
-    // It counts as a voter: with it, one of the others may go.
+    // The recovered manager counts as a voter, so the group survives losing another manager.
     let other = (damaged + 1) % 3;
     managers[other].crash().await;
-    // The one that went may have led: then it is not known at first whether this was written.
+    // If the crashed manager was the leader, the first attempts may be indeterminate.
     let deadline = test_deadline();
     while let Err(error) = restarted.propose(write(2), deadline).await {
         assert!(Instant::now() < deadline, "{error}");
@@ -195,7 +195,7 @@ async fn an_id_is_replaced_only_when_a_majority_is_reachable_without_it() {
     .await;
     assert_eq!(voters(&managers[leader].handle()).len(), 3);
     assert!(voters(&managers[leader].handle()).contains(&old));
-    // A crash in between changes nothing.
+    // The new id survives a crash while the replacement is pending.
     let new = restarted.identity().manager_id;
     managers[damaged].crash().await;
     let restarted = managers[damaged].start().await;
@@ -226,7 +226,7 @@ async fn a_manager_alone_with_a_damaged_log_changes_nothing_and_says_what_to_do(
     }
 }
 
-/// A manager whose log was purged, stopped.
+/// Starts a group, writes until a follower has purged its log, and stops that follower.
 async fn group_with_purged_follower() -> (Vec<TestManager>, usize, u64) {
     let (mut managers, leader) = bootstrapped_group(frequent_snapshots()).await;
     let target = (leader + 1) % 3;
@@ -291,7 +291,7 @@ async fn a_snapshot_damaged_while_its_manager_runs_is_not_given_away() {
     let (mut managers, target, n) = group_with_purged_follower().await;
     let leader = wait_for_leader(&managers).await;
     let handle = managers[leader].handle();
-    // Everything that the stopped one needs is purged here, too.
+    // Make the leader purge the entries that the stopped follower needs, so that it has to send a snapshot.
     let stopped_dir = managers[target].dir.path().join("data");
     let last = ManagerIdentity::load_or_create(&stopped_dir).unwrap();
     assert_eq!(last.group_id, handle.group_id());

@@ -1,4 +1,4 @@
-//! A disk that is nearly full, and one that does not answer.
+//! Tests the handling of nearly full and stalled disks.
 
 use std::{
     fs,
@@ -49,7 +49,7 @@ fn is_low(handle: &GroupHandle) -> bool {
     alarms.iter().any(|it| it.kind == AlarmKind::DiskLow)
 }
 
-/// A disk of 1 GiB whose available bytes the test decides.
+/// Returns settings for a fake 1 GiB disk whose free space the test controls.
 fn fake_disk(available: &Arc<AtomicU64>) -> DiskSettings {
     let available = available.clone();
     DiskSettings {
@@ -76,7 +76,7 @@ fn create_fleet_named(name: &str) -> Command {
     }
 }
 
-/// Without its statistics, which can wait on the node.
+/// Checks that a node can register and leave on a low disk. Only its statistics are rejected, which the node can buffer.
 async fn register_and_remove_node(handle: &GroupHandle) {
     let node_id = NodeId(Uuid::from_u128(3));
     let until_ms = now_ms() + 3_600_000;
@@ -221,7 +221,7 @@ async fn a_leader_whose_disk_does_not_answer_hands_over_and_stops() {
     propose(&stalled, bootstrap(stalled.group_id().unwrap())).await;
     managers[leader].fault.stall(true);
     let me = stalled.identity().manager_id;
-    // The write makes an fsync; whether it is acknowledged does not matter here.
+    // The write triggers an fsync. Whether it is acknowledged does not matter here.
     let writing = tokio::spawn({
         let stalled = stalled.clone();
         async move { drop(stalled.propose(write(1), test_deadline()).await) }
@@ -288,7 +288,7 @@ async fn a_disk_that_others_have_filled_leaves_room_for_what_must_be_written() {
     for _ in 0..20 {
         propose(&handle, Command::Tick).await;
     }
-    // Also after a restart, which writes a vote.
+    // Essential writes still succeed after a restart, which has to persist a vote.
     manager.crash().await;
     let handle = manager.start().await;
     handle.linearizable(test_deadline()).await.unwrap();
@@ -300,7 +300,7 @@ async fn a_disk_that_others_have_filled_leaves_room_for_what_must_be_written() {
     manager.crash().await;
 }
 
-/// Documents of 3 MiB that no compression makes smaller.
+/// Publishes 3 MiB of incompressible documents.
 async fn publish_incompressible(handle: &GroupHandle) {
     let digest = |n: u8| Digest([n; 32]);
     let mut seed = 1u64;
@@ -323,7 +323,7 @@ async fn publish_incompressible(handle: &GroupHandle) {
     }
 }
 
-/// A manager alone on a small disk, with some state.
+/// Starts a single-member group on a small disk, and fills it with some state.
 async fn on_small_disk(disk: &SmallDisk, configure: impl FnOnce(&mut TestManager)) -> TestManager {
     let mut manager = TestManager::in_dir(disk.path()).await;
     manager.disk.reserve_bytes = Some(8 * MIB);
@@ -396,7 +396,7 @@ async fn a_snapshot_that_fills_the_disk_is_aborted_without_stopping_the_manager(
         return;
     };
     let mut manager = on_small_disk(&disk, |manager| {
-        // Others fill the disk right after the look.
+        // Always report free space, as if another process filled the disk right after each check.
         let space = DiskSpace {
             total: 1024 * MIB,
             available: 500 * MIB,

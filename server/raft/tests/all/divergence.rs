@@ -1,4 +1,4 @@
-//! A manager whose state is not what the others have.
+//! Tests the quarantine and rebuild of a manager whose state has diverged.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Whether it asks to be started again, within the time of some looks.
+/// Whether the manager requests a restart within a few poll intervals.
 async fn requests_restart(handle: &GroupHandle) -> bool {
     let timeout = Duration::from_secs(2);
     tokio::time::timeout(timeout, handle.wants_rebuild())
@@ -68,7 +68,7 @@ async fn check_quarantine_and_rebuild(corrupts_leader: bool) {
     let good = managers[(corrupted + 1) % 3].handle();
     assert!(!good.is_quarantined());
     let last = propose(&good, write(2)).await;
-    // A restart is the way out.
+    // A restart rebuilds the state and ends the quarantine.
     managers[corrupted].crash().await;
     let restarted = managers[corrupted].start().await;
     wait_applied(&restarted, last.index).await;
@@ -111,7 +111,7 @@ async fn a_quarantined_manager_does_not_take_over_when_the_leader_dies() {
     let handle = managers[leader].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
     let written = propose(&handle, write(1)).await;
-    // Whose turn it would be: of two with the same log the one with the lower id.
+    // Quarantine the preferred successor, which with equal logs is the follower with the lower id.
     let mut others = [(leader + 1) % 3, (leader + 2) % 3];
     others.sort_by_key(|index| managers[*index].handle().identity().manager_id);
     let [bad, good] = others.map(|index| managers[index].handle());

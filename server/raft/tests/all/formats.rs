@@ -1,11 +1,10 @@
-//! Data directories of earlier versions: every later version opens them, and loses nothing of what they hold.
+//! Tests that every version opens the data directories of earlier versions without losing data.
 //!
-//! `fixtures/data-7` is what the first release stores: one of every kind of record that commands can make, in a group that was
-//! recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11.
-//! `fixtures/forming` was written by the first release's `krakend-cluster-manager`, which
-//! ended before it had raised its group from level 1, and then had a node that reported for some seconds. A format that
-//! changes later gets a directory of its own; none is ever removed or written anew.
-//! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next.
+//! `fixtures/data-7` is in the format of the first release. It has every kind of record that commands can create, in a group that
+//! was recovered once and has removed a manager. `fixtures/data-8` is the same at feature level 11. `fixtures/forming` was
+//! written by the first release's `krakend-cluster-manager`, which exited before raising its group from level 1, and later had a
+//! node reporting for a few seconds. Each format change gets a new directory, and existing ones are never removed or regenerated.
+//! `cargo test -p krakend-raft-tests --test all formats -- --ignored` writes the next one.
 
 use std::{
     collections::BTreeSet,
@@ -23,7 +22,8 @@ use krakend_domain::{
 };
 use krakend_raft::{ProposeError, recover};
 
-/// In no numbered fixture: one takes 100,000 writes, the other is taken over when the level is raised.
+/// Record kinds that no numbered fixture has: the first needs 100,000 writes, and the second is migrated when the feature level
+/// is raised.
 const KINDS_NOT_IN_FIXTURES: [&str; 2] = ["audit anchor", "minute of a group that forms"];
 
 fn fixture(name: &str) -> PathBuf {
@@ -31,7 +31,7 @@ fn fixture(name: &str) -> PathBuf {
     dir.join(name)
 }
 
-/// Those that have a record of every kind, oldest first.
+/// Returns the numbered fixtures, which have a record of every kind, oldest first.
 pub fn fixtures() -> Vec<PathBuf> {
     let numbered = (7..).map(|number| fixture(&format!("data-{number}")));
     numbered.take_while(|dir| dir.is_dir()).collect()
@@ -145,7 +145,7 @@ fn assert_lifecycles(state: &ClusterState) {
         count_events(EventKind::FleetRemoved, fixture_commands::REMOVED_FLEET),
         1
     );
-    // It came back after it had been stopped, and gave its lease back.
+    // This node was removed twice: it was stopped, registered again, and then returned its lease.
     assert_eq!(count_events(EventKind::NodeRemoved, "gateway-3"), 2);
     let mut audit = state.audit();
     assert!(audit.any(|it| it.action == "remove-fleet"));
@@ -177,7 +177,7 @@ async fn every_data_directory_of_earlier_versions_opens() {
         assert_fixture_state(&view.state);
         propose(&handle, write(7)).await;
         manager.crash().await;
-        // And without the applied state, from snapshot and log alone.
+        // Check again without the applied state, which forces a rebuild from the snapshot and log.
         fs::remove_dir_all(manager.data_dir().join("state")).unwrap();
         let handle = manager.start().await;
         let view = handle.linearizable(test_deadline()).await.unwrap();
@@ -187,7 +187,8 @@ async fn every_data_directory_of_earlier_versions_opens() {
     }
 }
 
-/// Managers compare what they have made of the same log, and those of earlier releases are among them.
+/// Replaying a log must give the same state in every release, because the divergence check also compares managers of different
+/// releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_of_a_release_gives_the_state_that_its_program_has_stored() {
     for name in ["data-7", "data-8", "forming"] {
@@ -228,8 +229,8 @@ async fn a_group_that_was_left_while_it_formed_goes_on_with_its_statistics() {
     manager.crash().await;
 }
 
-/// Whoever upgrades all managers and does not raise the level can go back: what is stored then is what the version of that
-/// level knows.
+/// An operator who upgrades all managers without raising the feature level can still downgrade, because the group stores only
+/// records that the older version knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_is_held_at_its_level_stores_nothing_that_came_later() {
     for (name, level, newer_steps) in [
@@ -265,7 +266,8 @@ fn raise_level(level: u32) -> Command {
     }
 }
 
-/// It may have been started when the state did not know of the level yet: the entries behind that are not for it.
+/// A binary may start before its state has reached the unsupported level. It must then stop instead of applying the entries that
+/// follow the level change.
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
@@ -288,7 +290,7 @@ async fn a_program_applies_nothing_of_a_level_that_it_does_not_know() {
     }
 }
 
-/// Not a test: writes the next fixture, as this version stores it.
+/// Not a test: writes the next fixture in this version's format.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes a fixture"]
 async fn write_the_next_fixture() {

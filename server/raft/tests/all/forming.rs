@@ -1,4 +1,4 @@
-//! Three managers on loopback in one process.
+//! Tests group formation, restarts and failover, with up to three managers on loopback in one process.
 
 use std::{
     collections::BTreeSet,
@@ -40,7 +40,7 @@ fn member(id: u128) -> GrantMember {
     }
 }
 
-/// A manager that has crashed while the group was being formed; `promised` is what it had granted by then.
+/// Prepares a manager that crashed during group formation. `grant` is the grant that it had persisted.
 async fn crashed_manager(id: u128, grant: Option<&MembershipGrant>) -> TestManager {
     let manager = TestManager::new().await;
     let GrantMember {
@@ -58,7 +58,7 @@ async fn crashed_manager(id: u128, grant: Option<&MembershipGrant>) -> TestManag
     manager
 }
 
-/// The second asked the third and the ninth, and the ninth failed before it answered.
+/// Manager 2 requested grants from managers 3 and 9, and manager 9 failed before responding.
 fn partial_grant() -> MembershipGrant {
     MembershipGrant {
         group_id: Uuid::from_u128(77),
@@ -100,7 +100,7 @@ async fn a_promise_stands_until_another_manager_answers_in_place_of_its_initiato
     for manager in &mut managers[1..] {
         forming.push(form(manager.start().await));
     }
-    // The second may have its group already, and come back with it to the address that does not answer.
+    // No group may form yet: manager 2 may already have started its group, and could return at the unresponsive address.
     tokio::time::sleep(Duration::from_secs(2)).await;
     for manager in &managers[1..] {
         assert_eq!(manager.handle().group_id(), None);
@@ -190,7 +190,8 @@ async fn a_manager_far_behind_gets_a_snapshot() {
     let group_id = managers[leader].handle().group_id().unwrap();
     let written = propose(&managers[leader].handle(), bootstrap(group_id)).await;
     managers[lagging].crash().await;
-    // A leader keeps what it is sending to a member that is away, so the other follower purges first, and leads.
+    // A leader retains the entries that it is sending to an unreachable member. So let the other follower purge first, and then
+    // make it the leader.
     let other = managers[(leader + 2) % 3].handle();
     let deadline = Instant::now() + TEST_TIMEOUT;
     let mut n = 0;
@@ -213,12 +214,12 @@ async fn a_manager_far_behind_gets_a_snapshot() {
     let restarted = managers[lagging].start().await;
     wait_applied(&restarted, last.index).await;
     assert_eq!(register_value(&restarted.stale().state), Some(n + 1));
-    // Raft's own figures follow the state by a moment.
+    // Raft's metrics lag slightly behind the state.
     while restarted.status().snapshot <= Some(written.index) {
         assert!(Instant::now() < deadline, "it got a snapshot");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // What was installed is on disk as well.
+    // The installed snapshot must also survive a restart.
     managers[lagging].crash().await;
     let restarted = managers[lagging].start().await;
     let view = restarted.linearizable(test_deadline()).await.unwrap();

@@ -1,10 +1,10 @@
-//! A dead leader is succeeded at once. The election timeout is longer here than any test waits, so whoever leads has
-//! not waited for it.
+//! Tests fast failover after the leader's process exits. The election timeout is longer than any test waits, so a new leader
+//! cannot be the result of a timeout.
 
 use crate::support::*;
 use krakend_raft::RaftTimers;
 
-/// Longer than `PATIENCE`.
+/// Returns timers whose election timeout is longer than `TEST_TIMEOUT`.
 fn slow_timers() -> RaftTimers {
     RaftTimers {
         election_min_ms: 300_000,
@@ -14,7 +14,7 @@ fn slow_timers() -> RaftTimers {
 }
 
 async fn group_with_slow_timers() -> Vec<TestManager> {
-    // The first election needs a timeout, so the group forms with short ones.
+    // The first election needs a timeout to expire, so the group forms with the normal timers.
     let mut managers = start_group_with(3, |_| {}).await;
     let handle = managers[0].handle();
     propose(&handle, bootstrap(handle.group_id().unwrap())).await;
@@ -30,7 +30,7 @@ async fn group_with_slow_timers() -> Vec<TestManager> {
     managers
 }
 
-/// Waits until every follower has a connection open that tells of the leader's end.
+/// Waits until every follower has opened the connection that detects the leader's exit.
 async fn wait_for_watchers(managers: &[TestManager]) {
     let leader = wait_for_leader(managers).await;
     let written = propose(&managers[leader].handle(), write(1)).await;
@@ -75,7 +75,7 @@ async fn one_follower_alone_does_not_depose_a_leader_that_it_lost() {
     wait_for_watchers(&managers).await;
     let first = wait_for_leader(&managers).await;
     let term = managers[first].handle().status().term;
-    // The two others are gone, so nobody confirms anything to the one that is left.
+    // Crash both other managers, so that no voter can confirm the leader's exit to the survivor.
     let (crashed, survivor) = ((first + 1) % 3, (first + 2) % 3);
     managers[crashed].crash().await;
     managers[first].crash().await;

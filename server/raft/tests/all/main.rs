@@ -1,6 +1,6 @@
-//! The group as its users see it: through `GroupHandle`, with real files and sockets.
+//! Integration tests of the group through `GroupHandle`, with real files and sockets.
 //!
-//! One program for all of it: each further one would compile openraft's generic code once more, which takes a minute.
+//! All tests share one binary, because each additional binary would compile openraft's generic code again, which takes a minute.
 
 mod clocks;
 mod consistency;

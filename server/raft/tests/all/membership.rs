@@ -1,4 +1,4 @@
-//! Changes of the membership, in one process.
+//! Tests membership changes, with all managers in one process.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ fn is_voter(handle: &GroupHandle, id: uuid::Uuid) -> Option<bool> {
     members.iter().find(|it| it.id == id).map(|it| it.voter)
 }
 
-/// A group of one, and a second manager that has joined it as learner.
+/// Starts a single-member group, and a second manager that joins it as a learner.
 async fn leader_and_learner() -> (TestManager, TestManager) {
     let mut first = TestManager::new().await;
     let handle = first.start().await;
@@ -41,7 +41,7 @@ async fn a_newcomer_is_a_learner_until_it_is_promoted() {
     let (leader, joined) = (first.handle(), second.handle());
     let id = joined.identity().manager_id;
     assert_eq!(is_voter(&leader, id), Some(false));
-    // Asked of the learner, carried out by the leader.
+    // The learner forwards the request to the leader.
     joined.promote(id, test_deadline()).await.unwrap();
     assert_eq!(is_voter(&leader, id), Some(true));
     propose(&joined, write(1)).await;
@@ -69,7 +69,7 @@ async fn a_delayed_join_request_does_not_readmit_a_removed_manager() {
         .remove(identity.manager_id, test_deadline())
         .await
         .unwrap();
-    // What a manager that was cut off from the leader does with the newcomer's first question when it is back.
+    // Simulate a manager that was partitioned from the leader, and now forwards the newcomer's original join request.
     let late = leader.add_learner(identity.manager_id, identity.store_id, node);
     let error = late.await.unwrap_err();
     assert!(
@@ -78,7 +78,7 @@ async fn a_delayed_join_request_does_not_readmit_a_removed_manager() {
     );
     assert_eq!(is_voter(&leader, identity.manager_id), None);
     second.crash().await;
-    // The removal is in the state, so a leader that starts anew knows of it as well.
+    // The removal is stored in the state, so a restarted leader knows of it too.
     first.crash().await;
     first.start().await;
     let leader = first.handle();
@@ -101,7 +101,7 @@ async fn a_newcomer_that_was_removed_before_it_heard_of_its_admission_stops() {
     let mut second = TestManager::new().await;
     let joining = second.start().await;
     let identity = joining.identity();
-    // Let in at an address where nobody is, so that it hears nothing.
+    // Add the newcomer with an unused address, so that it never learns of its admission.
     let mut node = handle.status().members[0].node.clone();
     node.raft_address = "127.0.0.1:1".into();
     let adding = {
@@ -114,7 +114,7 @@ async fn a_newcomer_that_was_removed_before_it_heard_of_its_admission_stops() {
     })
     .await;
     adding.abort();
-    // Refused while its admission is not committed.
+    // The removal is rejected until the admission is committed.
     let started = Instant::now();
     while let Err(error) = handle.remove(identity.manager_id, test_deadline()).await {
         assert!(started.elapsed() < TEST_TIMEOUT, "{error}");
@@ -136,7 +136,7 @@ async fn a_newcomer_that_was_removed_before_it_heard_of_its_admission_stops() {
 async fn a_change_of_voters_left_half_done_is_finished_by_the_next_leader() {
     let (mut first, mut second) = leader_and_learner().await;
     let id = second.handle().identity().manager_id;
-    // Without the second's disk the joint membership is appended and not committed.
+    // With the second manager's disk stalled, the joint membership is appended but not committed.
     second.fault.stall(true);
     let leader = first.handle();
     let promoting = tokio::spawn({
@@ -206,7 +206,7 @@ async fn a_leader_that_stops_hands_over_to_a_voter_that_answers() {
     let leader = wait_for_leader(&managers).await;
     let handle = managers[leader].handle();
     let written = propose(&handle, bootstrap(handle.group_id().unwrap())).await;
-    // Nothing is written after the death, so its log reaches as far as the living one's.
+    // Nothing is written after the crash, so the dead follower's log is as long as the live follower's.
     for manager in &managers {
         wait_applied(&manager.handle(), written.index).await;
     }
@@ -289,7 +289,7 @@ async fn managers_that_all_moved_find_each_other_again() {
         manager.address = reserved_address();
         manager.start().await;
     }
-    // Each knows one other's new address, and learns the third from that one.
+    // Each manager knows the new address of one peer, and learns the third address from that peer.
     let addresses: Vec<_> = managers.iter().map(|it| it.address.clone()).collect();
     let deadline = test_deadline();
     while managers
@@ -323,7 +323,7 @@ async fn managers_that_all_moved_find_each_other_again() {
     expected.sort();
     assert_eq!(written, expected);
     drop(leader);
-    // What is in the membership now is enough for the next start.
+    // The membership now has the new addresses, so the next start needs no announcements.
     for manager in &mut managers {
         manager.crash().await;
     }

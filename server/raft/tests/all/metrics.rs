@@ -1,4 +1,4 @@
-//! What managers measure of themselves and of each other.
+//! Tests the metrics for replication lag, commit and fsync latency, and state size.
 
 use std::time::{Duration, Instant};
 
@@ -61,7 +61,7 @@ async fn the_leader_times_its_commits_and_everybody_its_fsyncs_and_its_state() {
     let before = leader.commit_durations();
     propose(&leader, bootstrap(leader.group_id().unwrap())).await;
     for n in 0..9 {
-        // Through a follower: timed all the same, where it is committed.
+        // A write through a follower is timed too, on the leader that commits it.
         propose(&managers[(first + 1) % 3].handle(), write(n)).await;
     }
     let commits = leader.commit_durations().since(&before);

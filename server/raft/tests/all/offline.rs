@@ -1,4 +1,4 @@
-//! Backup, restore, and the recovery of a lost quorum, on real data directories.
+//! Tests backup, restore and recovery from a lost quorum, on real data directories.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use krakend_raft::{
 };
 use uuid::Uuid;
 
-/// A group that has begun and holds `writes` writes.
+/// Starts and bootstraps a group of `count` managers, and performs `writes` writes.
 async fn bootstrapped_group(count: usize, writes: u64) -> Vec<TestManager> {
     let managers = start_group(count, SnapshotSettings::default()).await;
     let handle = managers[0].handle();
@@ -49,7 +49,7 @@ fn restore_options(manager: &TestManager, epoch: Option<u64>) -> RestoreOptions 
     }
 }
 
-/// From here on the group has an audit trail.
+/// Raises the feature level, which enables the audit trail.
 async fn raise_level(handle: &GroupHandle) {
     let raise_level = Command::RaiseFeatureLevel {
         level: FEATURE_LEVEL,
@@ -58,14 +58,14 @@ async fn raise_level(handle: &GroupHandle) {
     propose(handle, raise_level).await;
 }
 
-/// Who did this last, as the audit trail has it.
+/// Returns the actor of the latest audit record for `action`.
 fn last_actor<'a>(state: &'a ClusterState, action: &str) -> &'a str {
     let mut newest = state.audit().rev();
     let record = newest.find(|it| it.action == action);
     &record.expect("a record").actor.name
 }
 
-/// Everything that a new epoch must leave as it was.
+/// Returns the data that a new epoch must not change.
 fn preserved_data(state: &ClusterState) -> (Vec<Uuid>, u64, usize) {
     let tokens = state.tokens().map(|token| token.id).collect();
     (tokens, state.meta().generation, state.fleets().count())
@@ -134,12 +134,12 @@ async fn a_backup_becomes_a_group_of_one_that_another_manager_can_join() {
     stop_all(vec![first, second]).await;
 }
 
-/// What is stored, byte by byte.
+/// Returns the state's encoded records, by key.
 pub fn records(state: &ClusterState) -> BTreeMap<Vec<u8>, Vec<u8>> {
     state.records().collect()
 }
 
-/// The kinds of those that the other state does not have, or has otherwise.
+/// Returns the kinds of the records that are missing or different in `other`.
 pub fn differing_kinds(
     records: &BTreeMap<Vec<u8>, Vec<u8>>,
     other: &BTreeMap<Vec<u8>, Vec<u8>>,
@@ -173,13 +173,13 @@ async fn a_restored_group_has_every_record_of_the_one_that_was_backed_up() {
     let handle = new.start().await;
     handle.form(&[new.address.clone()], 1).await.unwrap();
     let after = records(&handle.linearizable(test_deadline()).await.unwrap().state);
-    // What says which group this is, and which managers and secret it has.
+    // Only the records about the group's identity, managers and secret may change.
     let group_kinds = ["changes", "lineage", "manager", "meta", "secret"];
     assert_eq!(
         differing_kinds(&before, &after),
         BTreeSet::from(group_kinds)
     );
-    // That it was restored is told in the trails, and nothing that they held has gone.
+    // The restore adds audit records and events, and removes none.
     let changed = differing_kinds(&after, &before);
     let new_kinds: Vec<_> = changed.difference(&group_kinds.into()).copied().collect();
     assert_eq!(new_kinds, ["audit", "event"]);
@@ -252,7 +252,7 @@ async fn a_manager_that_lost_its_quorum_recovers_alone_with_everything_in_its_lo
     stop_all(managers).await;
 }
 
-/// The two that had been lost come back with their old directories: neither takes part, nor do both together.
+/// Restarts the two lost managers with their old directories, and checks that they cannot take part, alone or together.
 async fn assert_old_members_rejected(managers: &mut [TestManager], peers: &[String], new: Uuid) {
     for manager in managers.iter_mut().take(2) {
         let restarted = manager.start().await;
@@ -262,7 +262,7 @@ async fn assert_old_members_rejected(managers: &mut [TestManager], peers: &[Stri
         };
         assert_eq!(*theirs, new);
     }
-    // They are still running, and the recovered manager can be restarted beside them.
+    // The recovered manager can restart while the old members are still running.
     managers[2].crash().await;
     let recovered = managers[2].start().await;
     recovered.form(peers, 3).await.unwrap();

@@ -1,4 +1,4 @@
-//! A group begins to use a secret only when every voter holds it, whoever leads.
+//! Tests that a group switches to a secret only once every voter holds it, whichever manager leads.
 
 use crate::support::*;
 use krakend_domain::{Command, SecretId};
@@ -14,7 +14,7 @@ fn use_secret(id: SecretId) -> Command {
     }
 }
 
-/// What the leader says to the use of a secret, once it is a leader that has heard everybody.
+/// Proposes switching to a secret. This can succeed only after every voter has responded to the leader.
 async fn propose_secret(handle: &GroupHandle, id: SecretId) -> Result<(), ProposeError> {
     handle
         .propose(use_secret(id), test_deadline())
@@ -65,7 +65,7 @@ async fn a_secret_is_used_when_every_voter_holds_it_and_not_before() {
     let name = format!("manager-{}", second.address);
     let result = propose_secret(&leader, NEW_SECRET).await;
     assert!(is_not_held_by(&result, &name), "{result:?}");
-    // The same asked of the follower, which forwards it.
+    // The result is the same through the follower, which forwards the proposal.
     let result = propose_secret(&follower, NEW_SECRET).await;
     assert!(is_not_held_by(&result, &name), "{result:?}");
     assert_eq!(leader.stale().state.secret().in_use, Some(OLD_SECRET));

@@ -1,3 +1,5 @@
+//! Tests leadership confirmation with voters whose release lacks the `Confirm` RPC.
+
 use std::{
     convert::Infallible,
     sync::atomic::AtomicBool,
@@ -16,7 +18,7 @@ use crate::{group::GroupConfig, network::PeerService, types::ManagerNode};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A manager's port, as a release serves it that knows no question for votes.
+/// A peer service that, while `is_old` is set, behaves like a release without the `Confirm` RPC.
 #[derive(Clone)]
 struct LegacyPeerService {
     service: ManagerPeerServer<PeerService>,
@@ -65,7 +67,7 @@ async fn start(dir: &std::path::Path, is_old: &Arc<AtomicBool>) -> (Arc<GroupInn
     (inner, address)
 }
 
-/// Reads until the leader knows of a voter that cannot be asked, or of none.
+/// Repeats linearizable reads until the leader's `has_unsupported_voter()` equals `has_unsupported`.
 async fn read_until(managers: &[Arc<GroupInner>], has_unsupported: bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {

@@ -1,4 +1,4 @@
-//! What the timers promise.
+//! Tests the failover times and the leader stability that the Raft timers guarantee.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn a_write_waits_a_second_and_a_half_for_the_successor_of_a_leader_that_is_cut_o
 #[test]
 fn a_leader_whose_process_stands_still_for_half_a_second_stays_leader() {
     assert_no_election(ElectionScenario::Pause(HALF_A_SECOND), 20);
-    // The same life sees an election where there is one.
+    // As a control, a longer pause shows that this scenario does detect an election.
     let outcome = run_election_scenario(0, ElectionScenario::Pause(4 * HALF_A_SECOND));
     let reason = outcome.result.expect_err("another leader");
     assert!(reason.starts_with("elections"), "{reason}");
@@ -59,7 +59,7 @@ fn a_follower_that_was_cut_off_for_ten_seconds_returns_to_the_same_leader_and_te
     for (can_receive, can_send) in [(false, false), (false, true), (true, false)] {
         assert_no_election(isolate(can_receive, can_send, true), 10);
     }
-    // Who hears no leader and asks nobody first comes back with a later term, and the leader has to go.
+    // Without pre-vote, a follower that receives no heartbeats returns with a higher term and deposes the leader.
     for can_send in [false, true] {
         let outcome = run_election_scenario(0, isolate(false, can_send, false));
         let reason = outcome.result.expect_err("another term");
@@ -78,6 +78,6 @@ fn between_sites_a_leader_stays_over_three_seconds_of_silence_and_is_succeeded_a
         let outcome = run_multi_site(seed, RaftTimers::wan());
         assert!(outcome.result.is_ok(), "{}", outcome.failure_report(seed));
     }
-    // So far apart a group with the timers of one site does not even begin.
+    // At this latency, a group with the LAN timers cannot even form.
     assert!(run_multi_site(0, RaftTimers::lan()).result.is_err());
 }

@@ -1,3 +1,5 @@
+//! Tests that the write-behind recovers from a full disk.
+
 use krakend_domain::LogEntry;
 use krakend_storage::LogPosition;
 

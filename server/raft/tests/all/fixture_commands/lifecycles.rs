@@ -1,4 +1,4 @@
-//! Versions, fleets and nodes that come and go.
+//! Fixture steps that create and remove versions, fleets and nodes.
 
 use krakend_domain::{
     Command, Digest, FleetName, GatewayKind, JoinTokenRecord, NodeId, VersionPublication,
@@ -8,9 +8,9 @@ use uuid::Uuid;
 use super::{FixtureStep, NODES, audited, join_token, register_node, sample};
 use crate::support::now_ms;
 
-/// A fleet that was removed.
+/// The name of a fleet that was removed.
 pub const REMOVED_FLEET: &str = "gone";
-/// One that is there before its nodes.
+/// The name of a fleet that is declared but has no nodes yet.
 pub const EMPTY_FLEET: &str = "empty";
 
 fn version(fleet: &FleetName, digest: u8) -> Command {
@@ -25,7 +25,7 @@ fn version(fleet: &FleetName, digest: u8) -> Command {
     })
 }
 
-/// Versions without their documents, and a node at another address.
+/// Creates versions whose documents are pruned, and moves a node to another address.
 pub(super) fn version_steps() -> Vec<FixtureStep> {
     let edge: FleetName = "edge".parse().expect("a name");
     let mut commands: Vec<_> = (1..=4).map(|digest| version(&edge, digest)).collect();
@@ -41,7 +41,8 @@ pub(super) fn version_steps() -> Vec<FixtureStep> {
     commands.into_iter().map(fixed_step).collect()
 }
 
-/// A fleet that came and went with all that it had, a join token that ended long ago, and a node whose goodbye names its lease.
+/// Creates a fleet that is then removed with its contents, a long-expired join token, and a node that returns its lease when it
+/// leaves.
 pub(super) fn fleet_steps() -> Vec<FixtureStep> {
     let removed: FleetName = REMOVED_FLEET.parse().expect("a name");
     let token = |id: u128, fleet: &FleetName, expires_ms| match join_token() {
@@ -80,7 +81,7 @@ pub(super) fn fleet_steps() -> Vec<FixtureStep> {
     steps
 }
 
-/// A node that was removed, and whose figures are still there.
+/// Creates a node that is then removed, but whose statistics remain.
 pub(super) fn former_node_steps() -> Vec<FixtureStep> {
     let node_id = NodeId(Uuid::from_u128(15));
     let mut register = register_node(2);
@@ -104,7 +105,7 @@ pub(super) fn former_node_steps() -> Vec<FixtureStep> {
         .collect()
 }
 
-/// A fleet that has no nodes and is meant for KrakenD, and an alarm.
+/// The commands that feature level 11 adds, starting with an empty fleet declared for KrakenD, and an alarm.
 pub fn level_11_steps() -> Vec<FixtureStep> {
     let declare = audited(Command::DeclareFleet {
         name: EMPTY_FLEET.parse().expect("a name"),
@@ -217,7 +218,7 @@ pub fn level_12_steps() -> Vec<FixtureStep> {
     ]
 }
 
-/// Its answer is kept for the key.
+/// Returns a command that is rejected, so that an error is stored under its idempotency key.
 pub fn rejected_command() -> Command {
     Command::Idempotent {
         key: "refused".into(),

@@ -1,4 +1,4 @@
-//! Commands after which a state holds every kind of record that commands can make.
+//! The commands that build the fixtures. They create every kind of record that commands can create.
 
 mod lifecycles;
 
@@ -16,7 +16,7 @@ pub use lifecycles::{
     EMPTY_FLEET, REMOVED_FLEET, level_11_steps, level_12_steps, rejected_command,
 };
 
-/// One that is active, one that is down, one that was stopped.
+/// The ids of an active node, a node that is down, and a node that was stopped.
 pub const NODES: [Uuid; 3] = [
     Uuid::from_u128(11),
     Uuid::from_u128(12),
@@ -25,10 +25,10 @@ pub const NODES: [Uuid; 3] = [
 const UPLOAD: Uuid = Uuid::from_u128(14);
 const REMOVED_MANAGER: &str = "departed";
 
-/// May depend on the state so far, and on the generation of the fleet's order.
+/// Builds a command from the current state and the generation of the fleet's order.
 pub type FixtureStep = Box<dyn Fn(&ClusterState, u64) -> Command + Send>;
 
-/// What a record is, for people.
+/// Returns a readable name for the kind of a record.
 pub fn record_kind(key: &RecordKey) -> &'static str {
     match key {
         RecordKey::Meta => "meta",
@@ -84,7 +84,7 @@ pub fn record_kind(key: &RecordKey) -> &'static str {
     }
 }
 
-/// The kinds that a program of this level can read.
+/// Returns the record kinds that a binary of this feature level can read.
 pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
     let mut kinds = vec![
         "meta",
@@ -142,7 +142,7 @@ pub fn kinds_at_level(level: u32) -> Vec<&'static str> {
     kinds
 }
 
-/// The manager that came and went.
+/// Returns the id of the manager that joined and was then removed.
 pub fn removed_manager_id(state: &ClusterState) -> ManagerId {
     let mut managers = state.managers();
     let found = managers.find(|manager| manager.name == REMOVED_MANAGER);
@@ -266,7 +266,7 @@ fn sample(seq: u64) -> Command {
     }
 }
 
-/// What a group may write before it is raised.
+/// Returns the commands that a group accepts before its feature level is raised.
 pub fn forming_commands() -> Vec<Command> {
     vec![
         version(1, None, "First version"),
@@ -277,7 +277,7 @@ pub fn forming_commands() -> Vec<Command> {
     ]
 }
 
-/// Everything else that the first release writes, in a group that has begun its second epoch.
+/// Returns the remaining commands of the first release, for a group in its second epoch.
 pub fn first_release_steps() -> Vec<FixtureStep> {
     let mut steps: Vec<FixtureStep> = Vec::new();
     let all = group_commands()

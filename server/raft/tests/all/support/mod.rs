@@ -1,4 +1,4 @@
-//! Managers in one process, each with a directory, a port and a handle of its own.
+//! Test helpers that run managers in one process, each with its own directory, port and handle.
 
 pub mod small_disk;
 
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::oneshot, task::JoinHandle};
 use uuid::Uuid;
 
-/// Longer than anything takes on a busy machine.
+/// Longer than any operation takes, even on a busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn now_ms() -> u64 {
@@ -42,7 +42,7 @@ pub struct TestManager {
     pub snapshots: SnapshotSettings,
     pub fault: DiskFaultInjector,
     pub timers: RaftTimers,
-    /// How far its clock is ahead of the right one, in milliseconds.
+    /// How far this manager's clock is ahead of the real time, in milliseconds.
     pub ahead_ms: Arc<AtomicI64>,
     pub disk: DiskSettings,
     persistent_dir: Option<PathBuf>,
@@ -71,7 +71,7 @@ impl TestManager {
         }
     }
 
-    /// In a directory that outlives it, at the address where it was before.
+    /// Creates a manager in a directory that outlives it, reusing the address stored there by an earlier run.
     pub async fn in_dir(dir: &Path) -> Self {
         let mut manager = Self::new().await;
         std::fs::create_dir_all(dir).unwrap();
@@ -127,7 +127,7 @@ impl TestManager {
         self.running.as_ref().unwrap().handle.clone()
     }
 
-    /// Stops without handing over, its port first.
+    /// Simulates a crash: closes the port, then stops without transferring leadership.
     pub async fn crash(&mut self) {
         if let Some(running) = self.running.take() {
             drop(running.stop);
@@ -136,7 +136,7 @@ impl TestManager {
         }
     }
 
-    /// Stops as an operator's signal does.
+    /// Shuts down gracefully, as on an operator's signal.
     pub async fn shutdown(&mut self) {
         if let Some(running) = self.running.take() {
             running.handle.shutdown().await;
@@ -146,12 +146,12 @@ impl TestManager {
     }
 }
 
-/// Starts managers with some time in between, and forms their group.
+/// Starts `count` managers one after another, and forms their group.
 pub async fn start_group(count: usize, snapshots: SnapshotSettings) -> Vec<TestManager> {
     start_group_with(count, |manager| manager.snapshots = snapshots).await
 }
 
-/// The same with any settings.
+/// Like [`start_group`], but lets `configure` adjust each manager's settings.
 pub async fn start_group_with(
     count: usize,
     configure: impl Fn(&mut TestManager),
@@ -165,7 +165,7 @@ pub async fn start_group_with(
     form_group(managers).await
 }
 
-/// The same, each in a directory below `dir`.
+/// Like [`start_group`], but puts each manager in a subdirectory of `dir`.
 pub async fn start_group_in(
     dir: &Path,
     count: usize,
@@ -212,7 +212,7 @@ pub fn bootstrap(group_id: Uuid) -> Command {
     }
 }
 
-/// A write that can be told apart from the others.
+/// Returns a command that writes `n` to a test register, so that writes can be distinguished.
 pub fn write(n: u64) -> Command {
     Command::RegisterManager(ManagerRecord {
         id: Uuid::from_u128(1),
@@ -224,7 +224,7 @@ pub fn write(n: u64) -> Command {
     })
 }
 
-/// What the register holds.
+/// Returns the value last written to the test register.
 pub fn register_value(state: &krakend_domain::ClusterState) -> Option<u64> {
     let record = state.manager(Uuid::from_u128(1))?;
     record.version.parse().ok()
@@ -234,7 +234,7 @@ pub async fn propose(handle: &GroupHandle, command: Command) -> AppliedProposal 
     handle.propose(command, test_deadline()).await.unwrap()
 }
 
-/// The position of the manager that leads, once there is one that all of these agree on.
+/// Waits until all running managers agree on a leader, and returns its index in `managers`.
 pub async fn wait_for_leader(managers: &[TestManager]) -> usize {
     let deadline = test_deadline();
     loop {

@@ -1,12 +1,14 @@
+//! A small file system for tests that fill up a disk.
+
 use std::{fs, path::Path, process::Command};
 
 use krakend_storage::DiskSpace;
 
-/// A small file system of its own, for as long as this lives.
+/// A small tmpfs mount, which is unmounted on drop.
 pub struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// `None` where this user may not mount.
+    /// Returns `None` if the current user is not allowed to mount.
     pub fn mount(mebibytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={mebibytes}m");
@@ -21,7 +23,8 @@ impl SmallDisk {
         self.0.path()
     }
 
-    /// Leaves next to nothing to anybody else. In one step, so that it does not take what is given up meanwhile.
+    /// Fills the disk almost completely. Uses a single allocation, so that it does not also consume space that is released in the
+    /// meantime.
     pub fn fill(&self) {
         let available = DiskSpace::of(self.0.path()).unwrap().available;
         let filled = Command::new("fallocate")
