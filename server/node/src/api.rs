@@ -1,4 +1,4 @@
-//! The node's loopback port: probes and figures. Changes nothing.
+//! The node's read-only HTTP API on its loopback port: health probes, status and metrics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::status::StatusReporter;
 
 type StatusBoardState = State<Arc<StatusReporter>>;
 
-/// The port could not be opened.
+/// The port of the node's API could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {listen} for the node's own API: {source}; set `api_listen`")]
 pub struct ApiBindError {
@@ -26,7 +26,7 @@ pub struct ApiBindError {
     source: std::io::Error,
 }
 
-/// Opens the port and serves it for as long as the program runs.
+/// Binds the API port and serves it until the process exits. Returns the bound address.
 pub async fn start(
     listen: SocketAddr,
     board: Arc<StatusReporter>,
@@ -58,7 +58,7 @@ pub async fn start(
     Ok(address)
 }
 
-/// Connections that ask for nothing end, and give way to others before.
+/// A listener whose idle connections time out, or are closed earlier to make room for new ones.
 struct LimitedListener(TcpListener, ConnectionLimiter);
 
 impl Listener for LimitedListener {

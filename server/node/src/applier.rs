@@ -1,4 +1,4 @@
-//! Carries orders out, one at a time, whatever becomes of the session that brought them.
+//! Applies orders one at a time, independently of the session that delivered them.
 
 pub mod download;
 mod local;
@@ -24,14 +24,14 @@ use prepare::PreparedDocument;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An order and the manager that holds its document.
+/// An order, with a client for the manager from which its document can be downloaded.
 #[derive(Clone)]
 struct PendingOrder {
     order: NodeOrder,
     manager: NodeServiceClient<Channel>,
 }
 
-/// See the module.
+/// Downloads, checks and serves the ordered version, and reports the result.
 pub struct OrderApplier {
     store: Arc<NodeStore>,
     runtime: Arc<dyn GatewayRuntime>,
@@ -40,34 +40,35 @@ pub struct OrderApplier {
     acknowledgements: watch::Sender<Option<Acknowledgement>>,
     bundles: BundleResolver,
     served: Mutex<Option<ServedVersion>>,
-    /// So that an operator's restart does not put back what an order has just replaced.
+    /// Serializes gateway changes, so that an operator's restart cannot restore a version that an order has just replaced.
     change_lock: tokio::sync::Mutex<()>,
     prepared: Mutex<Option<PreparedDocument>>,
-    /// Grows when work on an order begins and when it ends: odd while it lasts.
+    /// Incremented when work on an order begins and ends, so it is odd during that work.
     work_seq: AtomicU64,
-    /// Becomes true when a manager says that the fleet has no version.
+    /// Becomes true when a manager reports that the fleet has no version.
     fleet_is_empty: watch::Sender<bool>,
-    /// Why the engine of the newest order is not followed, as it was told.
+    /// The last logged reason why this node cannot run the engine of the newest order.
     engine_warning: Mutex<Option<String>>,
     incomplete: Mutex<Option<retry::IncompleteVersion>>,
 }
 
-/// The document that serves.
+/// The document being served, both as published and as resolved for this node.
 #[derive(Clone)]
 struct ServedVersion {
     published: Arc<Vec<u8>>,
     resolved: ResolvedVersion,
 }
 
-/// A time in which one order serves and no other is being carried out. Two are equal when nothing came between them.
+/// Identifies a period in which one order is served and no other is being applied. Two values are equal if no order was worked on
+/// between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StableGeneration {
-    /// Of the order.
+    /// The generation of the order being served.
     pub generation: u64,
     work_seq: u64,
 }
 
-/// Why an order was not carried out; it is tried again.
+/// A transient failure to apply an order. The order is retried.
 #[derive(Debug, thiserror::Error)]
 enum OrderError {
     #[error(transparent)]
@@ -109,7 +110,8 @@ impl OrderApplier {
         })
     }
 
-    /// Serves the last good version from disk, before any manager is asked. False: there is none that works.
+    /// Serves the last good version from disk, before any manager is contacted. Returns false if there is none or it fails to
+    /// start.
     pub async fn serve_last_good(&self) -> bool {
         let Some(good) = self.state().last_good else {
             return false;
@@ -148,11 +150,11 @@ impl OrderApplier {
         }
     }
 
-    /// What serves now, when that came from a version.
+    /// Returns the version being served, or `None` if the gateway serves no fleet version.
     pub fn applied(&self) -> Option<LastGoodVersion> {
         let state = self.state();
         let mut good = state.last_good.filter(|_| state.serving)?;
-        // It changes when a gateway that died came back on other ports.
+        // The digest changes when a crashed gateway is restarted on other ports.
         if let Some(rendered) = self.runtime.rendered_digest() {
             good.rendered = Digest(rendered);
         }
@@ -160,7 +162,7 @@ impl OrderApplier {
         Some(good)
     }
 
-    /// `None` while no version serves, or an order is being carried out.
+    /// Returns `None` while no version is served, or an order is being applied.
     pub fn stable_generation(&self) -> Option<StableGeneration> {
         let state = self.state();
         let work_seq = self.work_seq.load(Ordering::SeqCst);
@@ -172,12 +174,12 @@ impl OrderApplier {
         })
     }
 
-    /// The newest answer, a refusal included.
+    /// Returns the result of the latest order, which may be a refusal.
     pub fn last_acknowledgement(&self) -> Option<Acknowledgement> {
         self.acknowledgements.borrow().clone()
     }
 
-    /// Takes an order from an authenticated session; a newer one replaces one that waits.
+    /// Queues an order from an authenticated session, replacing any pending one.
     pub fn new_order(&self, new_order: NodeOrder, manager: NodeServiceClient<Channel>) {
         self.pending.send_replace(Some(PendingOrder {
             order: new_order,
@@ -185,22 +187,22 @@ impl OrderApplier {
         }));
     }
 
-    /// Drops an order that waits: the free version obeys none.
+    /// Drops the pending order, because the free version does not apply orders.
     pub fn clear_pending_order(&self) {
         self.pending.send_replace(None);
     }
 
-    /// The newest order that was taken: epoch and generation.
+    /// Returns the epoch and generation of the newest accepted order.
     pub fn desired(&self) -> crate::store::OrderId {
         self.state().newest
     }
 
-    /// What became of the orders.
+    /// Subscribes to the results of orders.
     pub fn acknowledgements(&self) -> watch::Receiver<Option<Acknowledgement>> {
         self.acknowledgements.subscribe()
     }
 
-    /// Works until it is dropped between two orders.
+    /// Applies orders until the future is dropped, which should happen between two orders.
     pub async fn run(&self) {
         let mut pending = self.pending.subscribe();
         loop {
@@ -232,7 +234,7 @@ impl OrderApplier {
         let order = &self.without_unavailable_engine(&task.order).await;
         let decision = decide(order, &self.state());
         if decision != OrderAction::Ignore && order.id > self.state().newest {
-            // Before anything else: after a crash an older order must not win.
+            // Persist the order's id first, so that no older order is accepted after a crash.
             self.store.set_newest_order(order.id)?;
             self.state().newest = order.id;
         }
@@ -265,7 +267,7 @@ impl OrderApplier {
         Ok(())
     }
 
-    /// Without an engine that this node cannot have: the version matters more.
+    /// Removes the engine from the order if this node cannot run it, so that the version is still applied.
     async fn without_unavailable_engine(&self, order: &NodeOrder) -> NodeOrder {
         let mut order = order.clone();
         let Some(engine) = order.engine else {
@@ -311,7 +313,7 @@ impl OrderApplier {
         Ok(())
     }
 
-    /// With the engine that runs, unless another one is named.
+    /// Downloads and serves a version, on `new_engine` if given and otherwise on the current one.
     async fn apply(
         &self,
         order: &NodeOrder,
@@ -377,7 +379,7 @@ impl OrderApplier {
             published,
             resolved,
         });
-        // The gateway before may still be ending its requests.
+        // Keep the previous version's files, because its gateway may still be draining.
         let others = [previous.map(|it| it.published), self.prepared_document()];
         self.bundles
             .remove_unused_files(others.iter().flatten().chain([document]));
@@ -388,16 +390,16 @@ impl OrderApplier {
         self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The version that serves, as its gateway got it.
+    /// Returns the served version in the form that was passed to the gateway.
     pub fn served_document(&self) -> Option<ResolvedVersion> {
         self.applied()?;
         self.served().as_ref().map(|it| it.resolved.clone())
     }
 
-    /// Starts the gateway anew from what it serves, with variables and secrets as they are at this moment.
+    /// Restarts the gateway on the served version, with the current variables and secrets.
     ///
     /// # Errors
-    /// The gateway before serves on.
+    /// If the restart fails, the previous gateway keeps serving.
     pub async fn restart(&self) -> Result<AppliedConfig, ApplyError> {
         let _guard = self.change_lock.lock().await;
         let served = self.served().clone();
@@ -411,7 +413,7 @@ impl OrderApplier {
         else {
             return self.runtime.restart().await;
         };
-        // What it would be started from after the next reboot; somebody else may have changed it.
+        // Rewrite the stored document: it may have been edited, and the next boot starts from it.
         if let Err(error) = self.store.set_document(&good.digest, &published) {
             tracing::error!("cannot rewrite the stored configuration: {error}");
         }
@@ -477,7 +479,7 @@ impl OrderApplier {
     }
 }
 
-/// Work on an order, until it is dropped.
+/// Marks an order as being worked on until the guard is dropped.
 struct WorkGuard<'a>(&'a AtomicU64);
 
 impl<'a> WorkGuard<'a> {
@@ -493,7 +495,7 @@ impl Drop for WorkGuard<'_> {
     }
 }
 
-/// The words in which a manager hears what serves.
+/// Builds the message that reports the served version to a manager.
 pub fn acknowledgement(good: &LastGoodVersion) -> Acknowledgement {
     Acknowledgement {
         epoch: good.epoch,

@@ -1,4 +1,4 @@
-//! This machine's part in a bundle: copies of its files, and the values of its variables and secrets.
+//! Resolves configuration bundles on this machine: caches their files, and fills in their variables and secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::{disk, flexible, ineffective, keyed_digest};
 
 const MAX_VALUE_BYTES: u64 = 1 << 20;
 
-/// See the module.
+/// Caches the files of bundles, and resolves versions with this node's variables and secrets.
 #[derive(Clone, Debug, Default)]
 pub struct BundleResolver {
     directory: PathBuf,
@@ -32,15 +32,15 @@ pub struct BundleResolver {
     overrides: ConfigOverrides,
 }
 
-/// A version as its gateway gets it.
+/// A version with this node's values filled in, ready to be passed to the gateway.
 #[derive(Clone)]
 pub struct ResolvedVersion {
     published: Arc<Vec<u8>>,
-    /// Of a version that this node rendered because `FC_ENABLE` is set.
+    /// The template output, if this node rendered the version because `FC_ENABLE` is set.
     flexible: Option<Arc<flexible::TemplateOutput>>,
-    /// Of a bundle.
+    /// The document with its references filled in, if the version is a bundle.
     resolved: Option<Arc<ResolvedDocument>>,
-    /// Protections that this node's values leave without effect, and that the publisher has not accepted.
+    /// Protections that are ineffective with this node's values, unless the publisher has accepted warnings.
     ineffective: Arc<[Finding]>,
 }
 
@@ -53,7 +53,7 @@ impl ResolvedVersion {
         }
     }
 
-    /// Refuses ineffective protections that the `served` version does not have.
+    /// Refuses this version if it has ineffective protections that the `served` version does not have.
     pub fn require_protection(&self, served: Option<&Self>) -> Result<(), ConfigRefusedError> {
         let served = served.map(|it| &it.ineffective[..]).unwrap_or_default();
         let is_new = |finding: &&Finding| served.iter().all(|it| it.subject != finding.subject);
@@ -63,17 +63,17 @@ impl ResolvedVersion {
         }
     }
 
-    /// The document that edits of the gateway's file are merged into, before [`Ready::restore`].
+    /// The document into which manual edits of the gateway's file are merged, before [`ResolvedVersion::restore`] is called.
     pub fn source(&self) -> &[u8] {
         self.resolved
             .as_ref()
             .map_or(&self.published, |it| &it.document)
     }
 
-    /// Turns an edited [`Ready::source`] into a document that may be published: without this node's secrets.
+    /// Turns an edited [`ResolvedVersion::source`] into a publishable document that contains none of this node's secrets.
     ///
     /// # Errors
-    /// Why there is no such document.
+    /// Returns the reason why the edit cannot be made publishable.
     pub fn restore(&self, mut edited: Vec<u8>) -> Result<Vec<u8>, String> {
         if let Some(resolved) = &self.resolved {
             edited = resolved.restore_references(&edited)?;
@@ -94,7 +94,7 @@ impl BundleResolver {
     pub fn new(settings: &NodeSettings, overrides: ConfigOverrides) -> Self {
         let directory = settings.data_dir.join("files");
         Self {
-            // KrakenD may run in another directory.
+            // The path must be absolute, because KrakenD may run in another working directory.
             directory: std::path::absolute(&directory).unwrap_or(directory),
             variables: settings.variables.clone(),
             secrets_dir: settings.secrets_dir.clone(),
@@ -107,7 +107,8 @@ impl BundleResolver {
         &self.overrides
     }
 
-    /// By content, so versions share what is the same. The name's end stays, for those who read errors.
+    /// Returns the cache path of a file. The path is content-addressed, so that versions share identical files, and ends with the
+    /// base name to keep error messages readable.
     fn file_path(&self, name: &str, file: &FileRef) -> PathBuf {
         let name = name.rsplit('/').next().unwrap_or_default().chars();
         let name = name.filter(|it| it.is_ascii_alphanumeric() || "._-".contains(*it));
@@ -120,7 +121,7 @@ impl BundleResolver {
         (FileRef::from_content(&content) == *file).then_some(content)
     }
 
-    /// Downloads the files that are not here, or are damaged.
+    /// Downloads the bundle's files that are missing or damaged in the cache.
     pub async fn fetch(
         &self,
         manager: &NodeServiceClient<Channel>,
@@ -152,14 +153,14 @@ impl BundleResolver {
         Ok(())
     }
 
-    /// Fills the document in with the values as they are at this moment.
+    /// Resolves the document with the current values of this node's variables and secrets.
     pub fn resolved_version(
         &self,
         document: &Arc<Vec<u8>>,
     ) -> Result<ResolvedVersion, ConfigRefusedError> {
         let manifest = BundleManifest::from_document(document).map_err(refusal)?;
         let record = manifest.as_ref().and_then(|it| self.template_record(it));
-        // The text of a rendered template is final, as it is for KrakenD.
+        // As in KrakenD, the output of a template is not rendered a second time.
         let is_rendered = manifest.as_ref().is_some_and(|it| !it.sources.is_empty());
         let mut resolved_version = ResolvedVersion {
             published: document.clone(),
@@ -172,7 +173,7 @@ impl BundleResolver {
             ineffective: Arc::default(),
         };
         if let Some(manifest) = &manifest {
-            // Without its script or its keys a gateway may start, and let everybody in.
+            // Require every file: without its script or its keys a gateway may start and accept every request.
             for (name, file) in &manifest.files {
                 self.require_file(name, file)?;
             }
@@ -208,14 +209,15 @@ impl BundleResolver {
                 resolved_version.ineffective = findings.into();
             }
         }
-        // Versions without a record may have been served before this check existed, so only rollouts refuse them.
+        // Versions without a template record may have been served before this check existed, so only rollouts refuse them.
         if record.is_some() {
             resolved_version.require_protection(None)?;
         }
         Ok(resolved_version)
     }
 
-    /// `None` for a version that is no template, and for one that release 0.1 published or fetched.
+    /// Reads the version's template record. Returns `None` if the version is not a template, or if release 0.1 published or
+    /// fetched it.
     fn template_record(&self, manifest: &BundleManifest) -> Option<TemplateRecord> {
         let file = manifest.sources.get(TemplateRecord::FILE)?;
         serde_json::from_slice(&self.read(TemplateRecord::FILE, file)?).ok()
@@ -270,7 +272,7 @@ impl BundleResolver {
         Ok(hide_secrets(resolved, manifest))
     }
 
-    /// The version's specs, by name. They may name variables and secrets as its document does.
+    /// Returns the version's test specs with their names. Like the document, they may reference variables and secrets.
     pub fn specs(&self, document: &[u8]) -> Result<Vec<(String, TestSpec)>, ConfigRefusedError> {
         let manifest = BundleManifest::from_document(document)
             .map_err(refusal)?
@@ -291,7 +293,7 @@ impl BundleResolver {
         specs.collect()
     }
 
-    /// Removes the files that none of these documents names.
+    /// Removes the cached files that none of these documents references.
     pub fn remove_unused_files<'d>(&self, documents: impl IntoIterator<Item = &'d Arc<Vec<u8>>>) {
         let mut needed_paths = BTreeSet::new();
         for manifest in documents
@@ -311,7 +313,7 @@ impl BundleResolver {
             .flatten()
             .filter(|it| !needed_paths.contains(&it.path()))
         {
-            // One that stays behind costs only its space.
+            // A file that cannot be removed only wastes disk space.
             let _ = disk::remove(&entry.path());
         }
     }
@@ -328,7 +330,8 @@ fn hide_secrets(resolved: ResolvedDocument, manifest: &BundleManifest) -> Resolv
     resolved
 }
 
-/// `None` where there is no such file. Editors and `echo` end it with a line break that nobody means.
+/// Reads a value from a file, or returns `None` if the file does not exist. Strips the trailing line break that editors and
+/// `echo` add.
 fn read_value_file(file: &Path) -> Result<Option<String>, String> {
     let file_error = |reason: String| format!("{}: {reason}", file.display());
     match std::fs::metadata(file) {
@@ -346,7 +349,8 @@ fn read_value_file(file: &Path) -> Result<Option<String>, String> {
 }
 
 impl NodeEnvironment for BundleResolver {
-    /// `service.yml`, which is no place for secrets; then the directory, whose files all count as secrets; then the environment.
+    /// Looks a value up in `service.yml` (never for secrets), then in the secrets directory, whose files all count as secrets,
+    /// and then in the environment.
     fn value(&self, reference: &VariableReference<'_>) -> Result<Option<VariableValue>, String> {
         let (name, is_secret) = (reference.name, reference.kind == ReferenceKind::Secret);
         if let Some(value) = self.variables.get(name).filter(|_| !is_secret) {

@@ -1,4 +1,4 @@
-//! The clocks of this machine.
+//! Reads this machine's wall clock and boot clock.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::lease::ClockReading;
 
-/// UTC milliseconds of the wall clock.
+/// Returns the wall clock's time in milliseconds since the Unix epoch.
 pub fn wall_ms() -> Millis {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -16,14 +16,14 @@ pub fn wall_ms() -> Millis {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// UTC, to the second.
+/// Formats a time as RFC 3339 in UTC, truncated to seconds.
 pub fn rfc3339(ms: Millis) -> String {
     let ms = i64::try_from(ms).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(ms / 1000).map_or_else(|_| ms.to_string(), |at| at.to_string())
 }
 
-/// All clocks at one moment. Of `/proc/uptime` (CLOCK_BOOTTIME: it goes on while the machine sleeps, and nobody can set it).
-/// Without it each run of the program counts as a boot of its own.
+/// Reads both clocks. The boot clock comes from `/proc/uptime` (CLOCK_BOOTTIME), which keeps running during suspend and cannot be
+/// set. If it is unavailable, each run of the process counts as a separate boot.
 pub fn reading() -> ClockReading {
     match read_boot_clock() {
         Some((boot_id, boot_ms)) => ClockReading {

@@ -1,4 +1,4 @@
-//! Compares the gateways for whoever asks, one after the other.
+//! Serves the requests of `krakend-node compare`, one at a time.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use crate::control::CompareRequest;
 use crate::local_config::LocalConfigFile;
 use crate::runtime::GatewayRuntime;
 
-/// What serves, and where its configuration is.
+/// Runs comparisons between KrakenD and the embedded gateway on the configuration being served.
 pub struct ComparisonService {
     pub runtime: Arc<dyn GatewayRuntime>,
-    /// The version that the cluster gave.
+    /// Returns the document of the fleet version being served, if any.
     pub served: Box<dyn Fn() -> Option<Arc<Vec<u8>>> + Send + Sync>,
-    /// The file of a node that has none.
+    /// The local configuration file, which is used if no fleet version is served.
     pub local: Option<Arc<LocalConfigFile>>,
 }
 
@@ -24,7 +24,7 @@ impl ComparisonService {
                 Ok(results) => results,
                 Err(reason) => {
                     let error_line = serde_json::json!({ "problem": reason }).to_string();
-                    // Whoever asked has gone.
+                    // Sending fails only if the client has disconnected.
                     let _ = lines.send(error_line).await;
                     continue;
                 }

@@ -1,6 +1,5 @@
-//! How `krakend-node leave` and `krakend-node compare` reach the node that runs: a socket in the data directory that only its
-//! owner may open.
-//! The loopback port changes nothing, because everybody on the machine may ask it.
+//! The control socket through which `krakend-node leave` and `krakend-node compare` reach the running node. It is in the data
+//! directory, and only its owner may open it. The loopback API stays read-only, because every local user can reach it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -14,26 +13,27 @@ use crate::disk;
 
 const SOCKET_FILE: &str = "control.sock";
 const LEAVE_COMMAND: &str = "leave";
-/// With the share of requests, of a hundred.
+/// This command is followed by the percentage of requests to compare.
 const COMPARE_COMMAND: &str = "compare ";
 const MAX_MESSAGE_BYTES: u64 = 1_024;
-/// Requests that wait; more are refused by the kernel's queue.
+/// How many control requests may be queued. Further ones are left to the kernel's listen backlog.
 const QUEUE_CAPACITY: usize = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Somebody wants this node to leave for good, and waits for what comes of it.
+/// A request to leave the cluster permanently. The client waits for the outcome.
 pub struct LeaveRequest {
     pub reply: oneshot::Sender<String>,
 }
 
-/// Somebody wants to know how the embedded gateway would answer, and reads lines for as long as that interests them.
+/// A request to compare the embedded gateway's responses with KrakenD's. The results are streamed as lines until the client
+/// disconnects.
 pub struct CompareRequest {
-    /// Of a hundred requests.
+    /// The percentage of requests to compare.
     pub percent: u8,
     pub lines: mpsc::Sender<String>,
 }
 
-/// What others ask of the node.
+/// The receivers for the requests that arrive on the control socket.
 pub struct ControlReceivers {
     pub leaves: mpsc::Receiver<LeaveRequest>,
     pub comparisons: mpsc::Receiver<CompareRequest>,
@@ -44,7 +44,7 @@ struct ControlSenders {
     comparisons: mpsc::Sender<CompareRequest>,
 }
 
-/// Both ends of what nobody has asked yet.
+/// Creates the channels for control requests.
 fn channels() -> (ControlSenders, ControlReceivers) {
     let (leaves, leave_receiver) = mpsc::channel(QUEUE_CAPACITY);
     let (comparisons, compare_receiver) = mpsc::channel(QUEUE_CAPACITY);
@@ -59,7 +59,7 @@ fn channels() -> (ControlSenders, ControlReceivers) {
     (channels, requests)
 }
 
-/// The program does not run, or does not answer.
+/// The node is not running, or does not respond on its control socket.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlSocketError {
     #[error(
@@ -73,7 +73,7 @@ pub enum ControlSocketError {
     Timeout(Duration),
 }
 
-/// Opens the socket below `directory`, which the caller holds the lock of.
+/// Opens the control socket in `directory`. The caller must hold that directory's lock.
 pub fn listen(directory: &Path) -> std::io::Result<ControlReceivers> {
     let path = directory.join(SOCKET_FILE);
     disk::remove(&path).map_err(|error| error.source)?;
@@ -82,7 +82,7 @@ pub fn listen(directory: &Path) -> std::io::Result<ControlReceivers> {
     let (channels, requests) = channels();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // One at a time: whoever says nothing holds others up for a moment only.
+            // Connections are served one at a time, so the timeout bounds how long a silent client blocks others.
             let serving = serve(stream, &channels);
             let _ = tokio::time::timeout(REQUEST_TIMEOUT, serving).await;
         }
@@ -91,7 +91,7 @@ pub fn listen(directory: &Path) -> std::io::Result<ControlReceivers> {
 }
 
 impl ControlReceivers {
-    /// Nobody can ask anything.
+    /// Returns receivers that never yield a request, for a node without a control socket.
     pub fn closed() -> Self {
         channels().1
     }
@@ -129,21 +129,21 @@ async fn serve(stream: UnixStream, channels: &ControlSenders) {
     }
     tokio::spawn(async move {
         if let Ok(text) = reply_receiver.await {
-            // Whoever has gone meanwhile does not want to know.
+            // Write errors are ignored, because they mean that the client has disconnected.
             let _ = stream.write_all(text.as_bytes()).await;
             let _ = stream.shutdown().await;
         }
     });
 }
 
-/// Until there are no more, or the reader has gone.
+/// Writes lines to the client until the channel closes or the client disconnects.
 async fn write_lines(stream: BufReader<UnixStream>, mut lines: mpsc::Receiver<String>) {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut eof_buffer = [0; 1];
     loop {
         let line = tokio::select! {
             line = lines.recv() => line,
-            // It says nothing more: this is its end.
+            // The client sends nothing after its command, so a completed read means that it has disconnected.
             _ = reader.read(&mut eof_buffer) => None,
         };
         let Some(line) = line else { return };
@@ -157,7 +157,8 @@ async fn write_lines(stream: BufReader<UnixStream>, mut lines: mpsc::Receiver<St
     }
 }
 
-/// Has the node that runs with this data directory compare a share of its requests: what it says, line by line.
+/// Requests that the node with this data directory compare a percentage of its requests. Returns a reader with one result per
+/// line.
 pub async fn request_compare(
     directory: &Path,
     percent: u8,
@@ -173,7 +174,7 @@ pub async fn request_compare(
     Ok(BufReader::new(stream))
 }
 
-/// Asks the node that runs with this data directory to leave for good; what came of it.
+/// Requests that the node with this data directory leave the cluster permanently, and returns its reply.
 pub async fn request_leave(
     directory: &Path,
     timeout: Duration,

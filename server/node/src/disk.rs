@@ -1,7 +1,7 @@
-//! Files that survive a power cut: written beside, synced, renamed, directory synced.
+//! Crash-safe file writes: write a temporary file, sync it, rename it, and sync the directory.
 //!
-//! The gateway's requests are served by the same threads as everything else, and a disk may hang for minutes. So whatever
-//! waits for one does it [`aside`], and what is locked meanwhile is a [`SlowMutex`].
+//! The gateway's requests share their threads with all other tasks, and a disk may hang for minutes. So all disk I/O goes through
+//! [`run_blocking`], and any lock that is held during disk I/O is a [`DiskMutex`].
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use krakend_proto::private_files;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// A file or directory that could not be used.
+/// An I/O error, with the path of the file or directory.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {source}")]
 pub struct DiskError {
@@ -27,17 +27,17 @@ impl DiskError {
     }
 }
 
-/// Does what may wait for the disk. Another thread takes this one's other tasks over meanwhile; there are no more of them
-/// than tasks that use the disk.
+/// Runs work that may block on the disk, while another thread takes over this worker's other tasks. The number of extra threads
+/// is bounded by the number of tasks that use the disk.
 pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|tokio| tokio.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        // Threads without tasks, and tests that have one thread.
+        // Outside a runtime, and in single-threaded tests, no tasks can be handed off.
         _ => work(),
     }
 }
 
-/// Guards what is held while the disk works. Whoever waits for it does so aside.
+/// A mutex that may be held during disk I/O. A contended lock waits in [`run_blocking`], so it stalls no other tasks.
 #[derive(Default)]
 pub struct DiskMutex<T>(Mutex<T>);
 
@@ -57,7 +57,7 @@ impl<T> DiskMutex<T> {
     }
 }
 
-/// Replaces the file as a whole or not at all. Returns after the data and the name are on disk. Nobody else may read it.
+/// Atomically replaces the file, which only its owner may read. Returns after the data and the directory entry are synced.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
     run_blocking(|| replace(path, bytes)).map_err(DiskError::at(path))
 }
@@ -65,11 +65,11 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     #[cfg(test)]
     hanging::wait(path);
-    // Beside `node.json` there may be a `node.pem`: each has its own.
+    // Append the suffix instead of replacing the extension, so that `node.json` and `node.pem` get different temporary files.
     let mut temp_path = path.as_os_str().to_owned();
     temp_path.push(".new");
     let temp_path = Path::new(&temp_path);
-    // One left by a crash may have other permissions.
+    // Remove a temporary file left by a crash, because it may have other permissions.
     match fs::remove_file(temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -88,7 +88,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// The file's bytes; `None` when there is none.
+/// Reads the file, or returns `None` if it does not exist.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
     match run_blocking(|| fs::read(path)) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -97,7 +97,7 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, DiskError> {
     }
 }
 
-/// Removes the file. One that is gone already is no error.
+/// Removes the file. A missing file is not an error.
 pub fn remove(path: &Path) -> Result<(), DiskError> {
     let removing = || {
         #[cfg(test)]
@@ -110,30 +110,30 @@ pub fn remove(path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// Makes the directory, which nobody else may read, and those above it.
+/// Creates the directory, which only its owner may read, and its missing parents.
 pub fn create_private_dir(path: &Path) -> Result<(), DiskError> {
-    // On a file system that stands still even one that exists would be waited for.
+    // On a frozen file system, creating a directory blocks even if it already exists.
     if path.is_dir() {
         return Ok(());
     }
     run_blocking(|| private_files::create_dir(path)).map_err(DiskError::at(path))
 }
 
-/// Disks that hang, for tests: each is a directory, and nothing is written below it before it is let go.
+/// Simulates hanging disks in tests: writes below a directory block until the test releases it.
 #[cfg(test)]
 pub(crate) mod hanging {
     use std::path::{Path, PathBuf};
     use std::sync::{Condvar, Mutex};
     use std::time::Duration;
 
-    /// No test needs one for that long: somebody waits for it who must not.
+    /// No test hangs a disk this long on purpose, so reaching the limit means that code blocked which must not wait for the disk.
     const MAX_HANG: Duration = Duration::from_secs(60);
 
-    /// Directory, and who has tried to write below it.
+    /// Each hanging directory, with the files below it whose writes are blocked.
     static HANGING: Mutex<Vec<(PathBuf, Vec<PathBuf>)>> = Mutex::new(Vec::new());
     static CHANGED: Condvar = Condvar::new();
 
-    /// Works again when it is dropped.
+    /// Blocks writes below a directory until it is dropped.
     pub(crate) struct HangingDisk(PathBuf);
 
     pub(crate) fn hang(directory: &Path) -> HangingDisk {
@@ -142,7 +142,7 @@ pub(crate) mod hanging {
     }
 
     impl HangingDisk {
-        /// The files that are waited for.
+        /// Returns the files whose writes are blocked.
         pub(crate) fn blocked_files(&self) -> Vec<PathBuf> {
             let hanging = HANGING.lock().unwrap();
             let entry = hanging.iter().find(|(directory, _)| *directory == self.0);

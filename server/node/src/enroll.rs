@@ -1,4 +1,4 @@
-//! Exchanging a join token or a join secret for an identity.
+//! Enrolment: exchanges a join token or a join secret for a node id and a certificate.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub enum EnrollError {
     InvalidResponse(&'static str),
 }
 
-/// Enrols with one manager and stores what it gives. `wanted`: an id that this node had.
+/// Enrols with one manager and stores the result. `previous_id` is an earlier id of this node that it wants to keep.
 pub async fn enroll(
     store: &NodeStore,
     credential: &JoinCredential,
@@ -75,7 +75,8 @@ pub async fn enroll(
         .map_err(|status| EnrollError::Rejected {
             at: address.into(),
             message: match status.source() {
-                // What the manager says has none. Its port for managers lets nobody in who has no certificate yet.
+                // Only transport errors have a source. A likely cause is the port for managers, which closes connections without
+                // a client certificate.
                 Some(_) => "the connection was closed; is it the port for nodes, 7000?".into(),
                 None => status.message().to_owned(),
             },
@@ -114,7 +115,7 @@ fn save_enrollment(
     };
     store.set_private_key(&key_file, key_pem)?;
     store.set_gossip_keys(&keys)?;
-    // With this write the new key counts. Until then the one before is there, and its certificate.
+    // This write switches to the new key. Until then, the previous key and its certificate stay in use.
     let mut identity = store.identity()?;
     let previous = identity.enrolled.replace(enrollment.clone());
     store.set_identity(&identity)?;

@@ -16,7 +16,7 @@ use crate::keyed_digest;
 
 pub(crate) use substitutions::TemplateSubstitutions;
 
-/// The programs' own credentials, which no configuration may read.
+/// The environment variables with the credentials of nodes and managers, which no configuration may read.
 pub(crate) const CREDENTIAL_VARIABLES: [&str; 7] = [
     "KRAKEND_NODE_JOIN_TOKEN",
     "KRAKEND_NODE_JOIN_SECRET",
@@ -36,22 +36,22 @@ pub(crate) enum TemplateError {
     Krakend(#[from] RenderError),
 }
 
-/// It has no `Debug`, because it may hold secrets.
+/// The result of rendering a template. It has no `Debug`, because it may hold secrets.
 #[derive(Default)]
 pub(crate) struct TemplateOutput {
     pub text: String,
-    /// The template failed, and `text` is the input, which KrakenD goes on with as well.
+    /// Whether rendering failed and `text` is the unrendered input. KrakenD has the same fallback.
     pub is_raw: bool,
     pub gaps: Vec<MissingInput>,
     pub warnings: Vec<String>,
-    /// Each secret with the action that prints it.
+    /// Maps each secret value to the template action that prints it.
     pub secrets: BTreeMap<String, String>,
     /// The values of the variables that the template read.
     pub values: Vec<String>,
 }
 
 impl TemplateOutput {
-    /// The text for filling in references, none of which may come from a variable's value.
+    /// Returns the text with the variables' values escaped, so that no value is later interpreted as a reference.
     pub fn with_escaped_values(&self) -> Vec<u8> {
         let Ok(mut document) = serde_json::from_str(&self.text) else {
             return self.text.clone().into_bytes();
@@ -73,7 +73,8 @@ impl TemplateOutput {
     }
 }
 
-/// Renders `text`, the layout's main file. Functions that only a real KrakenD has are handed to one, preferably `krakend`. Blocks.
+/// Renders `text`, the layout's main file. If the template uses functions that only a real KrakenD has, a KrakenD binary renders
+/// it, preferably the one at `krakend`. This call blocks.
 pub(crate) fn render(
     layout: &TemplateLayout,
     text: &str,
@@ -96,7 +97,7 @@ pub(crate) fn render(
                 ..TemplateOutput::default()
             }
         }
-        // Lua's `{{1, 2}}` in a plain file is such a case.
+        // A plain file can look like a broken template, for example with Lua's `{{1, 2}}`.
         Err(error) if error.falls_back_to_raw_file() && is_document(layout, text) => {
             TemplateOutput {
                 text: text.to_owned(),
@@ -166,7 +167,7 @@ fn is_document(layout: &TemplateLayout, text: &str) -> bool {
         .is_ok_and(|document| document.is_object())
 }
 
-/// Backticks need no escaping in JSON.
+/// Returns the template action that prints `variable`. It quotes with backticks, which need no escaping in JSON.
 fn env_action(variable: &str) -> String {
     format!("{{{{ env `{variable}` }}}}")
 }

@@ -1,4 +1,5 @@
-//! Finds the protections that this node's own values leave without effect. The manager cannot: it sees only references and previews.
+//! Finds the protections that are ineffective with this node's values. The manager cannot do this, because it sees only
+//! references and previews.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ fn dropped_protections(document: &[u8], is_filled_in: &dyn Fn(&str) -> bool) -> 
         .collect()
 }
 
-/// One line for each finding, without this node's secrets.
+/// Formats one line for each finding, with this node's secrets redacted.
 pub fn describe<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> String {
     const MAX_LISTED: usize = 20;
     let lines = findings.into_iter().take(MAX_LISTED).map(|finding| {

@@ -9,15 +9,15 @@ use crate::settings::NodeSettings;
 const ADVICE: &str =
     "create one with `krakend-cluster-manager token create-join > /etc/krakend/join-token`";
 
-/// It has no `Debug`, because it holds secrets.
+/// A credential for enrolment. It has no `Debug`, because it holds secrets.
 pub enum JoinCredential {
     Token(JoinToken),
-    /// Several during a rotation.
+    /// The fleet's join secrets. There are several during a rotation.
     Secrets(Vec<JoinSecret>),
 }
 
 impl JoinCredential {
-    /// The managers that it names.
+    /// Returns the managers' addresses that are embedded in a join token.
     pub fn managers(&self) -> &[String] {
         match self {
             Self::Token(token) => &token.managers,
@@ -43,7 +43,7 @@ pub enum JoinTokenError {
     ShortSecret(#[from] ShortSecretError),
 }
 
-/// Whether a credential was given at all. A node that has enrolled needs none.
+/// Whether any credential is configured. A node that has enrolled needs none.
 pub fn is_configured(settings: &NodeSettings) -> bool {
     settings.join_secret.is_some()
         || settings.join_secret_file.is_some()
@@ -51,7 +51,7 @@ pub fn is_configured(settings: &NodeSettings) -> bool {
         || krakend_settings::exists(&settings.join_token_file)
 }
 
-/// A join secret wins over a token, and the environment over a file.
+/// Loads the credential. A join secret takes precedence over a token, and the environment over a file.
 pub fn find(settings: &NodeSettings) -> Result<JoinCredential, JoinTokenError> {
     let text = match (&settings.join_secret, &settings.join_secret_file) {
         (Some(text), _) => text.clone(),

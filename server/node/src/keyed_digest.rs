@@ -10,12 +10,13 @@ use sha2::Sha256;
 
 static KEY: OnceLock<[u8; 64]> = OnceLock::new();
 
-/// To be called before a filled-in file reaches a gateway. It stays on, because an older gateway may still be running.
+/// Enables keyed digests, and must be called before a filled-in file reaches a gateway. They are never disabled again, because an
+/// older gateway may still be running.
 pub(crate) fn enable() {
     KEY.get_or_init(rand::random);
 }
 
-/// The digest as it may be reported.
+/// Returns the digest to report: an HMAC of `plain` once keying is enabled, and otherwise `plain` itself.
 pub(crate) fn digest(plain: &[u8; 32]) -> [u8; 32] {
     let Some(key) = KEY.get() else {
         return *plain;

@@ -1,10 +1,10 @@
-//! A KrakenD node: the gateway on a machine and its place in the cluster.
+//! A KrakenD node: runs a machine's gateway and connects it to the cluster.
 //!
-//! [`runtime`] serves the traffic and knows nothing of managers; [`session`] finds the leader and follows it; [`applier`]
-//! carries its orders out; [`statistics`] counts for it; [`store`] is what survives a restart. If every manager is gone,
-//! the node goes on with what it has.
+//! [`runtime`] serves the traffic and is independent of managers; [`session`] finds the leader and stays connected to it;
+//! [`applier`] applies the leader's orders; [`statistics`] collects samples for the leader; [`store`] persists state across
+//! restarts. If no manager is reachable, the node keeps serving its current configuration.
 
-// They panic where nobody reads, and where the disk is full: `krakend_log::console` prints.
+// The `print!` macros panic on a closed pipe or a full disk, so use `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod api;

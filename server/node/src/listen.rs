@@ -1,4 +1,4 @@
-//! Where the gateway listens.
+//! Determines the gateway's listen address from its configuration.
 
 use std::net::SocketAddr;
 

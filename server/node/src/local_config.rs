@@ -1,4 +1,4 @@
-//! A configuration file on this machine: that of `run` and `check`, and a node's `config`.
+//! Loads a configuration file from this machine, for `run`, for `check` and for a node's `config` setting.
 
 mod reload;
 
@@ -32,16 +32,16 @@ pub(crate) enum ConfigLoadError {
     Output { path: PathBuf, source: io::Error },
 }
 
-/// A loaded file. It has no `Debug`, because it may hold secrets.
+/// A loaded configuration file. It has no `Debug`, because it may hold secrets.
 pub(crate) struct LocalConfig {
-    /// JSON, as the gateway gets it.
+    /// The JSON document that is passed to the gateway.
     pub document: Vec<u8>,
-    /// The file as a version could hold it; `None` for a template that is not JSON itself.
+    /// The file in a form that can be published as a version; `None` for a template that is not itself JSON.
     pub publishable: Option<Vec<u8>>,
     pub gaps: Vec<MissingInput>,
     /// Present if rendering changed the file.
     pub substitutions: Option<TemplateSubstitutions>,
-    /// The error of a template that failed, so that the file is used as it is.
+    /// The rendering error, if the template failed and the file is used unrendered.
     template_error: Option<String>,
     warnings: Vec<String>,
     /// Whether line numbers in `document` are those of the file.
@@ -93,13 +93,14 @@ impl LocalConfig {
         })
     }
 
-    /// Everything that went wrong while rendering, without stopping it.
+    /// Returns the non-fatal problems that occurred while rendering.
     pub fn template_warnings(&self) -> Vec<String> {
         let gaps = self.gaps.iter().map(ToString::to_string);
         gaps.chain(self.warnings.iter().cloned()).collect()
     }
 
-    /// One finding. Where the document was rendered or converted, its JSON pointer says more than its line.
+    /// Formats one finding. For a rendered or converted document it adds the JSON pointer, because line numbers do not match the
+    /// file.
     pub fn describe(&self, summary: &FindingGroup) -> String {
         let pointer = &summary.first.pointer;
         match (self.is_verbatim, pointer.is_empty()) {
@@ -109,7 +110,7 @@ impl LocalConfig {
         }
     }
 
-    /// The findings, one a line.
+    /// Formats all findings, one per line.
     pub fn describe_all(&self, report: &ConfigReport) -> String {
         let lines: Vec<_> = report
             .summary
@@ -138,14 +139,15 @@ impl LocalConfig {
     }
 }
 
-/// Only the owner may read it, as with KrakenD: it holds the template's secrets.
+/// Writes the rendered text for `FC_OUT`. As with KrakenD, only the owner may read the file, because it holds the template's
+/// secrets.
 fn write_output(path: &Path, text: &str) -> Result<(), ConfigLoadError> {
     let write = || {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(path)?;
         if file.metadata()?.is_file() {
-            // The file may have existed with wider permissions. One of another owner keeps them.
+            // The file may have existed with wider permissions. They cannot be changed if another user owns it.
             let _ = file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
         }
         file.write_all(text.as_bytes())

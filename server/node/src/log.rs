@@ -1,4 +1,4 @@
-//! This program's log lines: `NODE 2017/02/13 - 18:18:23.290 ▶ INFO message`.
+//! Sets up the node's logging, in the format `NODE 2017/02/13 - 18:18:23.290 ▶ INFO message`.
 
 pub use krakend_log::LogFormat;
 use krakend_log::LoggerOptions;
@@ -10,7 +10,7 @@ const NODE: LoggerOptions = LoggerOptions {
     is_queued: true,
 };
 
-/// The gateway reports on collectors itself, once for each outage.
+/// Silences OpenTelemetry's logs, because the gateway reports a failing collector itself, once for each outage.
 fn directives(level: &str) -> String {
     format!("{level},opentelemetry=off")
 }

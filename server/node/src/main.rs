@@ -1,11 +1,13 @@
-/// The system's allocator keeps what a large configuration took, long after another one serves.
+//! Entry point of `krakend-node`: sets up memory allocation and runs the command line.
+
+/// Replaces the system allocator, which retains the memory of a large configuration long after that configuration was replaced.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Has the kernel clear memory by the page. The allocator asks for pages of 2 MiB, and of what a large configuration has
-/// left in them little is in use.
+/// Disables transparent huge pages, so that the kernel can reclaim memory in small pages. The allocator requests 2 MiB pages,
+/// which stay mostly unused after a large configuration is freed.
 fn disable_huge_pages() {
-    // A kernel that has no such pages does not know the question either.
+    // The call fails on a kernel without huge pages, where there is nothing to disable.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 

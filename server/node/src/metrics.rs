@@ -1,4 +1,4 @@
-//! The node's own figures in Prometheus' text form.
+//! The node's metrics in the Prometheus text format.
 
 use std::fmt::Write;
 
@@ -14,7 +14,7 @@ use crate::status::StatusReporter;
 struct MetricsPage(String);
 
 impl MetricsPage {
-    /// One family: its name without prefix, its type, what it is, and its series as label sets with a value.
+    /// Writes one metric family. `name` has no prefix, and each series is a label set with a value.
     fn family<L: AsRef<str>>(
         &mut self,
         name: &str,
@@ -34,7 +34,7 @@ impl MetricsPage {
         let _ = writeln!(self.0, "# TYPE krakend_node_{name} {kind}");
     }
 
-    /// Latencies in seconds.
+    /// Writes a latency histogram in seconds.
     fn histogram(&mut self, name: &str, help: &str, latency: &MergedSeries) {
         self.header(name, "histogram", help);
         for (bound, count) in latency.histogram() {
@@ -64,7 +64,7 @@ impl MetricsPage {
 const STATES: [&str; 5] = ["standalone", "enrolling", "joining", "joined", "refused"];
 const MODES: [&str; 3] = ["standalone", "cluster", "free"];
 
-/// `/metrics`.
+/// Renders the body of `/metrics`.
 pub fn page(board: &StatusReporter) -> String {
     let status = board.json();
     let number = |value: &Value| value.as_u64().unwrap_or(0);
@@ -97,7 +97,7 @@ pub fn page(board: &StatusReporter) -> String {
         krakend_gateway::open_websockets(),
     );
     let ejected = board.runtime.ejected_hosts().into_iter();
-    // JSON escapes the same characters as a label's value must.
+    // JSON escapes the same characters that a label value must escape.
     let ejected = ejected.map(|it| (format!("{{host={}}}", Value::from(it.host)), 1));
     page.family(
         "backend_host_ejected",
@@ -218,7 +218,7 @@ pub fn page(board: &StatusReporter) -> String {
 
 fn add_process_metrics(page: &mut MetricsPage, board: &StatusReporter) {
     let usage = read_usage(board.runtime.process_id());
-    // The embedded gateway is part of this program.
+    // The embedded gateway runs inside the node's process, so it has no series of its own.
     let all = match board.runtime.kind() {
         ActiveEngine::Embedded => vec![("node", usage.own)],
         ActiveEngine::Krakend { .. } => vec![("node", usage.own), ("gateway", usage.descendants)],

@@ -1,4 +1,4 @@
-//! The parts of a running node put together, and their end in order.
+//! Wires up the components of a running node, and shuts them down in order.
 
 mod local;
 mod reload;
@@ -36,18 +36,19 @@ use crate::store::{NodeIdentity, NodeStore};
 use local::{local_file, serve_local};
 use reload::SighupHandler;
 
-/// How long a start waits for a disk that takes no writes. Then the gateway serves: for that the disk is read only.
+/// How long startup waits for a disk whose writes hang. After that the gateway starts anyway, because it only needs to read.
 const STARTUP_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What a hanging disk may cost of the end.
+/// How long shutdown waits for the last sample to be written, in case the disk hangs.
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a leader is looked for to say goodbye to.
+/// How long shutdown tries to find a leader to send the goodbye to.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Statistics, farewell and a last attempt.
+/// How long shutdown waits for the session task. It covers the last statistics, the confirmation of the goodbye, and a last
+/// connection attempt.
 const SESSION_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(8);
 const GOSSIP_LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// For the answer to `krakend-node leave` to be written.
+/// How long the exit is delayed so that the reply to `krakend-node leave` can be written.
 const REPLY_FLUSH_DELAY: Duration = Duration::from_millis(200);
-/// How often the line for `systemctl status` is looked at.
+/// How often the status line for `systemctl status` is refreshed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs a node until a signal or `krakend-node leave` ends it.
@@ -94,7 +95,7 @@ async fn run_with_notifier(
         totals.clone(),
     ));
     let has_managers = !settings.seeds.is_empty();
-    // Whoever asks is told from the first answer on whose lease this is.
+    // Set the node's id before the API starts, so that even the first status response shows whose lease it reports.
     let cluster_state = loaded.as_ref().filter(|_| has_managers);
     if let Some(enrollment) = cluster_state.and_then(|it| it.identity.enrolled.as_ref()) {
         board.new_enrollment(enrollment);
@@ -231,7 +232,7 @@ async fn run_with_notifier(
         settings.shutdown_grace
     );
     let is_permanent = request.is_some() || settings.ephemeral;
-    // The gateway first: only then its counters are final.
+    // Stop the gateway first, because only then are its counters final.
     runtime.shutdown(settings.shutdown_grace).await;
     applying.abort();
     sampling.abort();
@@ -251,8 +252,8 @@ async fn run_with_notifier(
         Ok(Ok(leave_outcome)) => leave_outcome,
         _ => LeaveOutcome::Unconfirmed,
     };
-    // Whether or not a leader has heard it: members need not find out by themselves, and without a leader this is
-    // how the next one hears of it.
+    // Leave gossip even if a leader confirmed the goodbye. Members then need not detect a failure, and if there is no leader, the
+    // next one learns of the departure from gossip.
     let gossip_confirmed = match board.gossip() {
         Some(gossip) if is_permanent => gossip.leave_permanently(GOSSIP_LEAVE_TIMEOUT).await,
         Some(gossip) => gossip.leave(GOSSIP_LEAVE_TIMEOUT).await,
@@ -263,19 +264,19 @@ async fn run_with_notifier(
     systemd_task.abort();
     if let Some(request) = request {
         let _ = request.reply.send(format!("{outcome}\n"));
-        // The answer is written by a task of its own.
+        // A separate task writes the reply, so give it time before the process exits.
         tokio::time::sleep(REPLY_FLUSH_DELAY).await;
     }
     Ok(())
 }
 
-/// What a node needs its disk for, beside the version that it serves.
+/// The identity and the control socket, which startup obtains from the data directory.
 struct StartupState {
     identity: NodeIdentity,
     requests: ControlReceivers,
 }
 
-/// All that may write before a node runs.
+/// Performs all startup steps that may write to the disk.
 fn load_startup_state(
     directory: &Path,
     store: &NodeStore,
@@ -284,7 +285,7 @@ fn load_startup_state(
 ) -> anyhow::Result<StartupState> {
     let identity = store.load_identity()?;
     let requests = control::listen(directory).unwrap_or_else(|error| {
-        // A disk that can only be read any more is no reason not to serve.
+        // A disk that has become read-only must not keep the node from serving.
         tracing::error!(
             "cannot open the socket for `krakend-node leave` and `compare` in {}: {error}",
             directory.display()
@@ -298,7 +299,7 @@ fn load_startup_state(
     Ok(StartupState { identity, requests })
 }
 
-/// What became of the end, in words.
+/// Describes the outcome of the shutdown, and what happens to the node's seat.
 fn describe_shutdown(
     leave_outcome: LeaveOutcome,
     gossip_confirmed: bool,
@@ -325,7 +326,7 @@ fn describe_shutdown(
     }
 }
 
-/// Signs of life, and the status line where it changed.
+/// Sends watchdog pings to systemd, and the status line whenever it changes.
 async fn notify_systemd(notifier: Arc<SystemdNotifier>, board: Arc<StatusReporter>) {
     let watchdog_interval = notifier.watchdog_interval();
     let mut ticks = tokio::time::interval(
@@ -378,7 +379,7 @@ async fn start_gateway(
     options
         .proxy_protocol_from
         .clone_from(&settings.proxy_protocol_from);
-    // Without seeds, the node exits if its file does not come to serve.
+    // Queueing cannot last forever: without seeds, the node exits if its file fails to start.
     options.queues_until_configured = local.is_some() && settings.seeds.is_empty();
     if settings.listen.is_none() {
         options.rebind = RebindPolicy::IpAndPort;

@@ -1,5 +1,5 @@
-//! What systemd wants to hear (`sd_notify(3)`): ready, stopping, a status line, and a sign of life for its watchdog.
-//! Without `NOTIFY_SOCKET` nobody listens, and all of it does nothing.
+//! Notifications to systemd (`sd_notify(3)`): ready, stopping, a status line, and watchdog pings. Without `NOTIFY_SOCKET` they
+//! are no-ops.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -8,14 +8,14 @@ use std::time::Duration;
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
 
-/// The service manager's socket, where there is one.
+/// Sends notifications to the service manager's socket, if there is one.
 pub struct SystemdNotifier {
     target: Option<(UnixDatagram, SocketAddr)>,
     watchdog: Option<Duration>,
 }
 
 impl SystemdNotifier {
-    /// From the environment as systemd sets it.
+    /// Creates a notifier from the environment variables that systemd sets.
     pub fn from_environment() -> Self {
         let variable = |name: &str| std::env::var(name).ok();
         let own_pid = std::process::id().to_string();
@@ -31,7 +31,7 @@ impl SystemdNotifier {
         });
         let target = address.and_then(|address| {
             let socket = UnixDatagram::unbound().ok()?;
-            // A service manager that does not read must not hold the gateway up.
+            // A service manager that does not read its socket must not block the gateway.
             socket.set_nonblocking(true).ok()?;
             Some((socket, address))
         });
@@ -43,34 +43,34 @@ impl SystemdNotifier {
         }
     }
 
-    /// The program serves.
+    /// Reports that the node has finished starting or reloading.
     pub fn ready(&self) {
         self.send("READY=1");
     }
 
-    /// It reads its files anew, until [`Notifier::ready`].
+    /// Reports that the node is reloading its files, until [`SystemdNotifier::ready`] is called.
     pub fn reloading(&self) {
         let now = clock_gettime(ClockId::CLOCK_MONOTONIC).unwrap_or(TimeSpec::new(0, 0));
         let usec = Duration::from(now).as_micros();
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={usec}"));
     }
 
-    /// It has begun to end.
+    /// Reports that the node has begun to shut down.
     pub fn stopping(&self) {
         self.send("STOPPING=1");
     }
 
-    /// One line for `systemctl status`.
+    /// Sets the status line that `systemctl status` shows.
     pub fn status(&self, line: &str) {
         self.send(&format!("STATUS={}", line.replace('\n', " ")));
     }
 
-    /// A sign of life.
+    /// Sends a keep-alive ping to systemd's watchdog.
     pub fn ping_watchdog(&self) {
         self.send("WATCHDOG=1");
     }
 
-    /// How often a sign of life is due: half of what systemd waits for.
+    /// Returns the interval between watchdog pings, which is half of systemd's timeout.
     pub fn watchdog_interval(&self) -> Option<Duration> {
         self.watchdog.map(|limit| limit / 2)
     }

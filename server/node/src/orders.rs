@@ -1,4 +1,4 @@
-//! Whether an order from a manager is obeyed. Pure.
+//! Decides what to do with an order from a manager. It performs no I/O.
 
 use krakend_domain::Digest;
 use krakend_proto::node::Desired;
@@ -7,19 +7,19 @@ use krakend_proto::{FieldLengthError, digest_from};
 use crate::runtime::EngineKind;
 use crate::store::{LastGoodVersion, OrderId};
 
-/// An order: which version this node shall serve.
+/// A manager's instruction on which version this node must serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeOrder {
     pub id: OrderId,
-    /// `None`: the fleet has no version yet.
+    /// The version to serve, or `None` if the fleet has no version yet.
     pub version: Option<DesiredVersion>,
-    /// A gateway whose order is of this epoch and a lower generation is restarted.
+    /// The gateway is restarted if its current order has the same epoch and a generation below this one.
     pub restart_generation: u64,
-    /// `None`: the one that runs.
+    /// The engine to serve with, or `None` to keep the current one.
     pub engine: Option<EngineKind>,
 }
 
-/// A version to serve.
+/// Identifies the version that an order names, with the data needed to verify its download.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DesiredVersion {
     pub number: u64,
@@ -51,7 +51,7 @@ impl NodeOrder {
         })
     }
 
-    /// Names the restart that it asks for.
+    /// Returns the id of the restart that this order requests.
     pub fn restart_id(&self) -> OrderId {
         OrderId {
             epoch: self.id.epoch,
@@ -60,44 +60,44 @@ impl NodeOrder {
     }
 }
 
-/// What the node is at when an order comes.
+/// The node's state against which a new order is evaluated.
 #[derive(Clone, Debug)]
 pub struct OrderState {
-    /// The highest order ever taken.
+    /// The id of the newest order ever accepted.
     pub newest: OrderId,
     pub last_good: Option<LastGoodVersion>,
     /// Whether the gateway serves `last_good` right now.
     pub serving: bool,
     /// The order that the gateway refused last.
     pub refused: Option<OrderId>,
-    /// The restart that was done last, also where its order could not be stored as the last good one.
+    /// The last completed restart. It is set even if that order could not be persisted as the last good one.
     pub restarted: Option<OrderId>,
-    /// The one that runs.
+    /// The engine that is currently running.
     pub engine: EngineKind,
 }
 
-/// What to do about an order.
+/// The action that a node takes for an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OrderAction {
-    /// An older one, whoever sent it.
+    /// Ignore the order, whichever manager sent it, because a newer one was already accepted.
     Ignore,
-    /// Nothing to serve yet.
+    /// Only record the order's id, because the fleet has no version yet.
     RecordOnly,
-    /// It serves already.
+    /// Acknowledge the order, which is already being served.
     Acknowledge,
-    /// The gateway refused exactly this one.
+    /// Send the refusal again, because the gateway has already refused this order.
     RepeatRefusal,
-    /// The same document under a newer order.
+    /// Keep serving the same document, and record it under the newer order.
     Renumber,
-    /// The same document under a newer order, in a gateway that is started anew.
+    /// Restart the gateway with the same document, and record it under the newer order.
     Restart,
-    /// Download, check, serve.
+    /// Download, check and serve the version.
     Apply,
-    /// The same with the other engine.
+    /// Download, check and serve the version, switching to the given engine.
     ChangeEngine(EngineKind),
 }
 
-/// Decides about an order from an authenticated session.
+/// Chooses the action for an order from an authenticated session.
 pub fn decide(order: &NodeOrder, state: &OrderState) -> OrderAction {
     if order.id < state.newest {
         return OrderAction::Ignore;
@@ -175,7 +175,7 @@ mod tests {
     fn a_node_obeys_only_newer_orders() {
         use OrderAction::*;
         let table = [
-            // order, standing, decision
+            // Columns: order, node state, expected action.
             (order(id(1, 5), 7), state(id(1, 4), 6), Apply),
             (order(id(1, 3), 7), state(id(1, 4), 6), Ignore),
             (order(id(1, 9), 7), state(id(2, 1), 6), Ignore),
@@ -199,7 +199,7 @@ mod tests {
         };
         let table = [
             (restarting(id(1, 5), 6), state(id(1, 4), 6), Restart),
-            // It was away when the restart was ordered.
+            // The node was offline when the restart was ordered.
             (restarting(id(1, 8), 6), state(id(1, 4), 6), Restart),
             (restarting(id(1, 5), 6), state(id(1, 5), 6), Acknowledge),
             (restarting(id(1, 8), 6), state(id(1, 5), 6), Renumber),
@@ -228,7 +228,7 @@ mod tests {
                 with_engine(other, id(1, 5)),
                 OrderAction::ChangeEngine(other),
             ),
-            // Its settings did not allow it when the order first came.
+            // The node's settings did not allow the engine when this order first arrived.
             (
                 with_engine(other, id(1, 4)),
                 OrderAction::ChangeEngine(other),

@@ -1,9 +1,9 @@
-//! A bug on purpose: what the fault tester must find. `KRAKEND_PLANTED_BUG` switches it on. Compiled with the feature `planted-bugs`
-//! only.
+//! A deliberate bug that the fault tester must find. It is compiled only with the feature `planted-bugs`, and enabled by
+//! `KRAKEND_PLANTED_BUG`.
 
 use krakend_domain::Millis;
 
-/// A node with the bug believes its lease to be twice as long as it is.
+/// Returns the lease's duration, doubled if the planted bug is enabled.
 pub fn believed_ms(duration_ms: Millis) -> Millis {
     match std::env::var("KRAKEND_PLANTED_BUG").as_deref() {
         Ok("licensed-too-long") => 2 * duration_ms,

@@ -1,4 +1,4 @@
-//! What the node says about itself on its loopback port.
+//! The status that the node reports on its loopback port.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +13,7 @@ use crate::settings::NodeSettings;
 use crate::statistics::{SampleSpool, TrafficTotals};
 use crate::store::NodeEnrollment;
 
-/// Where the node stands with the managers.
+/// The state of the node's connection to the managers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectionStatus {
     Standalone,
@@ -23,7 +23,7 @@ pub enum ConnectionStatus {
     Rejected { message: String },
 }
 
-/// What the tasks report.
+/// The part of the node's status that background tasks update.
 #[derive(Clone)]
 pub struct NodeStatus {
     pub connection: ConnectionStatus,
@@ -32,7 +32,7 @@ pub struct NodeStatus {
     pub last_error: Option<String>,
 }
 
-/// The newest of it, and the parts that are asked directly.
+/// Builds status reports from the latest [`NodeStatus`] and from the components that it queries directly.
 pub struct StatusReporter {
     status: Mutex<NodeStatus>,
     pub settings: NodeSettings,
@@ -80,7 +80,7 @@ impl StatusReporter {
         });
     }
 
-    /// A session is over. True when the manager had welcomed the node.
+    /// Records the end of a session. Returns true if the manager had accepted the node.
     pub fn end_session(&self) -> bool {
         let mut status = self.lock();
         let joined = matches!(status.connection, ConnectionStatus::Joined { .. });
@@ -90,7 +90,7 @@ impl StatusReporter {
         joined
     }
 
-    /// The leader refuses the node. True when it did so before.
+    /// Records that the leader rejected the node. Returns true if this repeats the previous rejection.
     pub fn set_rejected(&self, message: &str) -> bool {
         let rejected = ConnectionStatus::Rejected {
             message: message.to_owned(),
@@ -109,7 +109,7 @@ impl StatusReporter {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `/v1/status`.
+    /// Returns the body of `/v1/status`.
     pub fn json(&self) -> Value {
         let lease = self.lease.view();
         let status = self.lock().clone();
@@ -170,7 +170,7 @@ impl StatusReporter {
         })
     }
 
-    /// `standalone`, `cluster` (with a valid lease) or `free`.
+    /// Returns the node's mode: `standalone`, `cluster` (with a valid lease) or `free`.
     fn mode(&self, lease: &LeaseView) -> &'static str {
         match lease.status {
             _ if self.settings.seeds.is_empty() => "standalone",
@@ -179,7 +179,7 @@ impl StatusReporter {
         }
     }
 
-    /// Why a node that shall be in a cluster has the free version's limits.
+    /// Explains why a node that is configured for a cluster runs with the free version's limits.
     fn free_version(&self, lease: &LeaseView) -> Option<Value> {
         if self.mode(lease) != "free" {
             return None;
@@ -206,13 +206,14 @@ impl StatusReporter {
         Some(json!({ "reason": reason, "since": since }))
     }
 
-    /// Blocks for as long as the gateway does. Whether the disk or a manager answers is no reason to end one that serves.
+    /// The watchdog's liveness check, which blocks if the gateway runtime is stuck. It ignores the disk and the managers, because
+    /// their failure is no reason to kill a serving node.
     pub fn is_alive(&self) -> bool {
         self.runtime.is_ready();
         true
     }
 
-    /// One line for `systemctl status`.
+    /// Returns the one-line summary for `systemctl status`.
     pub fn status_line(&self) -> String {
         let status = self.json();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -240,18 +241,18 @@ impl StatusReporter {
         status_line
     }
 
-    /// Its place in the pool, while it has one.
+    /// Returns the gossip handle while the node is a member of the pool.
     pub fn gossip(&self) -> Option<GossipHandle> {
         self.lock().gossip.clone()
     }
 
-    /// Everybody that gossip knows.
+    /// Returns all other members known through gossip.
     pub fn gossip_members(&self) -> Vec<GossipMember> {
         let gossip = self.gossip();
         gossip.map(|gossip| gossip.members()).unwrap_or_default()
     }
 
-    /// `/v1/members`.
+    /// Returns the body of `/v1/members`.
     pub fn members(&self) -> Value {
         let mut members = self.gossip_members();
         members.sort_by_key(|member| (member.role, member.id));

@@ -1,4 +1,4 @@
-//! What only the supervised KrakenD does.
+//! Tests of the behaviour that is specific to a supervised KrakenD.
 
 mod runtime_support;
 
@@ -83,7 +83,7 @@ async fn a_gateway_that_does_not_start_is_reported_with_its_last_lines() {
         .apply(&backend.document("v0"))
         .await
         .expect("applied");
-    // The same endpoint twice passes KrakenD's check and ends its router.
+    // A duplicate endpoint passes KrakenD's check, but makes its router panic.
     let duplicate = format!(
         r#"{{"version":3,"host":["http://{}"],"endpoints":[
             {{"endpoint":"/x","backend":[{{"url_pattern":"/1"}}]}},{{"endpoint":"/x","backend":[{{"url_pattern":"/2"}}]}}]}}"#,
@@ -234,7 +234,7 @@ async fn an_apply_that_is_given_up_leaves_no_process() {
     running.runtime.shutdown(Duration::from_secs(2)).await;
 }
 
-/// KrakenD's own page of counters would take half a minute for its first answer.
+/// At this size, KrakenD's `/__stats` page would take half a minute for its first response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
     let Some(binary) = krakend_binary() else {
@@ -263,7 +263,7 @@ async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
     .await;
     let downtime = killed.elapsed();
     eprintln!("served again {downtime:?} after the kill");
-    // One second on a quiet machine with a release build.
+    // This takes one second on an idle machine with a release build.
     assert!(downtime < Duration::from_secs(5), "{downtime:?}");
     let snapshot = running.runtime.take_statistics().await;
     let called = snapshot
@@ -278,7 +278,7 @@ async fn a_thousand_endpoints_serve_at_once_and_again_soon_after_a_kill() {
     running.runtime.shutdown(Duration::from_secs(2)).await;
 }
 
-/// An endpoint called like the version, and what `extra` opens beside the gateway.
+/// Builds a document with the endpoint `/<version>` and the listeners configured in `extra`.
 fn with_listeners(backend: &MockBackend, version: &str, extra: &serde_json::Value) -> Vec<u8> {
     let document = serde_json::json!({
         "version": 3, "host": [format!("http://{}", backend.address)], "extra_config": extra,
@@ -309,7 +309,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
         format!("http://127.0.0.1:{}/metrics", ports[1]),
         format!("http://127.0.0.1:{}/__stats", ports[2]),
     ];
-    // One that keeps its connection, as Prometheus does.
+    // This client keeps its connection alive, as Prometheus does.
     let scraper = client();
     for version in ["one", "two", "three"] {
         let document = with_listeners(&backend, version, &extra);
@@ -323,7 +323,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
         eventually("a kept connection leads to the new gateway", async || {
             let text = match runtime_support::get(&scraper, &pages[0]).await {
                 Ok((_, text)) => text,
-                // It closes between two questions, never within an answer.
+                // The connection may close between requests, but never within a response.
                 Err(error) if !error.contains("IncompleteBody") => return false,
                 Err(error) => panic!("{error}"),
             };
@@ -356,7 +356,7 @@ async fn the_user_s_own_exporters_answer_at_their_ports_across_switches_and_deat
     running.runtime.shutdown(Duration::from_secs(2)).await;
 }
 
-/// A client of Go's `net/rpc` as its bytes go over the wire; each call on a connection of its own.
+/// Makes one call on a new connection, with the raw bytes of a Go `net/rpc` client.
 async fn call_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port))
@@ -371,7 +371,7 @@ async fn call_revoker(port: u16, method: &str, input: &[u8]) -> Vec<u8> {
     stream.write_all(&call).await.expect("written");
     let mut response = vec![0; 4096];
     let mut length = 0;
-    // The definitions come first; the answer ends with a struct that names its call.
+    // Type definitions come first, so read until the response header with the method's name.
     while !response[..length]
         .windows(method.len())
         .any(|it| it == method.as_bytes())
@@ -452,7 +452,7 @@ async fn a_version_whose_plugin_does_not_load_is_refused_with_krakend_s_reason()
     let mut document: serde_json::Value =
         serde_json::from_slice(&backend.document("v0")).expect("JSON");
     document["plugin"] = serde_json::json!({"folder": plugins, "pattern": ".so"});
-    // What KrakenD tells at debug level is heard all the same.
+    // The node must see KrakenD's debug output despite the configured log level.
     document["extra_config"] = serde_json::json!({
         "telemetry/logging": {"level": "CRITICAL", "stdout": true},
         "plugin/http-server": {"name": ["gate"]},

@@ -1,3 +1,5 @@
+//! Downloads a version's document from a manager and verifies its size and digest.
+
 use std::time::Duration;
 
 use krakend_proto::node::DownloadRequest;
@@ -7,11 +9,11 @@ use tonic::transport::Channel;
 
 use crate::orders::DesiredVersion;
 
-/// The largest document that a manager takes.
+/// The size of the largest document that a manager accepts.
 const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A document that did not arrive as it must. Nothing of it is kept.
+/// A download failed or did not pass verification. The received data is discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
     #[error("the download failed: {0}")]
@@ -26,7 +28,7 @@ pub enum DownloadError {
     Disk(#[from] crate::disk::DiskError),
 }
 
-/// Downloads the version's document and proves its digest.
+/// Downloads the version's document and verifies its digest.
 pub async fn document(
     manager: NodeServiceClient<Channel>,
     version: &DesiredVersion,

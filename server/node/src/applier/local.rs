@@ -1,11 +1,11 @@
-//! The node's own file, which it serves until its fleet has a version.
+//! Serves the node's local configuration file until its fleet has a version.
 
 use super::OrderApplier;
 use crate::runtime::ApplyError;
 
 impl OrderApplier {
-    /// Whether the node's own file may be served. In a fleet it must not stand in for a stored version that lacks a secret or a
-    /// file, because it has none of the protections that were published since.
+    /// Whether the local configuration file may be served. In a fleet it must not replace a stored version that lacks a secret or
+    /// a file, because the local file has none of the protections that were published since.
     pub fn may_serve_local(&self, has_managers: bool) -> bool {
         let last_good = self.state().last_good;
         let is_stored = || {
@@ -14,12 +14,13 @@ impl OrderApplier {
         self.applied().is_none() && !(has_managers && is_stored())
     }
 
-    /// Waits until a manager says that the fleet has no version, then serves `document` unless a version has come meanwhile.
+    /// Waits until a manager reports that the fleet has no version, then serves `document` unless a version has arrived
+    /// meanwhile.
     ///
     /// # Errors
-    /// The gateway refuses the document.
+    /// Fails if the gateway rejects the document.
     pub async fn serve_once_fleet_is_empty(&self, document: &[u8]) -> Result<(), ApplyError> {
-        // The sender lives as long as `self`.
+        // This cannot fail, because the sender lives as long as `self`.
         let _ = self.fleet_is_empty.subscribe().wait_for(|it| *it).await;
         let _guard = self.change_lock.lock().await;
         if self.served().is_none() {

@@ -1,4 +1,4 @@
-//! A version is fetched and tried before its order comes.
+//! Downloads and dry-runs a version before the node is ordered to serve it.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 
@@ -12,17 +12,18 @@ use super::download::{self, DownloadError};
 use crate::orders::{DesiredVersion, NodeOrder};
 use crate::runtime::ApplyError;
 
-/// The document that was prepared last. It waits in memory: on disk only a version that was ordered has a place.
+/// The most recently prepared document. It is cached in memory, because only ordered versions are stored on disk.
 pub(super) struct PreparedDocument {
     body_sha256: Digest,
     document: Arc<Vec<u8>>,
 }
 
 impl OrderApplier {
-    /// Why the order would not come to serve, in the gateway's words; `None` when it would. Nothing that serves is touched.
+    /// Dry-runs an order without affecting the serving gateway. Returns the gateway's refusal message, or `None` if the order
+    /// would succeed.
     ///
     /// # Errors
-    /// A passing trouble, in words: ask again.
+    /// Returns the message of a transient failure, after which the caller should retry.
     pub async fn prepare(
         &self,
         desired: &Desired,
@@ -73,17 +74,17 @@ impl OrderApplier {
         Ok(Some(refusal))
     }
 
-    /// Has the gateway check a document that may be published, as this node would give it to the gateway.
+    /// Runs the gateway's check on a candidate for publication, resolved with this node's values.
     ///
     /// # Errors
-    /// As [`Runtime::check`](crate::runtime::Runtime::check).
+    /// The same as [`GatewayRuntime::check`](crate::runtime::GatewayRuntime::check).
     pub async fn check(&self, document: Arc<Vec<u8>>) -> Result<(), ApplyError> {
         self.runtime
             .check(self.bundles.resolved_version(&document)?.document())
             .await
     }
 
-    /// The version's document: as it was prepared, as it is stored, or from the manager.
+    /// Returns the version's document from the prepared cache or the store, or else downloads it.
     pub(super) async fn fetch(
         &self,
         manager: NodeServiceClient<Channel>,
@@ -99,7 +100,7 @@ impl OrderApplier {
         }
     }
 
-    /// Once it is stored.
+    /// Drops the cached document of this version. Called once the document is stored on disk.
     pub(super) fn clear_prepared(&self, version: &DesiredVersion) {
         self.prepared()
             .take_if(|it| it.body_sha256 == version.body_sha256);

@@ -1,11 +1,11 @@
-//! Tries a version again when the node has none to serve, and lacked only a secret or a file. Agents such as Vault's write those
-//! some seconds after the node has started.
+//! Retries a version that lacked only a secret or a file, if the node has no other version to serve. Agents such as Vault's write
+//! those inputs some seconds after the node has started.
 
 use std::sync::{Arc, PoisonError};
 
 use super::{OrderApplier, RETRY_INTERVAL};
 
-/// A version that this machine could not complete.
+/// A version that cannot start because a secret or a file is missing on this machine.
 #[derive(Clone)]
 pub(super) struct IncompleteVersion {
     document: Arc<Vec<u8>>,
@@ -14,13 +14,14 @@ pub(super) struct IncompleteVersion {
 }
 
 impl OrderApplier {
-    /// The version that the node waits to complete, and what is missing.
+    /// Returns the number of the version that is waiting for an input, and the error that names the input.
     pub fn missing_input(&self) -> Option<(u64, String)> {
         let incomplete = self.incomplete()?;
         Some((incomplete.number, incomplete.error))
     }
 
-    /// After a version failed to start. A node that serves another keeps its refusal, which the publisher has been told.
+    /// Records that a version failed to start, so that it is retried if it only lacks an input. A node that serves another
+    /// version does not retry, because the publisher has already received its refusal.
     pub(super) fn record_failure(&self, number: u64, document: &Arc<Vec<u8>>) {
         let is_serving = self.state().serving;
         let error = (!is_serving).then(|| self.input_error(document)).flatten();

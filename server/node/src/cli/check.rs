@@ -34,7 +34,7 @@ const NOT_LINTED: [&str; 15] = [
     "tls",
     "unrendered-template",
 ];
-/// The embedded gateway serves such routes, and KrakenD's router panics on them.
+/// Finding codes for conflicting routes, which the embedded gateway serves but KrakenD's router panics on.
 const ROUTE_CONFLICTS: [&str; 2] = ["parameter-name-conflict", "duplicate-endpoint"];
 /// A lint lists at most this many violations of a schema.
 const MAX_VIOLATIONS: usize = 50;
@@ -98,7 +98,7 @@ fn fail_on(stage: &'static str, reasons: Vec<String>) -> Result<(), CheckError> 
     }
 }
 
-/// As `krakend check`: everything on standard error, 0 or 1.
+/// Behaves like `krakend check`: prints everything to standard error, and exits with 0 or 1.
 pub async fn check(arguments: &CheckArgs) -> ExitCode {
     let Some(path) = &arguments.config else {
         print_stderr!(
@@ -143,7 +143,7 @@ async fn check_file(path: &Path, arguments: &CheckArgs) -> Result<Vec<String>, C
         .collect();
     let rejected = |report: &ConfigReport| {
         let is_unreadable = report.errors().any(|it| it.code == "invalid-json");
-        // A gap in the template is the likeliest cause.
+        // Include the template's warnings, because a missing template value is the likeliest cause.
         let lines = [local.describe_all(report)]
             .into_iter()
             .chain(warnings.iter().cloned())
@@ -228,7 +228,7 @@ fn real_krakend_hint(document: &[u8], strictness: CheckStrictness) -> Option<Str
         .then(|| "If a real KrakenD will serve this file, add `--gateway krakend`.".to_owned())
 }
 
-/// Where the document violates the schema in the file `path`.
+/// Lists the document's violations of the JSON Schema in the file `path`.
 fn schema_violations(path: &str, document: &[u8]) -> anyhow::Result<Vec<String>> {
     let path = path.strip_prefix("file://").unwrap_or(path);
     let unusable = |reason: &dyn std::fmt::Display| {

@@ -1,4 +1,4 @@
-//! `krakend-node compare`.
+//! The `krakend-node compare` command, which reports where the embedded gateway's responses differ from KrakenD's.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,11 +32,11 @@ pub struct CompareArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// Of one endpoint.
+/// The comparison results of one endpoint.
 #[derive(Default)]
 struct EndpointComparison {
     compared: u64,
-    /// With the number of answers.
+    /// The number of responses that showed each difference.
     differences: BTreeMap<String, u64>,
 }
 
@@ -89,7 +89,7 @@ pub async fn run(arguments: CompareArgs) -> ExitCode {
     print_output(format_summary(&rows))
 }
 
-/// Differences are told as they are found, each once.
+/// Adds a result to its endpoint's row, and prints a difference the first time it occurs.
 fn record_result(rows: &mut BTreeMap<String, EndpointComparison>, compared: ComparisonResult) {
     let endpoint = compared.endpoint.clone();
     let row = rows.entry(compared.endpoint).or_default();

@@ -11,7 +11,7 @@ use krakend_log::{console, print_stderr};
 
 use super::{EXIT_FAILURE, check, run};
 
-/// The commands whose flags and exit codes are KrakenD's under either name.
+/// The commands that have KrakenD's flags and exit codes, whether the binary is called as `krakend` or as `krakend-node`.
 pub const COMMANDS: [&str; 6] = [
     "run",
     "check",
@@ -91,7 +91,8 @@ pub fn is_link(program: &OsString) -> bool {
         .is_some_and(|name| name == "krakend")
 }
 
-/// KrakenD's three lines, on standard error. The second one tells a node that this is no real KrakenD.
+/// Prints KrakenD's three version lines to standard error. A marker in the second line lets a node detect that this is not a real
+/// KrakenD.
 pub fn version() -> ExitCode {
     print_stderr!("KrakenD Version: {GATEWAY_VERSION}");
     print_stderr!(
@@ -109,7 +110,7 @@ pub fn help() -> ExitCode {
     }
 }
 
-/// Rewrites what KrakenD's parser accepts and ours does not: flags before the command, and switches with a value.
+/// Rewrites arguments that KrakenD's parser accepts and clap does not: flags before the command, and switches with a value.
 pub fn normalize(mut arguments: Vec<OsString>, is_link: bool) -> Vec<OsString> {
     let is_command = |argument: &OsString| COMMANDS.iter().any(|it| argument == it);
     let begins_with_flag = arguments

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `krakend-node`: parsing, dispatch and exit codes.
 
 mod check;
 mod compare;
@@ -22,13 +22,14 @@ use crate::settings::{InvalidSettingsError, NodeSettings, PartialSettings};
 use crate::{control, join_token, log, node};
 use krakend::{GatewayCommand, KrakendCli, KrakendCommand};
 
-/// Beyond the grace time: KrakenD's own stop limit, goodbye, gossip.
+/// How long `leave` waits beyond the grace period. It covers KrakenD's stop timeout, the goodbye to the leader, and leaving
+/// gossip.
 const LEAVE_EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
-/// Run time trouble.
+/// The exit code for a runtime error.
 const EXIT_FAILURE: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 const EXIT_INVALID_SETTINGS: u8 = 78;
-/// What KrakenD ends with after a bad flag or an unreadable configuration.
+/// KrakenD's exit code for a bad flag or an unreadable configuration.
 const EXIT_KRAKEND_USAGE: u8 = 255;
 
 /// A KrakenD node: runs this machine's gateway, alone or in a cluster.
@@ -118,7 +119,7 @@ impl QueryArgs {
         }
         let file = self.settings.as_deref();
         let mut api = NodeSettings::load(PartialSettings::default(), variables(), file)?.api_listen;
-        // One that listens everywhere is here as well.
+        // A node that listens on all addresses is also reachable on loopback.
         if api.ip().is_unspecified() {
             api.set_ip(Ipv4Addr::LOCALHOST.into());
         }
@@ -126,7 +127,7 @@ impl QueryArgs {
     }
 }
 
-/// Parses, runs, and says how it ended.
+/// Parses the command line, runs the command and returns its exit code.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let is_link = arguments.first().is_some_and(krakend::is_link);
@@ -143,7 +144,7 @@ pub fn main() -> ExitCode {
     } else {
         run_as_node(&arguments, &tokio)
     };
-    // Tasks that still wait for somebody must not hold the end up.
+    // Tasks that are still blocked must not delay the exit.
     tokio.shutdown_background();
     krakend_log::flush();
     code
@@ -199,7 +200,7 @@ async fn leave_cluster(arguments: LeaveArgs) -> ExitCode {
     }
 }
 
-/// Settings that a node can start with.
+/// Loads the settings and checks that a node can start with them.
 fn load_settings(flags: PartialSettings, file: Option<PathBuf>) -> Result<NodeSettings, String> {
     let settings = NodeSettings::load(flags, variables(), file.as_deref());
     let settings = settings.map_err(|error| error.to_string())?;
@@ -212,7 +213,7 @@ fn load_settings(flags: PartialSettings, file: Option<PathBuf>) -> Result<NodeSe
     Ok(settings)
 }
 
-/// What a start would stumble over, without one.
+/// Reports the errors in the settings that a start would run into, without starting the node.
 fn check_settings(flags: PartialSettings, file: Option<PathBuf>) -> ExitCode {
     let settings = match load_settings(flags, file) {
         Ok(settings) => settings,
@@ -269,7 +270,7 @@ fn report_usage_error(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     ExitCode::from(console::print_usage(error, exit_code))
 }
 
-/// Prints what was asked for.
+/// Prints a command's result to standard output.
 fn print_output(text: impl std::fmt::Display) -> ExitCode {
     match console::print_line(text) {
         Ok(_) => ExitCode::SUCCESS,
@@ -277,7 +278,7 @@ fn print_output(text: impl std::fmt::Display) -> ExitCode {
     }
 }
 
-/// Each reason on a line of its own.
+/// Prints each reason on its own line, and returns the exit code for invalid settings.
 fn report_invalid_settings(reasons: &str) -> ExitCode {
     for reason in reasons.lines() {
         print_stderr!("krakend-node: {reason}");
@@ -285,7 +286,7 @@ fn report_invalid_settings(reasons: &str) -> ExitCode {
     ExitCode::from(EXIT_INVALID_SETTINGS)
 }
 
-/// With its causes, of which many are named by what they caused.
+/// Prints the error with its chain of causes, skipping causes that an outer message already includes.
 fn fail(error: &anyhow::Error) -> ExitCode {
     let text = error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();

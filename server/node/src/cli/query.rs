@@ -1,3 +1,5 @@
+//! The `status` and `members` commands, which query the API of the running node.
+
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,12 +16,12 @@ use super::{fail, print_output, render};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// `krakend-node status`.
+/// Runs `krakend-node status`.
 pub async fn status(api: SocketAddr, json: bool) -> ExitCode {
     print_response(get(api, "/v1/status").await, json, render::status)
 }
 
-/// `krakend-node members`.
+/// Runs `krakend-node members`.
 pub async fn members(api: SocketAddr, json: bool) -> ExitCode {
     print_response(get(api, "/v1/members").await, json, render::members)
 }

@@ -1,10 +1,10 @@
-//! `krakend-node status` and `krakend-node members` for people.
+//! Renders the output of `krakend-node status` and `krakend-node members` as human-readable text.
 
 use serde_json::Value;
 
 use crate::lease::format_duration;
 
-/// One line for each thing to know; what does not apply is left out.
+/// Renders the status with one line for each property, omitting those that do not apply.
 pub fn status(status: &Value) -> String {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let id = text(&status["node_id"]).map_or(String::new(), |id| format!(" (krakend_{id})"));
@@ -56,7 +56,7 @@ pub fn status(status: &Value) -> String {
     lines.join("\n")
 }
 
-/// A line for each member, or why there is none.
+/// Renders one line for each member, or the reason why the node is not in a cluster.
 pub fn members(response: &Value) -> String {
     if let Some(reason) = response["free_version"]["reason"].as_str() {
         return format!("This node is not in a cluster: {reason}.");
@@ -86,7 +86,7 @@ fn labels(labels: &Value) -> Option<String> {
     Some(labels.collect::<Vec<_>>().join(", "))
 }
 
-/// Names for people, which the licence's issuer chose.
+/// Lists the licensed features by the display names that the licence's issuer chose.
 fn features(limits: &Value) -> String {
     let names = limits["features"].as_array().into_iter().flatten();
     names
@@ -105,7 +105,7 @@ fn state(status: &Value) -> String {
     }
 }
 
-/// `cluster`, `standalone`, or `free` and why.
+/// Renders the mode: `cluster`, `standalone`, or `free` with its reason.
 fn mode(status: &Value) -> String {
     let mode = plain_text(&status["mode"]);
     let free = &status["free_version"];

@@ -1,4 +1,5 @@
-//! `run`: one gateway from a file, with KrakenD's flags, messages and exit codes. With `KRAKEND_NODE_SEED` it is a fleet's node.
+//! The `run` command: serves one gateway from a file, with KrakenD's flags, messages and exit codes. With `KRAKEND_NODE_SEED`
+//! set, it joins a fleet as a node.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -63,13 +64,13 @@ pub struct RunArgs {
     limits: LimitSettings,
 }
 
-/// One gateway from a file, until a signal ends it.
+/// Runs one gateway from a file until a signal stops it.
 pub async fn run(arguments: RunArgs) -> ExitCode {
     if std::env::var("KRAKEND_NODE_SEED").is_ok_and(|it| !it.trim().is_empty()) {
         return join_fleet(arguments).await;
     }
     let Some(path) = &arguments.config else {
-        // KrakenD ends with 0 here.
+        // KrakenD also exits with 0 in this case.
         print_stderr!(
             "Please, provide the path to the configuration file with --config or see all the options with --help"
         );
@@ -87,7 +88,7 @@ pub async fn run(arguments: RunArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return report_parse_error(path, &error.to_string()),
     };
-    // A KrakenD's file is judged by that KrakenD's check, before it is used.
+    // A file for a real KrakenD is validated later, by that KrakenD's own check.
     if arguments.gateway == GatewayChoice::Embedded
         && let Err(report) = parse(&overrides.apply(&config.document), CheckStrictness::Strict)
     {
@@ -121,7 +122,7 @@ pub async fn run(arguments: RunArgs) -> ExitCode {
     }
 }
 
-/// The file becomes the node's `config`, so that an image keeps its command when it joins a fleet.
+/// Runs as a node with the file as its `config`, so that a container image can keep its command when it joins a fleet.
 async fn join_fleet(arguments: RunArgs) -> ExitCode {
     let flags = PartialSettings {
         config: arguments.config,
@@ -155,11 +156,11 @@ async fn join_fleet(arguments: RunArgs) -> ExitCode {
 
 enum RunOutcome {
     Stopped,
-    /// KrakenD's own words about the file.
+    /// KrakenD rejected the file with this message.
     Refused(String),
 }
 
-/// The file that is served, and its first content.
+/// The configuration file being served, and its initial content.
 struct ConfigSource<'s> {
     path: &'s Path,
     file: &'s LocalConfigFile,
@@ -179,7 +180,7 @@ async fn serve(
     let mut signals = ShutdownSignals::new()?;
     let mut hangups = signal(SignalKind::hangup())?;
     let mut listen = listen_address(Some(&overrides.apply(document)));
-    // As in KrakenD, `-p 0` leaves the port to the file.
+    // As in KrakenD, `-p 0` means that the port from the file is used.
     let port = arguments.port.filter(|port| *port != 0);
     if let Some(port) = port {
         listen.set_port(port);
@@ -239,7 +240,7 @@ async fn serve(
     Ok(RunOutcome::Stopped)
 }
 
-/// Where a KrakenD's files are while this runs: a directory of our own, because what lies in it is cleared.
+/// A temporary directory for KrakenD's files. It is private to this run, because its content gets deleted.
 struct TempWorkDir(PathBuf);
 
 impl TempWorkDir {

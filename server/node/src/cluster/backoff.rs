@@ -1,8 +1,10 @@
+//! Backoff between attempts to reach a manager.
+
 use std::time::Duration;
 
 const INITIAL_DELAY: Duration = Duration::from_millis(250);
 
-/// Pauses between attempts: they double up to a limit, and a random share spreads a fleet that lost its manager at once.
+/// Exponential backoff up to a limit. Jitter spreads out the retries of nodes that all lost their manager at the same time.
 #[derive(Clone, Debug)]
 pub struct RetryBackoff {
     next: Duration,
@@ -17,14 +19,14 @@ impl RetryBackoff {
         }
     }
 
-    /// The next pause. `share` is random in 0..1: the pause is between half and the whole.
+    /// Returns the next delay. `jitter` is a random number in 0..1 that scales the delay to between half and all of its length.
     pub fn next_delay(&mut self, jitter: f64) -> Duration {
         let full_delay = self.next;
         self.next = (full_delay * 2).min(self.limit);
         full_delay.mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0)
     }
 
-    /// After a success.
+    /// Returns to the initial delay after a successful attempt.
     pub fn reset(&mut self) {
         self.next = INITIAL_DELAY.min(self.limit);
     }

@@ -1,3 +1,5 @@
+//! Joins the gossip pool, and keeps its seeds and the persisted member list up to date.
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -16,23 +18,23 @@ use crate::clock;
 use crate::settings::NodeSettings;
 use crate::store::{GossipKeys, NodeStore, StoreError};
 
-/// How often members are remembered and names resolved anew.
+/// How often the member list is persisted and the seeds' names are resolved again.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_SEEDS: usize = 64;
 
-/// This node's place in the gossip pool.
+/// This node's membership in the gossip pool.
 #[derive(Clone)]
 pub struct GossipMembership {
     gossip: GossipHandle,
-    /// The managers' addresses from the session. A seed may be a balancer that passes no UDP.
+    /// The managers' addresses as received over the session. They are needed because a seed may be a load balancer that does not
+    /// forward UDP.
     managers: watch::Sender<Vec<String>>,
-    /// Ends the upkeep with the last clone.
+    /// Cancels the maintenance task when the last clone is dropped.
     _maintenance: Arc<DropGuard>,
 }
 
 impl GossipMembership {
-    /// Joins the pool; `managers` are those that are known beside the seeds. Everything that fails may work at another
-    /// attempt.
+    /// Joins the pool through the seeds and the known `managers`. Every failure may be transient, so the caller should retry.
     pub async fn start(
         settings: &NodeSettings,
         store: &Arc<NodeStore>,
@@ -94,8 +96,8 @@ impl GossipMembership {
     }
 }
 
-/// Resolves the seeds anew, tells an address that has changed, and remembers who is there, so that the pool is found again
-/// when all seeds are gone.
+/// Periodically resolves the seeds, announces this node's address if it has changed, and persists the members, so that the pool
+/// can be found even when all seeds are gone.
 async fn maintain(
     gossip: GossipHandle,
     locator: AdvertiseResolver,
@@ -123,7 +125,7 @@ async fn maintain(
     }
 }
 
-/// What was last written for the next start: where members are that live, and who has gone down.
+/// The addresses of the alive and the down members, as last persisted for the next start.
 struct PersistedMembers {
     alive: Vec<SocketAddr>,
     lost: BTreeMap<Uuid, SocketAddr>,
@@ -137,7 +139,7 @@ impl PersistedMembers {
         }
     }
 
-    /// Writes what has changed.
+    /// Persists each of the two lists if it has changed.
     fn write(&mut self, gossip: &GossipHandle, store: &NodeStore) -> Result<(), StoreError> {
         let alive = peers_to_cache(gossip.identity().id, &gossip.members(), MAX_SEEDS / 2);
         if !alive.is_empty() && alive != self.alive {
@@ -158,7 +160,7 @@ fn addresses(lost: &[DownMember]) -> BTreeMap<Uuid, SocketAddr> {
     lost.iter().map(|it| (it.id, it.addr)).collect()
 }
 
-/// The socket, and under which address others reach it.
+/// Binds the gossip socket, and determines the address to advertise to other members.
 pub(super) async fn open_socket(
     settings: &NodeSettings,
     peers: &[String],
@@ -170,7 +172,7 @@ pub(super) async fn open_socket(
         error.downcast_ref(),
         Some(AdvertiseAddressError::NoRoute(_))
     );
-    // The usual socket on a machine that has IPv6 alone: one for both hears the others.
+    // The default IPv4 socket reaches no peer on an IPv6-only machine, so fall back to a dual-stack socket.
     if !is_unreachable
         || listen.ip() != Ipv4Addr::UNSPECIFIED
         || !resolve(peers).await.iter().any(SocketAddr::is_ipv6)
@@ -194,7 +196,7 @@ async fn listen_on(
     Ok((socket, locator, advertise))
 }
 
-/// Where these are, as far as the resolver knows.
+/// Resolves host names to addresses, skipping those that fail.
 async fn resolve(names: &[String]) -> Vec<SocketAddr> {
     let mut resolved = Vec::new();
     for name in names {

@@ -1,18 +1,21 @@
+//! Chooses the manager to connect to, from redirects, gossip hints, known managers and seeds.
+
 use krakend_gossip::ClusterHint;
 
-/// Redirects that are followed at once; then a pause, so that two managers who point at each other cost nothing.
+/// How many redirects are followed without delay. The delay after that keeps two managers that redirect to each other from
+/// causing a busy loop.
 const MAX_REDIRECTS: u32 = 4;
-/// Addresses that are remembered at most.
+/// The maximum number of manager addresses that are retained.
 const MAX_MANAGERS: usize = 32;
 
-/// Which manager to try next. Pure: addresses in, an address out.
+/// Selects the manager to try next. It performs no I/O.
 #[derive(Clone, Debug, Default)]
 pub struct ManagerSelector {
     seeds: Vec<String>,
     managers: Vec<String>,
     redirect: Option<String>,
     redirects: u32,
-    /// Term of the gossip's leader that was tried last, so that a stale hint is tried once and not for ever.
+    /// The term of the last leader hint that was tried, so that a stale hint is not retried forever.
     tried_term: Option<u64>,
     next_index: usize,
 }
@@ -27,7 +30,7 @@ impl ManagerSelector {
         selector
     }
 
-    /// A newer list of managers.
+    /// Replaces the known managers, unless the new list is empty.
     pub fn update_managers(&mut self, managers: &[String]) {
         if !managers.is_empty() {
             self.managers = managers.iter().take(MAX_MANAGERS).cloned().collect();
@@ -38,7 +41,8 @@ impl ManagerSelector {
         &self.managers
     }
 
-    /// The manager to try now: where the last one pointed, else the leader that gossip names, else the next in turn.
+    /// Returns the manager to try: the target of the last redirect, else the leader that gossip reports, else the next address in
+    /// round-robin order.
     pub fn next(&mut self, hint: &ClusterHint) -> Option<String> {
         self.update_managers(&hint.managers);
         if let Some(redirect) = self.redirect.take() {
@@ -58,14 +62,14 @@ impl ManagerSelector {
         }
         let chosen = (*candidates.get(self.next_index % candidates.len().max(1))?).clone();
         self.next_index = self.next_index.wrapping_add(1);
-        // When a round is over, the hint may be right by now.
+        // After a full round, try the leader hint again, because it may be correct by now.
         if self.next_index.is_multiple_of(candidates.len()) {
             self.tried_term = None;
         }
         Some(chosen)
     }
 
-    /// A manager pointed elsewhere. True when the next attempt may follow at once.
+    /// Records a redirect from a manager. Returns true if it may be followed without delay.
     pub fn on_redirect(&mut self, leader: &str) -> bool {
         self.redirects += 1;
         if leader.is_empty() || self.redirects > MAX_REDIRECTS {
@@ -76,19 +80,19 @@ impl ManagerSelector {
         true
     }
 
-    /// The leader has answered, and is asked once more.
+    /// Makes the next attempt go to `leader`, which is known to be responding.
     pub fn prefer(&mut self, leader: &str) {
         self.redirect = Some(leader.to_owned());
     }
 
-    /// A manager welcomed the node: if it is lost, its term's leader is tried once more.
+    /// Records that a manager accepted the session. If that session is lost, the leader hint of the same term is tried once more.
     pub fn on_welcome(&mut self) {
         self.redirects = 0;
         self.tried_term = None;
     }
 }
 
-/// Whether gossip names a newer leader than the one this session is with.
+/// Whether gossip reports a leader with a newer term and another address than this session's manager.
 pub fn has_newer_leader(session_term: u64, session_address: &str, hint: &ClusterHint) -> bool {
     hint.leader
         .as_ref()

@@ -1,3 +1,5 @@
+//! Finds the managers by querying gossip members, without joining the pool.
+
 use std::time::Duration;
 
 use krakend_gossip::{ClusterHint, query_hint};
@@ -9,11 +11,11 @@ use crate::clock;
 use crate::settings::NodeSettings;
 use crate::store::{GossipKeys, NodeStore};
 
-/// Others are asked with the next attempt.
+/// How many members one attempt queries. Each attempt picks a new random sample.
 const MAX_QUERIED_MEMBERS: usize = 16;
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What members that this node remembers say of leader and managers. It becomes no member by that.
+/// Queries the persisted members for the leader and the managers. This node does not become a member by doing so.
 pub async fn query_known_members(
     settings: &NodeSettings,
     store: &NodeStore,

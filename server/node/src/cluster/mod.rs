@@ -1,4 +1,4 @@
-//! Finding the leader and following it.
+//! Leader discovery: gossip membership, the choice of the next manager to contact, and backoff.
 
 mod backoff;
 mod gossip;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-/// A shorter value, such as `prod`, may stand elsewhere by chance.
+/// The minimum length for recognizing a value by its text. A shorter one, such as `prod`, may occur elsewhere by chance.
 const MIN_DISTINCTIVE_BYTES: usize = 8;
 
 /// An edit cannot be separated from this node's values.
@@ -25,7 +25,7 @@ pub(crate) enum TemplateRestoreError {
 /// The values that rendering changed in a template that is JSON itself. It has no `Debug`, because it holds secrets.
 #[derive(Default)]
 pub(crate) struct TemplateSubstitutions {
-    /// By JSON pointer.
+    /// The strings that rendering changed, keyed by JSON pointer.
     strings: BTreeMap<String, StringSubstitution>,
     /// The values that must not be published.
     values: BTreeSet<String>,
@@ -88,7 +88,7 @@ impl TemplateSubstitutions {
         }
     }
 
-    /// The template that the `edited` rendering stands for.
+    /// Converts the `edited` rendering back into a template.
     pub fn restore(&self, edited: &[u8]) -> Result<Vec<u8>, TemplateRestoreError> {
         if self.is_restructured {
             return Err(TemplateRestoreError::Restructured);
@@ -121,7 +121,7 @@ impl TemplateSubstitutions {
         Ok(())
     }
 
-    /// The template's text for a rendered string, also one that the edit has moved or copied.
+    /// Returns the template text for a rendered string, even if the edit has moved or copied the string.
     fn template_text(&self, text: &str, pointer: &str) -> Option<&str> {
         let in_place = self.strings.get(pointer).filter(|it| it.rendered == text);
         let is_distinctive = text.len() >= MIN_DISTINCTIVE_BYTES || self.values.contains(text);

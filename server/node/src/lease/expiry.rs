@@ -1,20 +1,22 @@
+//! Determines why a lease expired, and whether a wrong wall clock was responsible.
+
 use krakend_domain::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::{ClockReading, LeaseMeter};
 
-/// Why a node has no lease.
+/// The reason why a lease expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaseExpiryCause {
-    /// Its time has passed.
+    /// The lease's duration has certainly elapsed.
     Time,
-    /// Its time has passed if the wall clock was right about how long the machine was off.
+    /// The lease's duration has elapsed only if the wall clock was right about the machine's downtime.
     WallClock,
 }
 
 impl LeaseExpiryCause {
-    /// Why a lease of this duration has ended.
+    /// Determines why a lease of this duration has expired.
     pub fn of(meter: &LeaseMeter, duration_ms: Millis) -> Self {
         match meter.charged_ms.saturating_sub(meter.by_wall_ms) < duration_ms {
             true => Self::WallClock,
@@ -23,24 +25,24 @@ impl LeaseExpiryCause {
     }
 }
 
-/// What a manager's time tells of a lease that ended by the wall clock.
+/// Whether the wall clock that made a lease expire was correct, judged by a manager's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockVerdict {
-    /// The machine was off for that long.
+    /// The machine really was off for long enough to use up the lease.
     Correct,
-    /// The wall clock was ahead by this much when the machine came up; the lease would still have run.
+    /// The wall clock was ahead by this much at boot. Otherwise the lease would still be valid.
     SetForward { ahead_ms: Millis },
 }
 
 impl ClockVerdict {
-    /// Judges by the group's time at the moment of the reading.
+    /// Compares the reading `now` with `group_ms`, the group's time at the same instant.
     pub fn of(
         meter: &LeaseMeter,
         duration_ms: Millis,
         now: &ClockReading,
         group_ms: Millis,
     ) -> Self {
-        // What was put right since the boot counts as well.
+        // Subtract the adjustments since the boot, to get the offset that the clock had at boot.
         let ahead_ms = (now.wall_ms as i64 - group_ms as i64).saturating_sub(meter.moved_ms);
         let ahead_ms = ahead_ms.max(0) as u64;
         let overcharged_ms = ahead_ms.min(meter.by_wall_ms);

@@ -1,47 +1,49 @@
+//! Measures how much of a lease is used up, across restarts, reboots and clock adjustments.
+
 use krakend_domain::Millis;
 use serde::{Deserialize, Serialize};
 
-/// The longest pause between two writes of what was charged.
+/// The maximum interval between two writes of the charged time.
 const MAX_PERSIST_INTERVAL_MS: Millis = 60_000;
-/// Short leases are written so often that a start does not eat them up.
+/// A short lease is persisted this many times, so that the interval charged for each start uses up only a small part of it.
 const WRITES_PER_LEASE: Millis = 100;
 const MIN_PERSIST_INTERVAL_MS: Millis = 50;
 
-/// How often what was charged is written, and how much a start of the program is charged: nobody knows how much of the
-/// last pause had passed when the one before ended. A minute; for leases below 100 minutes a hundredth of them.
+/// The interval at which the charged time is persisted: a minute, or a hundredth of a lease shorter than 100 minutes. Each
+/// process start is charged one interval, because it is unknown how long the previous process ran after its last write.
 pub fn persist_interval_ms(duration_ms: Millis) -> Millis {
     (duration_ms / WRITES_PER_LEASE).clamp(MIN_PERSIST_INTERVAL_MS, MAX_PERSIST_INTERVAL_MS)
 }
 
-/// What the clocks of a machine say at one moment.
+/// A simultaneous reading of a machine's clocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReading {
-    /// Differs from boot to boot.
+    /// An identifier that changes with every boot.
     pub boot_id: String,
-    /// Since the boot, sleep included.
+    /// Milliseconds since the boot, including time in suspend.
     pub boot_ms: Millis,
-    /// What the machine believes the time to be: UTC milliseconds.
+    /// The wall clock, in milliseconds since the Unix epoch. It may be wrong.
     pub wall_ms: Millis,
 }
 
-/// Charges time against a lease. Pure: readings in, a sum out that only grows.
+/// Charges time against a lease. It performs no I/O, and turns clock readings into a total that only grows.
 ///
-/// While the machine runs, the boot clock alone counts: nobody can set it, and it goes on while the machine sleeps. Over
-/// a boot there is only the wall clock, and its difference counts where it is positive. What that cannot see: a machine that
-/// was off, and whose wall clock was set back by as much.
+/// Within one boot only the boot clock counts, because it cannot be set and keeps running during suspend. Across a reboot only
+/// the wall clock is available, and its difference counts if it is positive. The meter cannot detect downtime if the wall clock
+/// was set back by the same amount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseMeter {
-    /// All that was charged.
+    /// The total time charged against the lease.
     pub charged_ms: Millis,
-    /// The part for which there is the wall clock's word alone.
+    /// The part of `charged_ms` that is based on the wall clock alone.
     pub by_wall_ms: Millis,
-    /// How far the wall clock was moved since this boot was first seen: ahead is positive.
+    /// The total adjustment of the wall clock since the first reading in this boot. Positive means forward.
     pub moved_ms: i64,
     pub last: ClockReading,
 }
 
 impl LeaseMeter {
-    /// A lease of which `age_ms` have passed.
+    /// Creates the meter for a lease that is already `age_ms` old.
     pub fn new(age_ms: Millis, now: ClockReading) -> Self {
         Self {
             charged_ms: age_ms,
@@ -51,17 +53,18 @@ impl LeaseMeter {
         }
     }
 
-    /// Charges what has passed since the last reading. True when the machine was booted meanwhile.
+    /// Charges the time since the last reading. Returns true if the machine has rebooted meanwhile.
     pub fn charge(&mut self, now: ClockReading) -> bool {
         let wall_ms = now.wall_ms as i64 - self.last.wall_ms as i64;
-        // A boot clock that runs backwards is another one: containers and virtual machines can be given one of their own.
+        // A boot clock that went backwards is treated as a different clock, because containers and virtual machines can be given
+        // their own.
         let is_same_boot = now.boot_id == self.last.boot_id && now.boot_ms >= self.last.boot_ms;
         if is_same_boot {
             let elapsed_ms = now.boot_ms - self.last.boot_ms;
             self.charged_ms = self.charged_ms.saturating_add(elapsed_ms);
             self.moved_ms = self.moved_ms.saturating_add(wall_ms - elapsed_ms as i64);
         } else {
-            // It is up for that long, whatever the wall clock says.
+            // After a reboot at least the uptime has elapsed, whatever the wall clock shows.
             let certain_ms = match now.boot_id == self.last.boot_id {
                 true => 0,
                 false => now.boot_ms,
@@ -75,7 +78,8 @@ impl LeaseMeter {
         !is_same_boot
     }
 
-    /// The program starts: charges what has passed, and what was not written before its end.
+    /// Charges a process start: the elapsed time, plus `unwritten_ms` that the previous process may not have persisted. Returns
+    /// true after a reboot.
     pub fn charge_startup(&mut self, now: ClockReading, unwritten_ms: Millis) -> bool {
         let rebooted = self.charge(now);
         self.charged_ms = self.charged_ms.saturating_add(unwritten_ms);

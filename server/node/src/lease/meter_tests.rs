@@ -1,3 +1,5 @@
+//! Table and randomized tests of the lease meter under reboots, crashes and clock adjustments.
+
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -18,7 +20,7 @@ fn clocks(boot: &str, boot_ms: u64, wall_ms: u64) -> ClockReading {
 fn what_is_charged_from_one_reading_to_the_next() {
     let day = 24 * HOUR;
     let table = [
-        // what, from, to, charged, by the wall clock's word alone
+        // Columns: case, first reading, second reading, charged time, part based on the wall clock alone.
         (
             "an hour",
             clocks("a", 0, day),
@@ -111,7 +113,7 @@ fn a_clock_set_forward_is_told_from_time_that_passed() {
         meter.charge(clocks("b", boot, wall_at_boot));
         meter
     };
-    // It was off for thirty days.
+    // The machine was off for thirty days.
     let meter = run(31 * day);
     assert_eq!(
         LeaseExpiryCause::of(&meter, WEEK),
@@ -122,29 +124,29 @@ fn a_clock_set_forward_is_told_from_time_that_passed() {
         ClockVerdict::of(&meter, WEEK, &now, 31 * day),
         ClockVerdict::Correct
     );
-    // It was off for an hour, and came up thirty days ahead.
+    // The machine was off for an hour, and booted with its clock thirty days ahead.
     let wrong = ClockVerdict::SetForward { ahead_ms: 30 * day };
     assert_eq!(ClockVerdict::of(&meter, WEEK, &now, day), wrong);
-    // The clock was put right before a manager answered.
+    // The clock was corrected before a manager responded.
     let mut meter = run(31 * day);
     let now = clocks("b", boot + HOUR, day + HOUR);
     meter.charge(now.clone());
     assert_eq!(ClockVerdict::of(&meter, WEEK, &now, day + HOUR), wrong);
-    // It ran to its end.
+    // The lease expired through uptime alone.
     let mut meter = LeaseMeter::new(0, clocks("a", 0, 0));
     meter.charge(clocks("a", WEEK, 0));
     assert_eq!(LeaseExpiryCause::of(&meter, WEEK), LeaseExpiryCause::Time);
 }
 
-/// A machine with a true time that no clock of its has to show.
+/// A simulated machine whose clocks may differ from the true time.
 struct SimulatedMachine {
     rng: StdRng,
     true_ms: u64,
     boots: u32,
     booted_ms: u64,
-    /// The wall clock is wrong by this much.
+    /// The wall clock's offset from the true time.
     clock_error_ms: i64,
-    /// The lowest that the error ever was, against the error at the last reading: what a power cut can hide.
+    /// The total downtime that the meter cannot see, because the clock was set back while the machine was off.
     hidden_downtime_ms: u64,
 }
 
@@ -158,7 +160,7 @@ impl SimulatedMachine {
         )
     }
 
-    /// Off for a while; the clock comes up as the battery has it. What the clock hides of it is noted.
+    /// Powers off for a random time and boots with a shifted wall clock. Records how much of the downtime that shift hides.
     fn reboot(&mut self, set_back: bool) {
         let off_ms = self.rng.random_range(0..3 * 24 * HOUR);
         let before = self.clock_error_ms;
@@ -175,8 +177,8 @@ impl SimulatedMachine {
     }
 }
 
-/// No sequence of reboots, crashes, sleeps and jumps of the clock gives a node more than its lease: what is charged is
-/// never less than the time that passed, but for machines that were off *and* whose clock was set back meanwhile.
+/// No sequence of reboots, crashes, suspends and clock jumps extends a lease. The charged time is never less than the elapsed
+/// time, unless the machine was off *and* its clock was set back meanwhile.
 #[test]
 fn no_sequence_of_reboots_jumps_and_sleeps_extends_a_lease() {
     for seed in 0..3_000_u64 {
@@ -194,7 +196,7 @@ fn no_sequence_of_reboots_jumps_and_sleeps_extends_a_lease() {
         let mut on_disk = meter.clone();
         for step in 0..60 {
             match machine.rng.random_range(0..6) {
-                // Runs, and writes each minute.
+                // The node runs, and persists the meter every minute.
                 0 | 1 => {
                     let run_ms = machine.rng.random_range(0..6 * HOUR);
                     machine.true_ms += run_ms;
@@ -202,21 +204,21 @@ fn no_sequence_of_reboots_jumps_and_sleeps_extends_a_lease() {
                     on_disk = meter.clone();
                     machine.true_ms += machine.rng.random_range(0..interval_ms);
                 }
-                // Sleeps; the boot clock goes on.
+                // The machine is suspended, and the boot clock keeps running.
                 2 => machine.true_ms += machine.rng.random_range(0..24 * HOUR),
-                // The clock is set, either way, and soon noticed by a reading.
+                // The wall clock is set forward or back, and a reading follows soon.
                 3 => {
                     machine.clock_error_ms += machine.rng.random_range(-200..200) * HOUR as i64;
                     meter.charge(machine.reading());
                     on_disk = meter.clone();
                 }
-                // Crashes, and starts again.
+                // The node crashes and restarts.
                 4 => {
                     meter = on_disk.clone();
                     meter.charge_startup(machine.reading(), interval_ms);
                     on_disk = meter.clone();
                 }
-                // Loses power, also with the clock set back.
+                // The machine loses power, and may boot with its clock set back.
                 _ => {
                     meter.charge(machine.reading());
                     on_disk = meter.clone();
@@ -241,7 +243,7 @@ fn no_sequence_of_reboots_jumps_and_sleeps_extends_a_lease() {
     }
 }
 
-/// Without boots, whatever the wall clock does, exactly the time that passed is charged, and a minute for each start.
+/// Without reboots, the meter charges exactly the elapsed time plus a minute for each start, whatever the wall clock does.
 #[test]
 fn while_the_machine_runs_nothing_but_time_and_starts_is_charged() {
     for seed in 0..1_000_u64 {

@@ -1,7 +1,7 @@
-//! The signed limits a node holds, and what its time is charged by.
+//! The node's lease: its signed licence limits, and the accounting of elapsed time against it.
 //!
-//! [`Meter`] is the pure clock; [`Stored`] is the file with its signature; [`LeaseKeeper`] reads the clocks, writes the
-//! file and tells everybody when the lease has ended.
+//! [`LeaseMeter`] does the accounting without I/O; [`StoredLease`] is the file with its signature; [`LeaseTracker`] reads the
+//! clocks, writes the file and notifies subscribers when the lease expires.
 
 mod expiry;
 mod meter;

@@ -1,3 +1,5 @@
+//! The lease file: its formats, and the verification of its signature and claims.
+
 use ed25519_dalek::{Signature, VerifyingKey};
 use krakend_domain::Millis;
 use krakend_proto::{LeaseClaims, LeaseError};
@@ -10,17 +12,17 @@ use crate::store::{NodeEnrollment, NodeStore, StoreError};
 
 const LEASE_FILE: &str = "lease.json";
 
-/// A lease as it lies on disk, readable by its owner only: `lease.json`.
+/// A lease as stored in `lease.json`, which only its owner may read.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct StoredLease {
     claims: Vec<u8>,
     signature: Vec<u8>,
     pub meter: LeaseMeter,
-    /// When its end was noticed, by the wall clock.
+    /// The wall clock time at which the expiry was detected.
     pub ended_wall_ms: Option<Millis>,
 }
 
-/// As programs wrote it that charged by the time of receipt.
+/// The file format of earlier releases, which charged a lease from its time of receipt.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LegacyStoredLease {
@@ -30,7 +32,7 @@ struct LegacyStoredLease {
     received_boot_ms: Millis,
 }
 
-/// A lease that is not accepted; the one before stays.
+/// The reason why a lease was rejected. The previous lease stays in force.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseRejectedError {
     #[error("the lease is not signed by this group")]
@@ -46,7 +48,7 @@ pub enum LeaseRejectedError {
 }
 
 impl StoredLease {
-    /// A lease as it came.
+    /// Wraps a received lease, without verifying it.
     pub fn new(claims: &[u8], signature: &[u8], meter: LeaseMeter) -> Self {
         Self {
             claims: claims.to_vec(),
@@ -56,8 +58,8 @@ impl StoredLease {
         }
     }
 
-    /// The lease of an earlier run; `None` when there is none. A file that cannot be read is an error: it may have been
-    /// valid, but nobody can know.
+    /// Loads the lease of an earlier run, or returns `None` if there is none. An unreadable file is an error, because it is
+    /// unknown whether its lease was valid.
     pub fn load(store: &NodeStore, now: &ClockReading) -> Result<Option<Self>, StoreError> {
         let path = store.path(LEASE_FILE);
         let Some(bytes) = disk::read(&path)? else {
@@ -77,19 +79,19 @@ impl StoredLease {
         }
     }
 
-    /// Returns after it is on disk.
+    /// Writes the lease, and returns after it is synced to disk.
     pub fn save(&self, store: &NodeStore) -> Result<(), StoreError> {
-        // Numbers and strings only: this cannot fail.
+        // Serializing cannot fail, because the lease holds only numbers and strings.
         let bytes = encode_checksummed(self).unwrap_or_default();
         Ok(disk::write(&store.path(LEASE_FILE), &bytes)?)
     }
 
-    /// What is gone already is no error.
+    /// Removes the lease file. A missing file is not an error.
     pub fn remove(store: &NodeStore) -> Result<(), StoreError> {
         Ok(disk::remove(&store.path(LEASE_FILE))?)
     }
 
-    /// What it promises, once it has proved to be for this node and of this group.
+    /// Verifies that this group signed the lease for this node, and returns its claims.
     pub fn verify(&self, enrollment: &NodeEnrollment) -> Result<LeaseClaims, LeaseRejectedError> {
         let signature =
             Signature::from_slice(&self.signature).map_err(|_| LeaseRejectedError::Signature)?;
@@ -115,7 +117,7 @@ impl StoredLease {
                 held: group.epoch,
             });
         }
-        // A restore or a recovery makes another group of it, always with a newer epoch.
+        // A restore or a recovery changes the group's id, but always raises the epoch too.
         if claims.epoch == group.epoch && claims.group_id != group.id {
             return Err(LeaseRejectedError::OtherGroup {
                 given: claims.group_id,

@@ -1,3 +1,5 @@
+//! Tracks the node's lease: accepts renewals, charges elapsed time, and detects expiry.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,14 +14,14 @@ use super::{
 use crate::disk::DiskMutex;
 use crate::store::{LeaseIssuer, NodeEnrollment, NodeStore};
 
-/// A clock that was moved by less is not worth a word.
+/// Clock adjustments and offsets below this threshold are not logged.
 const CLOCK_WARNING_THRESHOLD_MS: u64 = 60_000;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where a node stands with its lease.
+/// Whether the node's lease is missing, valid or expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseStatus {
-    /// No manager has given it one yet, or what it had cannot be verified.
+    /// No manager has granted a lease yet, or the stored one cannot be verified.
     Missing,
     Valid {
         remaining_ms: Millis,
@@ -30,17 +32,17 @@ pub enum LeaseStatus {
     },
 }
 
-/// A lease as the node shows it.
+/// A snapshot of the lease for status output.
 #[derive(Clone, Debug)]
 pub struct LeaseView {
     pub status: LeaseStatus,
-    /// What holds now: the lease's limits, or the free ones.
+    /// The limits in force: those of the lease, or those of the free version.
     pub limits: LicenseLimits,
     pub claims: Option<LeaseClaims>,
     pub charged_ms: Millis,
-    /// How far the wall clock was moved since the boot, as far as it was watched.
+    /// The total adjustment of the wall clock that was observed since the boot.
     pub clock_moved_ms: i64,
-    /// Why there is none although the node is enrolled.
+    /// The reason why the node has no lease although it is enrolled.
     pub error: Option<String>,
 }
 
@@ -48,12 +50,12 @@ struct CurrentLease {
     stored: StoredLease,
     claims: LeaseClaims,
     written_boot_ms: Millis,
-    /// What was charged, or the end, shall be written.
+    /// Whether the charged time or the expiry is due to be persisted.
     needs_write: bool,
 }
 
 impl CurrentLease {
-    /// A lease that is on disk as of this reading.
+    /// Wraps a lease that was persisted at the boot clock time `written_boot_ms`.
     fn new(stored: StoredLease, claims: LeaseClaims, written_boot_ms: Millis) -> Self {
         Self {
             stored,
@@ -71,20 +73,20 @@ struct LeaseTrackerState {
     logged_clock_shift_ms: i64,
 }
 
-/// Keeps the lease on disk, charges it, and says when it has ended. See the module.
+/// Persists the lease, charges elapsed time against it, and signals its expiry.
 pub struct LeaseTracker {
     store: Arc<NodeStore>,
     clock: fn() -> ClockReading,
-    /// Never held while the disk works: health answers wait for it.
+    /// Never held during disk I/O, because health checks wait for this lock.
     state: Mutex<LeaseTrackerState>,
-    /// Held by who reads or writes the file, so that the newest state is written last.
+    /// Held while the lease file is read or written, so that the newest state is written last.
     file_lock: DiskMutex<()>,
     write_needed: Notify,
     valid: watch::Sender<bool>,
 }
 
 impl LeaseTracker {
-    /// Without a lease. Uses no disk yet.
+    /// Creates a tracker without a lease. It does not access the disk.
     pub fn new(store: Arc<NodeStore>, clock: fn() -> ClockReading) -> Self {
         Self {
             store,
@@ -96,8 +98,8 @@ impl LeaseTracker {
         }
     }
 
-    /// Takes up the lease of an earlier run where there is one: verifies it, and charges the start. It counts from when that
-    /// is written.
+    /// Loads and verifies the lease of an earlier run, if there is one, and charges it for the downtime and this start. The lease
+    /// takes effect only after that charge is written.
     pub fn load(&self, enrollment: &NodeEnrollment) {
         let _guard = self.file_lock.lock();
         let now = (self.clock)();
@@ -139,9 +141,11 @@ impl LeaseTracker {
         self.charge(&mut state);
     }
 
-    /// Takes a lease that a manager sent. `heard_boot_ms`: the boot clock when this node last said something that the
-    /// manager had heard before it issued the lease, so that one which lay in a socket while the machine was paused
-    /// is charged for that. True when there was no valid lease before.
+    /// Accepts a lease from a manager, and returns true if there was no valid lease before.
+    ///
+    /// `earliest_issue_boot_ms` is the boot clock time at which this node sent the last message that the manager received before
+    /// issuing the lease. Charging starts there, so time that the lease spent in a socket buffer while the machine was paused
+    /// counts too.
     pub fn accept(
         &self,
         enrollment: &NodeEnrollment,
@@ -156,7 +160,7 @@ impl LeaseTracker {
         self.save_group(enrollment, &claims)?;
         let _guard = self.file_lock.lock();
         if let Some(lease) = &mut self.lock().lease {
-            // How the wall clock was moved is known since the boot, not since the lease.
+            // Wall clock adjustments are tracked since the boot, so carry them over to the new lease.
             lease.stored.meter.charge((self.clock)());
             stored.meter.moved_ms = lease.stored.meter.moved_ms;
         }
@@ -178,7 +182,7 @@ impl LeaseTracker {
         Ok(is_new)
     }
 
-    /// The node was enrolled, perhaps by another group: what that one did not sign is gone.
+    /// Drops the lease unless it verifies under this enrolment, which may be with another group.
     pub fn new_enrollment(&self, new_enrollment: &NodeEnrollment) {
         let mut state = self.lock();
         let still_verifies = state
@@ -207,13 +211,13 @@ impl LeaseTracker {
         Ok(())
     }
 
-    /// Charges what has passed, and says whether the lease is valid. Waits for no disk.
+    /// Charges the elapsed time, and returns whether the lease is valid. Never blocks on the disk.
     pub fn check(&self) -> bool {
         self.charge(&mut self.lock());
         *self.valid.borrow()
     }
 
-    /// Also tells of an end, and has written what it is time to write.
+    /// Charges the elapsed time, logs an expiry, and wakes the writer if a write is due.
     fn charge(&self, state: &mut LeaseTrackerState) {
         let Some(lease) = &mut state.lease else {
             self.set_valid(false);
@@ -244,7 +248,7 @@ impl LeaseTracker {
         self.set_valid(!expired);
     }
 
-    /// Writes what was charged, if it is time to.
+    /// Persists the charged time if a write is due.
     pub fn write_if_due(&self) {
         let _guard = self.file_lock.lock();
         let stored = {
@@ -253,7 +257,7 @@ impl LeaseTracker {
                 return;
             };
             lease.needs_write = false;
-            // Also after a failure: the next attempt is a pause away.
+            // Updated even if the write fails, so that the retry waits for a full interval.
             lease.written_boot_ms = lease.stored.meter.last.boot_ms;
             lease.stored.clone()
         };
@@ -266,13 +270,14 @@ impl LeaseTracker {
         }
     }
 
-    /// Wakes those who wait for a change only when there is one.
+    /// Sets the validity, and wakes subscribers only if it changed.
     fn set_valid(&self, is_valid: bool) {
         self.valid
             .send_if_modified(|valid| std::mem::replace(valid, is_valid) != is_valid);
     }
 
-    /// The leader says that another machine is this node: its seat and its lease are not for two.
+    /// Discards the lease after the leader reported that another machine has this node's id. Two machines cannot share a seat or
+    /// a lease.
     pub fn discard(&self, reason: &str) {
         {
             let mut state = self.lock();
@@ -286,7 +291,8 @@ impl LeaseTracker {
         }
     }
 
-    /// A manager has said what time it is. Tells a lease that ended with time from one that ended by a wrong clock.
+    /// Compares the wall clock with the group's time from a manager. Logs a large offset, and whether an expired lease really ran
+    /// out or expired because of a wrong clock.
     pub fn check_clock(&self, group_ms: Millis) {
         let state = self.lock();
         let now = (self.clock)();
@@ -327,24 +333,24 @@ impl LeaseTracker {
         session_ms > fifth_ms && lease.stored.meter.remaining_ms(duration_ms) < fifth_ms
     }
 
-    /// Whether there is a valid lease, as of the last look.
+    /// Whether the lease was valid at the last check.
     pub fn is_valid(&self) -> bool {
         *self.valid.borrow()
     }
 
-    /// Whether there is one, now and as it changes.
+    /// Subscribes to the lease's validity.
     pub fn watch_valid(&self) -> watch::Receiver<bool> {
         self.valid.subscribe()
     }
 
-    /// Whether this node had a lease and has none now: then its samples are its own business.
+    /// Whether this node had a lease and has lost it. In that case its samples are not spooled for the managers.
     pub fn has_expired(&self) -> bool {
         let state = self.lock();
         let expired = |lease: &CurrentLease| lease.stored.ended_wall_ms.is_some();
         state.lease.as_ref().map_or(state.error.is_some(), expired)
     }
 
-    /// What it shows at this moment.
+    /// Charges the elapsed time and returns a snapshot of the lease.
     pub fn view(&self) -> LeaseView {
         self.check();
         let state = self.lock();
@@ -387,12 +393,12 @@ impl LeaseTracker {
         }
     }
 
-    /// The boot clock.
+    /// Returns the boot clock's current time.
     pub fn boot_ms(&self) -> Millis {
         (self.clock)().boot_ms
     }
 
-    /// Looks at the clocks until it is dropped.
+    /// Periodically charges the elapsed time, until the future is dropped.
     pub async fn run(&self) {
         loop {
             self.check();
@@ -406,7 +412,8 @@ impl LeaseTracker {
         }
     }
 
-    /// Writes what is due until it is dropped. Apart from `run`, so that a lease ends in time whatever the disk does.
+    /// Performs due writes until the future is dropped. It is separate from `run`, so that the lease expires on time even if the
+    /// disk hangs.
     pub async fn run_writer(&self) {
         loop {
             self.write_needed.notified().await;
@@ -440,7 +447,7 @@ fn log_clock_shift(moved_ms: i64) {
     );
 }
 
-/// For people: two units.
+/// Formats a duration with at most two units, such as `1 min 30 s`.
 pub fn format_duration(ms: Millis) -> String {
     let s = ms / 1000;
     match s {

@@ -1,3 +1,5 @@
+//! Tests of the lease tracker with a fake clock.
+
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::path::Path;
@@ -16,7 +18,7 @@ use crate::store::{NodeEnrollment, NodeIdentity, NodeStore, test_enrollment};
 const DAY: Millis = 86_400_000;
 
 thread_local! {
-    /// Boot, boot clock, wall clock.
+    /// The fake clocks: boot id, boot clock and wall clock.
     static NOW: Cell<(u32, Millis, Millis)> = const { Cell::new((1, DAY, 100 * DAY)) };
 }
 
@@ -121,7 +123,7 @@ fn only_a_lease_for_this_node_and_of_this_group_is_accepted() {
         ..good.clone()
     };
     assert_rejected(&sign(&key(3), &other), "group h");
-    // After a restore the group is another, of a newer epoch; then the old one says nothing any more.
+    // A restore gives the group a new id and a newer epoch. From then on, leases of the old group are rejected.
     let newer = LeaseClaims { epoch: 2, ..other };
     assert_eq!(accept(&store, &tracker, &sign(&key(3), &newer)), Ok(false));
     assert_rejected(&sign(&key(3), &good), "epoch 1");
@@ -136,7 +138,7 @@ fn a_lease_is_charged_over_restarts_and_boots_and_its_end_changes_the_limits() {
     advance_clock(2 * DAY);
     assert!(tracker.check());
     drop((store, tracker));
-    // Off for two days.
+    // The machine is powered off for two days.
     let (_, _, wall_ms) = NOW.get();
     NOW.set((2, 10_000, wall_ms + 2 * DAY));
     let (store, tracker) = open(dir.path());
@@ -155,7 +157,7 @@ fn a_lease_is_charged_over_restarts_and_boots_and_its_end_changes_the_limits() {
     assert!(matches!(view.status, LeaseStatus::Expired { cause: it, .. } if it == cause));
     tracker.write_if_due();
     drop((store, tracker));
-    // Neither a clock set back nor a restart makes anything of it.
+    // Neither setting the clock back nor a restart revives the expired lease.
     NOW.set((3, 5, 0));
     let (store, tracker) = open(dir.path());
     assert!(!tracker.is_valid() && tracker.has_expired());
@@ -321,7 +323,7 @@ fn a_lease_of_an_earlier_run_counts_once_the_start_is_charged_on_disk() {
     assert!(tracker.check());
 }
 
-/// What is logged, word for word.
+/// A subscriber that captures log messages verbatim.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<String>>);
 

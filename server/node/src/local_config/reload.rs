@@ -1,4 +1,4 @@
-//! Serves a local configuration file, and reloads it with the checks of a publication.
+//! Serves a local configuration file, and reloads it with the same checks as a published version.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -9,7 +9,7 @@ use super::{ConfigLoadError, LocalConfig};
 use crate::disk;
 use crate::runtime::{ApplyError, EngineKind, GatewayRuntime};
 
-/// A reload that was not carried out.
+/// The reason why a reload failed or was rejected.
 #[derive(Debug, thiserror::Error)]
 enum ReloadError {
     #[error(transparent)]
@@ -28,7 +28,7 @@ pub struct LocalConfigFile {
 }
 
 impl LocalConfigFile {
-    /// `krakend` is the program that renders functions which this one lacks.
+    /// `krakend` is the binary that renders templates whose functions the node does not implement.
     pub(crate) fn new(path: PathBuf, krakend: Option<PathBuf>) -> Self {
         Self {
             path,
@@ -42,14 +42,14 @@ impl LocalConfigFile {
         current.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The first load. Like KrakenD, it accepts what a reload would refuse.
+    /// Loads the file for the first time. Like KrakenD, it accepts content that a reload would reject.
     pub(crate) fn load(&self) -> Result<Arc<LocalConfig>, ConfigLoadError> {
         let config = Arc::new(self.read()?);
         self.set_current(config.clone());
         Ok(config)
     }
 
-    /// Logs what is doubtful in the current content, for the gateway that `runtime` runs.
+    /// Logs the warnings that the current content has for the engine of `runtime`.
     pub(crate) fn log_warnings(&self, runtime: &dyn GatewayRuntime) {
         if let Some(config) = self.current() {
             let document = runtime.overrides().apply(&config.document);
@@ -57,7 +57,7 @@ impl LocalConfigFile {
         }
     }
 
-    /// Serves the file as it is at this moment. If that fails, the gateway keeps its configuration.
+    /// Reads the file again and serves it. If that fails, the gateway keeps its configuration.
     pub(crate) async fn reload(&self, runtime: &dyn GatewayRuntime) {
         // Standard input can be read only once.
         if krakend_settings::is_stdio(&self.path) {
@@ -87,7 +87,8 @@ impl LocalConfigFile {
         runtime
             .dry_run(runtime.kind().engine(), &config.document)
             .await?;
-        // A KrakenD keeps its process for the same document, and would not read changed scripts or key sets.
+        // Applying the same document keeps the KrakenD process, which would miss changed scripts or key sets, so restart it
+        // instead.
         let is_same = self
             .current()
             .is_some_and(|it| it.document == config.document);
@@ -100,7 +101,7 @@ impl LocalConfigFile {
         Ok(())
     }
 
-    /// The gaps and ineffective protections of `next` that the current content does not have.
+    /// Lists the template gaps and ineffective protections of `next` that the current content does not have.
     fn regressions(&self, next: &LocalConfig, runtime: &dyn GatewayRuntime) -> Vec<String> {
         let current = self.current();
         let known_gaps = current.as_ref().map_or(&[][..], |it| &it.gaps);
@@ -150,7 +151,7 @@ fn strictness(runtime: &dyn GatewayRuntime) -> CheckStrictness {
     }
 }
 
-/// KrakenD's words about a file. It was shown a copy, which nobody knows who has not written this.
+/// Rewrites a message from KrakenD to name `path`. KrakenD checked a temporary copy, whose path would mean nothing to the user.
 pub(crate) fn replace_candidate_path(path: &Path, message: &str) -> String {
     let (mut output, mut rest) = (String::new(), message);
     while let Some(index) = rest.find("/gateway-candidate-") {

@@ -9,7 +9,8 @@ use crate::local_config::{ConfigLoadError, LocalConfigFile};
 use crate::runtime::GatewayRuntime;
 use crate::settings::NodeSettings;
 
-/// A node that has managers starts without a file that it cannot render or convert, because it may have a version to serve.
+/// Loads the node's `config` file. A node with managers starts even if the file cannot be rendered or converted, because it may
+/// have a version to serve.
 pub(super) fn local_file(settings: &NodeSettings) -> anyhow::Result<Option<Arc<LocalConfigFile>>> {
     let Some(path) = &settings.config else {
         return Ok(None);
@@ -28,7 +29,7 @@ pub(super) fn local_file(settings: &NodeSettings) -> anyhow::Result<Option<Arc<L
     Ok(Some(Arc::new(file)))
 }
 
-/// For a node that has no version to serve.
+/// Serves the local configuration on a node that has no version to serve.
 pub(super) async fn serve_local(
     runtime: &dyn GatewayRuntime,
     applier: &Arc<OrderApplier>,
@@ -45,7 +46,8 @@ pub(super) async fn serve_local(
         }
         return Ok(());
     };
-    // The file in an image is as old as the image. Ready on it, new pods would replace every pod that has the fleet's version.
+    // The file in a container image may be outdated. If new pods became ready with it, they would replace every pod that serves
+    // the fleet's version.
     if is_pod && !settings.config_fallback {
         tracing::info!(
             "not ready until a manager has answered; `config_fallback: true` would serve the local configuration meanwhile"
@@ -60,14 +62,15 @@ pub(super) async fn serve_local(
     }
     match runtime.apply(document).await {
         Ok(_) => tracing::info!("serving the local configuration"),
-        // Alone, nothing would ever change that.
+        // This is fatal for a standalone node, which will never receive another configuration.
         Err(error) if settings.seeds.is_empty() => return Err(error.into()),
         Err(error) => tracing::error!("cannot start the local configuration: {error}"),
     }
     Ok(())
 }
 
-/// The file that an image comes with, KrakenD's or ours, has only a version. It would answer every request with 404.
+/// Whether the document has no endpoints or agents, like the default file in KrakenD's image or ours. Serving it would return 404
+/// for every request.
 fn is_placeholder(document: &[u8]) -> bool {
     let Ok(Value::Object(members)) = serde_json::from_slice(document) else {
         return false;

@@ -1,4 +1,4 @@
-//! SIGHUP: what a node has read from files, it reads anew. No request is lost by it.
+//! Handles SIGHUP by reloading certificates and the local configuration, without losing requests.
 
 use std::sync::Arc;
 
@@ -10,26 +10,26 @@ use crate::local_config::LocalConfigFile;
 use crate::notify::SystemdNotifier;
 use crate::runtime::GatewayRuntime;
 
-/// What there is to read anew.
+/// Holds the components that SIGHUP reloads.
 pub(super) struct SighupHandler {
     pub(super) local: Option<Arc<LocalConfigFile>>,
     pub(super) notifier: Arc<SystemdNotifier>,
     pub(super) runtime: Arc<dyn GatewayRuntime>,
     pub(super) applier: Arc<OrderApplier>,
-    /// The next session with a manager begins, with the certificate as it is on disk.
+    /// Triggers a new session with the manager, which uses the certificate currently on disk.
     pub(super) reconnect: watch::Sender<()>,
     pub(super) has_managers: bool,
 }
 
 impl SighupHandler {
-    /// Reads with each signal, until it is dropped.
+    /// Reloads on every SIGHUP, until the future is dropped.
     pub(super) async fn run(self, mut hangups: Signal) {
         while hangups.recv().await.is_some() {
             self.notifier.reloading();
             tracing::info!("SIGHUP: reloading certificates and the local configuration");
             self.reconnect.send_replace(());
             match &self.local {
-                // What a fleet publishes is newer than what the machine came with.
+                // A version published for the fleet takes precedence over the local file.
                 Some(file) if self.applier.may_serve_local(self.has_managers) => {
                     file.reload(self.runtime.as_ref()).await
                 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Signals closer together are one stop.
+/// Signals that arrive within this window count as one stop request.
 const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long a gateway keeps serving, without being ready, after this signal. An orchestrator sends SIGTERM while balancers still
@@ -15,7 +15,7 @@ pub fn shutdown_delay(signal: &str, configured: Duration) -> Option<Duration> {
     Some(delay)
 }
 
-/// SIGTERM and SIGINT.
+/// Listens for SIGTERM and SIGINT.
 pub struct ShutdownSignals {
     terminate: Signal,
     interrupt: Signal,
@@ -36,7 +36,7 @@ impl ShutdownSignals {
         }
     }
 
-    /// The next one that somebody means: a single stop may come twice, to the process and to its group.
+    /// Waits for a deliberate second signal. A single stop request may be delivered twice, to the process and to its group.
     pub async fn next_distinct(&mut self) -> &'static str {
         let first = Instant::now();
         loop {

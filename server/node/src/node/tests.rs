@@ -1,4 +1,5 @@
-//! A node whose disk hangs. All its tasks share one thread, so a single one that waited there would stop everything.
+//! Tests of a node whose disk hangs. All tasks share one worker thread, so any task that blocked that thread would stall the
+//! whole node.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -24,7 +25,7 @@ use crate::store::{LastGoodVersion, NodeEnrollment, test_enrollment};
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT: &[u8] = br#"{"version": 3, "endpoints": []}"#;
 
-/// A data directory with a version to serve and a lease that is written every second.
+/// Fills a data directory with a version to serve and a lease that is persisted every second.
 fn prepare_data_dir(directory: &Path) {
     let store = Arc::new(NodeStore::open(directory).expect("opened"));
     let key = SigningKey::from_bytes(&[3; 32]);
@@ -77,7 +78,7 @@ struct TestNode {
 
 impl TestNode {
     fn start(directory: &Path) -> Self {
-        // An address of its own, where no other test has these ports.
+        // Use a unique loopback address, so that the fixed ports do not collide with other tests.
         static STARTED: AtomicU8 = AtomicU8::new(1);
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let ip = [127, STARTED.fetch_add(1, Ordering::Relaxed), high, low];
@@ -112,7 +113,7 @@ impl TestNode {
         }
     }
 
-    /// Blocks until systemd is told this.
+    /// Blocks until the node sends this notification to systemd.
     fn wait_for_notification(&self, expected: &str) {
         let mut buffer = [0; 1_024];
         while self.systemd.recv(&mut buffer).expect("a word") != expected.len()
@@ -120,7 +121,7 @@ impl TestNode {
         {}
     }
 
-    /// Signs of life from now on: those before do not count.
+    /// Discards earlier notifications, and waits for five new watchdog pings.
     fn assert_watchdog_pings(&self) {
         self.systemd.set_nonblocking(true).expect("set");
         while self.systemd.recv(&mut [0; 1_024]).is_ok() {}
@@ -134,7 +135,7 @@ impl TestNode {
         serde_json::from_str(&body).expect("JSON")
     }
 
-    /// Everything that somebody outside asks a node for.
+    /// Asserts that the gateway and every route of the node's API respond with 200.
     fn assert_responds(&self) {
         for _ in 0..20 {
             assert_eq!(get(self.gateway, "/__health").expect("traffic").0, 200);

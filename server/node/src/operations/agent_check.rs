@@ -1,4 +1,4 @@
-//! What a balancer asks by TCP (HAProxy's agent-check): one line, and the connection ends.
+//! Serves HAProxy's agent-check protocol: each TCP connection receives one status line and is closed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use tokio::sync::Semaphore;
 
 use crate::runtime::GatewayRuntime;
 
-/// Connections at a time; a balancer has one for each of its processes.
+/// The limit on concurrent connections. A load balancer opens one for each of its processes.
 const MAX_CONNECTIONS: usize = 64;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Opens the port and answers for as long as the program runs.
+/// Binds the port and serves agent checks until the process exits.
 pub async fn serve_agent_checks(
     listen: SocketAddr,
     runtime: Arc<dyn GatewayRuntime>,
@@ -43,7 +43,7 @@ async fn serve(listener: TcpListener, runtime: Arc<dyn GatewayRuntime>) {
                         stream.write_all(line.as_bytes()).await?;
                         stream.shutdown().await
                     };
-                    // Who does not read it asks again.
+                    // Errors are ignored, because the load balancer repeats its check.
                     let _ = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
                     drop(permit);
                 });
@@ -56,7 +56,7 @@ async fn serve(listener: TcpListener, runtime: Arc<dyn GatewayRuntime>) {
     }
 }
 
-/// Administrative and operational state, both each time: HAProxy keeps what it is not told otherwise.
+/// Always includes both the administrative and the operational state, because HAProxy retains any state that a reply omits.
 fn status_line(draining: bool, ready: bool) -> &'static str {
     match (draining, ready) {
         (true, true) => "drain up\n",

@@ -1,3 +1,5 @@
+//! Persists whether an operator has drained this node.
+
 use std::sync::Arc;
 
 use krakend_proto::node::Drain;
@@ -5,7 +7,7 @@ use krakend_proto::node::Drain;
 use crate::disk::DiskMutex;
 use crate::store::{DrainCommand, NodeStore, StoreError};
 
-/// Whether this node shall take traffic: the newest word on it, also after a restart.
+/// Holds the newest drain command, and persists it across restarts.
 pub struct DrainSwitch {
     store: Arc<NodeStore>,
     newest: DiskMutex<DrainCommand>,
@@ -21,8 +23,8 @@ impl DrainSwitch {
         self.newest.lock().draining
     }
 
-    /// What changed: a manager that leads no more, or a group that was restored since, may not undo a newer word. The
-    /// word holds also where it cannot be stored.
+    /// Applies a drain command, and returns the new state if it changed. Older commands are ignored, so that a deposed leader, or
+    /// a group from before a restore, cannot undo a newer one. The command takes effect even if it cannot be persisted.
     pub fn apply(&self, command: &Drain) -> Result<Option<bool>, StoreError> {
         let command = DrainCommand {
             epoch: command.epoch,
@@ -74,7 +76,7 @@ mod tests {
         let store = Arc::new(NodeStore::open(dir.path()).expect("opened"));
         let switch = DrainSwitch::open(store).expect("read");
         assert!(switch.is_draining(), "also after a restart");
-        // A restored group begins with an epoch of its own.
+        // A restored group has a newer epoch, which wins despite the lower index.
         assert_eq!(
             switch.apply(&command(2, 7, false)).expect("stored"),
             Some(false)

@@ -1,4 +1,4 @@
-//! Whether the file that the gateway runs from is what this node wrote.
+//! Detects drift: whether the gateway's configuration file differs from what this node wrote.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -11,17 +11,17 @@ use crate::keyed_digest;
 use crate::runtime::GatewayRuntime;
 use crate::store::NodeStore;
 
-/// The last look, so that an unchanged file is not read again.
+/// Checks for drift, and caches the last result so that an unchanged file is not read again.
 #[derive(Default)]
 pub struct DriftDetector {
     last: Option<(PathBuf, [u8; 32], FileFingerprint, FileState)>,
 }
 
-/// What changes with a file's content.
+/// A file's modification time and size, which change with its content.
 type FileFingerprint = Option<(SystemTime, u64)>;
 
 impl DriftDetector {
-    /// The file of the gateway's process; for the engine inside this program the stored document, from which it starts.
+    /// Checks the KrakenD process's file or, for the embedded engine, the stored document that it starts from.
     pub fn check(
         &mut self,
         runtime: &dyn GatewayRuntime,

@@ -1,5 +1,5 @@
-//! What operators want of this node: that it takes no new traffic, that its gateway starts anew, its newest log lines; and
-//! what they must hear of: a gateway's file that somebody else has changed.
+//! Operator actions on this node, such as draining, restarting the gateway and reading logs. Also reports drift, which is an
+//! outside change to the gateway's file.
 
 mod agent_check;
 mod drain;
@@ -23,20 +23,20 @@ use crate::store::{NodeStore, StoreError};
 pub use agent_check::serve_agent_checks;
 use drain::DrainSwitch;
 
-/// Questions at a time.
+/// How many operator requests are handled concurrently.
 const MAX_CONCURRENT_REQUESTS: usize = 4;
-/// Lines of one answer, and all their text together: a message holds 4 MiB.
+/// The maximum number of log lines in one response, which must fit into a 4 MiB message.
 const MAX_LOG_LINES: usize = 2_000;
 const MAX_DOCUMENT_BYTES: usize = 3 * 1024 * 1024;
-/// How often the gateway's file is looked at.
+/// How often the gateway's file is checked for drift.
 const DRIFT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// Executes the operator requests that a manager forwards to this node, and watches for drift.
 pub struct NodeOperations {
     runtime: Arc<dyn GatewayRuntime>,
     applier: Arc<OrderApplier>,
     store: Arc<NodeStore>,
-    /// The configuration that the machine came with.
+    /// The node's local configuration file, if it has one.
     local: Option<Arc<LocalConfigFile>>,
     drain: DrainSwitch,
     /// Once set, no manager can put the node back into traffic.
@@ -46,7 +46,8 @@ pub struct NodeOperations {
 }
 
 impl NodeOperations {
-    /// A node that was drained before its restart is so again, before any manager is asked.
+    /// Restores the persisted drain state, so that a drained node stays drained after a restart, even before it reaches a
+    /// manager.
     pub fn open(
         store: &Arc<NodeStore>,
         runtime: Arc<dyn GatewayRuntime>,
@@ -67,7 +68,7 @@ impl NodeOperations {
         })
     }
 
-    /// Takes the word of an authenticated session, unless a newer one was taken.
+    /// Applies a drain command from an authenticated session, unless a newer one was already applied.
     pub fn apply_drain(&self, command: &Drain) {
         match self.drain.apply(command) {
             Ok(Some(true)) => tracing::info!(
@@ -75,7 +76,7 @@ impl NodeOperations {
             ),
             Ok(Some(false)) => tracing::info!("this node takes traffic again"),
             Ok(None) => {}
-            // It holds all the same, until the next start.
+            // The command still takes effect, but only until the next restart.
             Err(error) => tracing::error!("cannot save this node's drain state: {error}"),
         }
         self.runtime
@@ -92,12 +93,12 @@ impl NodeOperations {
         self.is_stopping.load(Ordering::SeqCst)
     }
 
-    /// Whether the gateway's file is what was written.
+    /// Subscribes to the drift state of the gateway's file.
     pub fn file_state(&self) -> watch::Receiver<FileState> {
         self.file.subscribe()
     }
 
-    /// Looks at the gateway's file now and then, until it is dropped.
+    /// Periodically checks the gateway's file for drift, until the future is dropped.
     pub async fn watch_files(&self) {
         let mut ticks = tokio::time::interval(DRIFT_CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -122,7 +123,7 @@ impl NodeOperations {
         }
     }
 
-    /// Does what is asked, and says what came of it.
+    /// Executes an operator's request and returns the reply.
     pub async fn reply(&self, request: Question) -> Answer {
         let mut reply = Answer {
             id: request.id,
@@ -143,7 +144,7 @@ impl NodeOperations {
                 reply.took_ms = started.elapsed().as_millis() as u64;
             }
             Some(OperationRequest::ReadLog(params)) => {
-                // Who comes with another program's place has read nothing here.
+                // A log cursor that is not from this process means that the caller has read none of its lines.
                 let after =
                     (!params.after.is_empty()).then(|| params.after.parse().unwrap_or_default());
                 let page = krakend_log::read(after, (params.lines as usize).min(MAX_LOG_LINES));
@@ -172,7 +173,7 @@ impl NodeOperations {
                 Err(RenderError::Rejected(reason)) => reply.refusal = reason,
                 Err(RenderError::NotRun(reason)) => reply.problem = reason.to_string(),
             },
-            // The session answers these: it has the manager to download from.
+            // The session handles these requests, because they download from its manager.
             Some(OperationRequest::CheckDocument(_) | OperationRequest::Prepare(_)) | None => {
                 reply.problem = format!(
                     "this node's version ({}) does not support that request: upgrade it",
@@ -197,7 +198,7 @@ impl NodeOperations {
         }
     }
 
-    /// What this node has and its fleet has not.
+    /// Returns the configuration that exists only on this node: a drifted file, or the local configuration.
     fn unpublished_document(&self) -> Result<Vec<u8>, String> {
         let state = drift::DriftDetector::default().check(
             self.runtime.as_ref(),
@@ -209,7 +210,7 @@ impl NodeOperations {
                 let content = std::fs::read(&state.file)
                     .map_err(|error| format!("{}: {error}", state.reason))?;
                 match self.applier.served_document() {
-                    // The embedded engine's file is the version, with its references.
+                    // The embedded engine's file is the published version, whose references are not filled in.
                     Some(_) if self.runtime.krakend_binary().is_none() => content,
                     Some(resolved) => resolved.restore(
                         self.runtime
@@ -234,7 +235,8 @@ impl NodeOperations {
         }
     }
 
-    /// The machine's own configuration without the secrets of its environment, and with the edits in the gateway's file `edited`.
+    /// Returns the local configuration without the secrets from the environment. If the gateway's file was `edited`, those edits
+    /// are merged in.
     fn local_document(&self, edited: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
         let local = self.local.as_ref().and_then(|file| file.current());
         let local = local.ok_or("the node has no configuration")?;

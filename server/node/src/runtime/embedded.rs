@@ -1,4 +1,4 @@
-//! The engine in this process.
+//! Runs the embedded gateway engine inside the node's process.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,10 +11,10 @@ use super::krakend::EmbeddedRevokerListener;
 use super::{AppliedConfig, ApplyError, ConfigRefusedError, specs};
 use crate::disk::run_blocking;
 
-/// What the engine has while KrakenD serves: no routes and no ports.
+/// The embedded engine's configuration while KrakenD serves. It has no routes and opens no ports.
 const EMPTY_CONFIG: &[u8] = br#"{"version": 3, "endpoints": []}"#;
 
-/// See the module.
+/// The in-process engine, with its revocation listener and the digest of its configuration.
 pub(super) struct EmbeddedGateway {
     engine: Engine,
     revoker: EmbeddedRevokerListener,
@@ -28,7 +28,7 @@ pub(super) struct ValidatedConfig {
 }
 
 impl EmbeddedGateway {
-    /// `revocations` is the file that keeps which tokens are revoked.
+    /// `revocations` is the file in which revoked tokens are persisted.
     pub(super) fn new(engine: Engine, revocations: Option<&Path>) -> Self {
         if let Some(file) = revocations {
             engine.persist_revocations(file);
@@ -40,7 +40,7 @@ impl EmbeddedGateway {
         }
     }
 
-    /// The engine's check.
+    /// Parses and validates a document with the engine's strict check.
     pub(super) fn validate(document: &[u8]) -> Result<ValidatedConfig, ApplyError> {
         match parse(document, CheckStrictness::Strict) {
             Ok((config, _warnings)) => Ok(ValidatedConfig {
@@ -55,7 +55,7 @@ impl EmbeddedGateway {
         }
     }
 
-    /// Builds routes and layers in an engine that serves nobody.
+    /// Builds the routes and layers in a temporary engine that receives no traffic.
     pub(super) fn dry_run(document: &[u8]) -> Result<(), ApplyError> {
         Self::trial_engine(document).map(drop)
     }
@@ -81,7 +81,8 @@ impl EmbeddedGateway {
         Ok(specs::run(specs, server.local_addr()).await?)
     }
 
-    /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches
+    /// the new configuration.
     pub(super) fn apply(
         &self,
         validated: ValidatedConfig,
@@ -101,7 +102,7 @@ impl EmbeddedGateway {
         self.apply(ValidatedConfig { config, digest }, || ())
     }
 
-    /// Gives its configuration up, with the ports that it names. Requests that run end under it.
+    /// Unloads the configuration and closes its extra ports. In-flight requests still finish under it.
     pub(super) fn deactivate(&self) {
         if let Err(error) = Self::validate(EMPTY_CONFIG).and_then(|empty| self.apply(empty, || ()))
         {
@@ -114,7 +115,7 @@ impl EmbeddedGateway {
         *self.digest()
     }
 
-    /// After the public port has closed.
+    /// Stops the engine. Call this after the public port has closed.
     pub(super) async fn stop(&self) {
         self.engine.close().await;
         self.revoker.close();

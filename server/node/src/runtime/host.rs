@@ -1,4 +1,4 @@
-//! The public port with both engines behind it, of which one serves.
+//! Hosts both engines behind the public port, and delegates to the active one.
 
 mod change;
 
@@ -21,24 +21,24 @@ use super::{
 };
 use crate::disk::run_blocking;
 
-/// See the module.
+/// The gateway runtime, which owns the public port and both engines.
 pub(super) struct EngineHost {
     options: RuntimeOptions,
     switch: EngineSwitch,
     port: PublicPort<EngineSwitch>,
     embedded: EmbeddedGateway,
-    /// From when it is first wanted.
+    /// Initialized when KrakenD is first needed.
     krakend: OnceCell<KrakendGateway>,
-    /// Held for each change: one at a time.
+    /// Locked during every configuration or engine change, to serialize them.
     active: Mutex<ActiveEngineState>,
 }
 
-/// What a change must know of the engine that serves.
+/// The state of the active engine that a configuration or engine change must consider.
 #[derive(Default)]
 struct ActiveEngineState {
-    /// Of its configuration.
+    /// The extra listeners of the configuration being served.
     listeners: Vec<ExtraListener>,
-    /// Whether somebody may have told it of revoked tokens.
+    /// Whether the engine may have received token revocations.
     may_have_revocations: bool,
 }
 
@@ -50,7 +50,7 @@ impl ActiveEngineState {
 }
 
 impl EngineHost {
-    /// Takes the public port and answers 503 on it. With a program, KrakenD is the engine.
+    /// Binds the public port, which responds with 503 at first. If `binary` is given, KrakenD is the active engine.
     pub(super) fn start(
         options: RuntimeOptions,
         binary: Option<KrakendBinary>,
@@ -60,7 +60,7 @@ impl EngineHost {
             None => EngineKind::Embedded,
         });
         let embedded = EmbeddedGateway::new(switch.engine.clone(), options.revocations.as_deref());
-        // Before anything of a node that has the port is touched.
+        // Bind the port first, so that the files and processes of another node that holds it are left untouched.
         let port = PublicPort::open(&options, switch.clone())?;
         let krakend =
             binary.map(|binary| KrakendGateway::start(&options, binary, &switch.front_proxy));
@@ -71,7 +71,8 @@ impl EngineHost {
                 options.revocations.as_ref().is_some_and(|it| it.exists());
         }
         if krakend.is_none() && options.kind == EngineSelection::Auto {
-            // A run that was killed may have had the other engine. Mostly there is no such directory.
+            // A previous run may have used KrakenD and been killed. Errors are ignored, because the directory usually does not
+            // exist.
             let _ = krakend::clear_leftovers(&options.work_dir);
         }
         Ok(Self {
@@ -84,13 +85,13 @@ impl EngineHost {
         })
     }
 
-    /// While it is the one that serves.
+    /// Returns KrakenD if it is the active engine.
     fn active_krakend(&self) -> Option<&KrakendGateway> {
         let is_active = self.switch.active() == EngineKind::Krakend;
         self.krakend.get().filter(|_| is_active)
     }
 
-    /// As [`Runtime::apply`], for either engine.
+    /// Like [`GatewayRuntime::apply`], on `krakend` if given and otherwise on the embedded engine.
     async fn apply_to(
         &self,
         krakend: Option<&KrakendGateway>,
@@ -152,7 +153,7 @@ impl GatewayRuntime for EngineHost {
             EngineKind::Krakend => {
                 run_blocking(|| preflight::require_scripts(&self.options.overrides.apply(document)))
             }
-            // It loads them when it builds its layers.
+            // The embedded engine loads the files itself when it builds its layers.
             EngineKind::Embedded => Ok(()),
         }
     }
@@ -172,7 +173,7 @@ impl GatewayRuntime for EngineHost {
             }
             None => EmbeddedGateway::dry_run(document)?,
         }
-        // Held, so that no change finds one of its ports taken by this.
+        // Hold the lock, so that a concurrent change does not find its ports bound by this dry run.
         let active = self.active.lock().await;
         let _public = self.port.try_address(document)?;
         Ok(preflight::require_free_ports(document, &active.listeners).await?)

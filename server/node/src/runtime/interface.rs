@@ -1,4 +1,4 @@
-//! What the rest of the node may ask of a gateway, whichever one it is.
+//! The engine-independent interface through which the rest of the node controls its gateway.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -15,12 +15,12 @@ use tokio::sync::mpsc;
 use super::ConfigOverrides;
 use super::krakend::ComparisonResult;
 
-/// Which gateway serves.
+/// The engine that is serving, with its version if it is a real KrakenD.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ActiveEngine {
-    /// A real KrakenD process behind the node's front door.
+    /// A real KrakenD process behind the node's front proxy.
     Krakend {
-        /// As `krakend version` says it, for example `2.13.8`.
+        /// The version that `krakend version` prints, for example `2.13.8`.
         version: String,
     },
     /// The engine inside this process.
@@ -28,7 +28,7 @@ pub enum ActiveEngine {
 }
 
 impl ActiveEngine {
-    /// Without the version.
+    /// Returns the kind of engine, without its version.
     pub fn engine(&self) -> EngineKind {
         match self {
             Self::Krakend { .. } => EngineKind::Krakend,
@@ -41,14 +41,14 @@ impl ActiveEngine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EngineKind {
-    /// A real KrakenD.
+    /// A real KrakenD, which runs as a child process.
     Krakend,
     /// The engine inside this process.
     Embedded,
 }
 
 impl EngineKind {
-    /// As settings and managers call it.
+    /// Returns the engine's name in settings and in messages from managers.
     pub fn name(self) -> &'static str {
         match self {
             Self::Krakend => "krakend",
@@ -56,7 +56,7 @@ impl EngineKind {
         }
     }
 
-    /// The one of this [`name`](Self::name).
+    /// Returns the engine with this [`name`](Self::name).
     pub fn from_name(name: &str) -> Option<Self> {
         let mut all = [Self::Krakend, Self::Embedded].into_iter();
         all.find(|it| it.name() == name)
@@ -72,15 +72,15 @@ impl fmt::Display for EngineKind {
     }
 }
 
-/// The gateway does not take this configuration. Nothing has changed.
+/// The gateway refuses a configuration. The one being served is unaffected.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{text}")]
 pub struct ConfigRefusedError {
-    /// KrakenD's own words, or the embedded engine's findings, one a line.
+    /// KrakenD's error output, or the embedded engine's findings, one per line.
     pub text: String,
 }
 
-/// A configuration that now serves.
+/// The result of successfully applying a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppliedConfig {
     /// SHA-256 of the bytes the gateway runs from: the file written for
@@ -88,33 +88,32 @@ pub struct AppliedConfig {
     pub rendered_digest: [u8; 32],
 }
 
-/// Why a configuration was not applied. In every case the one before it, if
-/// there was one, goes on serving.
+/// The reason why a configuration was not applied. In every case the previous configuration, if any, keeps serving.
 #[derive(Debug, Error)]
 pub enum ApplyError {
-    /// The gateway's own check says no; another attempt gives the same answer.
+    /// The gateway's check rejected the configuration. A retry would fail in the same way.
     #[error("the gateway refuses the configuration: {0}")]
     Refused(#[from] ConfigRefusedError),
-    /// The new gateway process ended or never answered its health check.
+    /// The new gateway process exited or never passed its health check.
     #[error("the new gateway {reason}; its last lines:\n{}", last_lines.join("\n"))]
     NotHealthy {
-        /// What it did instead, as the rest of the sentence "the new gateway ...".
+        /// The failure, phrased to complete the sentence "the new gateway ...".
         reason: String,
-        /// What it wrote last, oldest first, unchanged.
+        /// The process's last output lines, verbatim and oldest first.
         last_lines: Vec<String>,
     },
-    /// The node itself could not do its part; trying again may help.
+    /// An I/O operation of the node failed. A retry may succeed.
     #[error("{operation}: {source}")]
     Io {
-        /// What was attempted, with the path or program.
+        /// The operation that failed, including the path of the file or binary.
         operation: String,
-        /// The operating system's answer.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// There is nothing to start the gateway with.
+    /// A restart was requested before any configuration was applied.
     #[error("the gateway has no configuration yet, so there is nothing to restart")]
     NoConfiguration,
-    /// The runtime is shutting down and takes no new configuration.
+    /// The runtime is shutting down and accepts no new configuration.
     #[error("the gateway is shutting down and takes no new configuration")]
     Stopping,
 }
@@ -126,43 +125,43 @@ impl ApplyError {
     }
 }
 
-/// One gateway that serves a configuration on the node's public port.
+/// A gateway that serves a configuration on the node's public port.
 ///
-/// Until a configuration is applied the port answers 503.
+/// Until a configuration is applied, the port responds with 503.
 #[async_trait]
 pub trait GatewayRuntime: Send + Sync {
-    /// Which gateway this is.
+    /// Returns the engine that is serving.
     fn kind(&self) -> ActiveEngine;
 
     /// The root keys that this gateway overrides in every document.
     fn overrides(&self) -> &ConfigOverrides;
 
-    /// The public address, with the port the system chose when 0 was asked for.
+    /// Returns the public address, with the port that the system chose if port 0 was requested.
     fn local_addr(&self) -> SocketAddr;
 
-    /// Asks the gateway's own check about `document`; changes nothing that serves.
+    /// Runs the gateway's own check on `document`, without affecting traffic.
     ///
     /// # Errors
-    /// [`ApplyError::Refused`] with the gateway's words, or `Io` when the check could not be run.
+    /// [`ApplyError::Refused`] with the gateway's message, or `Io` if the check could not be run.
     async fn check(&self, document: &[u8]) -> Result<(), ApplyError>;
 
-    /// Checks the files that `document` names, where `engine` would start without them and serve wrongly.
+    /// Checks the files that `document` references, if `engine` would start without them and then misbehave.
     ///
     /// # Errors
-    /// Names the files that are missing or broken.
+    /// The error lists the files that are missing or broken.
     fn check_files(&self, engine: EngineKind, document: &[u8]) -> Result<(), ConfigRefusedError>;
 
-    /// Tries all that could keep `engine` from serving `document` well: its check, a start that serves nobody, plugins,
-    /// certificates, files and ports. Changes nothing that serves.
+    /// Tests whether `engine` could serve `document`, without affecting traffic. This covers the engine's check, a trial start,
+    /// plugins, certificates, files and ports.
     ///
     /// # Errors
-    /// [`ApplyError::Refused`] or `NotHealthy` when it would not serve; any other may pass.
+    /// [`ApplyError::Refused`] or `NotHealthy` if the document cannot be served. Any other error may be transient.
     async fn dry_run(&self, engine: EngineKind, document: &[u8]) -> Result<(), ApplyError>;
 
-    /// Sends the requests of `specs` to a gateway for `document` that serves nobody else.
+    /// Sends the requests of `specs` to a trial gateway for `document`, which receives no client traffic.
     ///
     /// # Errors
-    /// [`ApplyError::Refused`] with the answers that are not as expected.
+    /// [`ApplyError::Refused`], listing the unexpected responses.
     async fn run_specs(
         &self,
         engine: EngineKind,
@@ -173,93 +172,91 @@ pub trait GatewayRuntime: Send + Sync {
     /// The backend hosts that the embedded gateway has ejected.
     fn ejected_hosts(&self) -> Vec<EjectedHost>;
 
-    /// The `krakend` program, while that is the engine.
+    /// Returns the path of the `krakend` binary, if KrakenD is the active engine.
     fn krakend_binary(&self) -> Option<PathBuf>;
 
-    /// Serves `document` from now on. Requests that run when it is called end
-    /// under the configuration they began with; none is lost.
+    /// Serves `document` from now on. In-flight requests finish under the configuration they began with, and none is lost.
     ///
     /// # Errors
-    /// See [`ApplyError`]: the configuration before stays.
+    /// See [`ApplyError`]. The previous configuration keeps serving.
     async fn apply(&self, document: &[u8]) -> Result<AppliedConfig, ApplyError>;
 
-    /// Whether this node has `engine`, and its settings allow it.
+    /// Checks that `engine` is available on this node, and that the settings allow it.
     ///
     /// # Errors
-    /// What to do about it.
+    /// The error explains how to make the engine available.
     async fn check_engine(&self, engine: EngineKind) -> Result<(), ConfigRefusedError>;
 
-    /// As [`Runtime::apply`], with `engine` from now on. The public port and its connections stay, and so do statistics,
-    /// restarts and draining.
+    /// Like [`GatewayRuntime::apply`], but also switches to `engine`. The public port, its connections, the statistics, the
+    /// restart count and the drain state are preserved.
     ///
     /// # Errors
-    /// See [`ApplyError`]: the engine before serves on.
+    /// See [`ApplyError`]. The previous engine keeps serving.
     async fn change_engine(
         &self,
         engine: EngineKind,
         document: &[u8],
     ) -> Result<AppliedConfig, ApplyError>;
 
-    /// Starts the gateway anew from the configuration that it serves: a second process takes over while the first one
-    /// ends its requests. The embedded engine builds its routes and connections anew.
+    /// Restarts the gateway with its current configuration. A second KrakenD process takes over while the first one drains; the
+    /// embedded engine rebuilds its routes and connections.
     ///
     /// # Errors
-    /// See [`ApplyError`]: the gateway before serves on.
+    /// See [`ApplyError`]. The previous gateway keeps serving.
     async fn restart(&self) -> Result<AppliedConfig, ApplyError>;
 
-    /// Reads the certificates anew that the configuration names.
+    /// Reloads the TLS certificates that the configuration references.
     ///
     /// # Errors
-    /// [`ApplyError::Refused`] with the file's name: those before are shown on.
+    /// [`ApplyError::Refused`] with the file's name. The previous certificates stay in use.
     async fn reload_certificates(&self) -> Result<(), ApplyError>;
 
-    /// Answers the health path with 503, and ends connections with their next answer, for as long as it is set. Whatever
-    /// comes all the same is served.
+    /// While draining, the health path returns 503 and each connection closes after its next response. Requests that still arrive
+    /// are served.
     fn set_draining(&self, draining: bool);
 
-    /// Whether traffic is being sent elsewhere.
+    /// Whether the gateway is draining, so that load balancers send traffic elsewhere.
     fn is_draining(&self) -> bool;
 
-    /// The file from which the gateway that serves was started, and its digest as it was written; `None` where there is
-    /// none.
+    /// Returns the file that the serving KrakenD was started from, and its digest when it was written; `None` if there is no such
+    /// file.
     fn rendered_file(&self) -> Option<(PathBuf, [u8; 32])>;
 
-    /// The configuration that the gateway's file stands for, which somebody may have changed; `source` is what it was made from.
+    /// Converts the gateway's possibly `edited` file back into a source configuration. `source` is the document from which the
+    /// file was rendered.
     ///
     /// # Errors
-    /// Why it stands for none, in words.
+    /// Returns the reason why the file is not a usable configuration.
     fn recover_source(&self, edited: Vec<u8>, source: Option<&[u8]>) -> Result<Vec<u8>, String>;
 
-    /// The digest of what serves now, `None` without a configuration. It
-    /// changes when a gateway that died was started again on other ports.
+    /// Returns the digest of the rendered configuration being served, if any. It changes when a crashed gateway is restarted on
+    /// other ports.
     fn rendered_digest(&self) -> Option<[u8; 32]>;
 
     /// Whether requests are served by a gateway right now.
     fn is_ready(&self) -> bool;
 
-    /// Everything counted since the last call, and starts a new interval.
-    /// Reads the gateway's own counters first.
+    /// Returns the statistics since the last call, and starts a new interval. Collects the gateway's own counters first.
     async fn take_statistics(&self) -> StatisticsSnapshot;
 
-    /// Asks the embedded engine, too, whatever a share (of a hundred) of the clients asks; tells of each request until the receiver is
-    /// dropped, or another configuration serves. `document` is what serves.
+    /// Mirrors a percentage of the requests to the embedded engine, and reports each comparison until the receiver is dropped or
+    /// the configuration changes. `document` is the configuration being served.
     ///
     /// # Errors
-    /// Why there is nothing to compare, in words.
+    /// Returns the reason why no comparison is possible.
     async fn compare(
         &self,
         document: &[u8],
         percent: u8,
     ) -> Result<mpsc::Receiver<ComparisonResult>, String>;
 
-    /// The process that serves; `None` while there is none, and where it is this one.
+    /// Returns the id of the serving KrakenD process; `None` if none is running, or with the embedded engine.
     fn process_id(&self) -> Option<u32>;
 
-    /// How often a gateway that died was started again; grows only.
+    /// Returns how many times a crashed gateway was restarted. The count never decreases.
     fn restarts(&self) -> u32;
 
-    /// Stops accepting, answers what is open (with `Connection: close`), then
-    /// stops the gateway; all within `grace` plus the gateway's stop limit.
-    /// The last counters are read before: one more `take_statistics` has them.
+    /// Stops accepting connections, finishes open requests (with `Connection: close`), then stops the gateway, all within `grace`
+    /// plus the gateway's stop timeout. The final counters are collected first, so one more `take_statistics` returns them.
     async fn shutdown(&self, grace: Duration);
 }

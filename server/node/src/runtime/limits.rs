@@ -6,9 +6,9 @@ use std::time::Duration;
 use krakend_gateway::{BufferLimits, ConnectionLimits};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Open files that are no connections: listeners, stored state, sessions with managers.
+/// The file descriptors reserved for listeners, stored state and sessions with managers.
 const RESERVED_FILES: usize = 128;
-/// Of cgroups version 2 and version 1, as a container sees them.
+/// The files in which a container sees its memory limit, for cgroups v2 and v1.
 const MEMORY_LIMIT_FILES: [&str; 2] = [
     "/sys/fs/cgroup/memory.max",
     "/sys/fs/cgroup/memory/memory.limit_in_bytes",
@@ -32,7 +32,8 @@ pub struct LimitSettings {
 }
 
 impl LimitSettings {
-    /// Raises the process's limit of open files, installs the buffer limits, and returns those for the public port.
+    /// Raises the process's limit of open files, installs the buffer limits, and returns the connection limits for the public
+    /// port.
     pub fn install(&self) -> ConnectionLimits {
         self.buffers(container_memory_bytes()).install();
         let max_files = raise_open_files();
@@ -49,7 +50,7 @@ impl LimitSettings {
         limits
     }
 
-    /// The allocator, caches and connections need the rest of a container's memory.
+    /// By default, buffers get at most a third of a container's memory. The allocator, caches and connections need the rest.
     fn buffers(&self, memory_bytes: Option<usize>) -> BufferLimits {
         let default = BufferLimits::DEFAULT;
         let available = memory_bytes.map_or(usize::MAX, |it| it / 3);
@@ -63,7 +64,8 @@ impl LimitSettings {
         }
     }
 
-    /// Each client needs a file for its backend too. Without a free file, not even a health check is accepted.
+    /// Fits the connection limit to `max_files`. Each client needs a second file descriptor for its backend, and without a free
+    /// descriptor not even a health check is accepted.
     fn connections(&self, max_files: usize) -> ConnectionLimits {
         let default = ConnectionLimits::DEFAULT;
         let send_timeout = self

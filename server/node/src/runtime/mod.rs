@@ -1,10 +1,10 @@
-//! The gateway on a node: two engines behind one public port, of which one serves.
+//! The gateway on a node: two engines behind one public port, of which one is active.
 //!
-//! * [`krakend`]: a real KrakenD process behind the node's front door. A new
-//!   configuration is a second process; requests switch over, the first drains.
-//! * [`embedded`]: the engine in this process; routes swap atomically.
+//! * [`krakend`]: a real KrakenD process behind the node's front proxy.
+//! * [`embedded`]: the engine in this process, which swaps its routes atomically.
 //!
-//! Knows nothing about managers, sessions or fleets.
+//! For KrakenD, a new configuration starts a second process; requests switch over to it while the first one drains. This module
+//! is independent of managers, sessions and fleets.
 
 mod embedded;
 mod host;
@@ -30,11 +30,10 @@ pub use limits::LimitSettings;
 pub use options::{EngineSelection, RebindPolicy, RuntimeOptions, RuntimeStartError};
 pub use overrides::{ConfigOverrides, OverrideError};
 
-/// Starts a runtime on its public port. Until the first `apply` it answers 503.
+/// Starts a runtime on its public port. Until the first `apply` it responds with 503.
 ///
 /// # Errors
-/// The port is taken, the working directory unusable, or a KrakenD asked for
-/// by name cannot be run.
+/// The port is in use, the working directory is unusable, or an explicitly selected KrakenD cannot be run.
 pub async fn start(options: RuntimeOptions) -> Result<Arc<dyn GatewayRuntime>, RuntimeStartError> {
     for (variable, value) in options.overrides.redacted() {
         tracing::info!(target: "gateway", "{variable}={value} overrides the configuration");

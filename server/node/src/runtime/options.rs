@@ -1,4 +1,4 @@
-//! How a runtime is started.
+//! The options and errors of starting a gateway runtime.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,10 +9,11 @@ use thiserror::Error;
 
 use super::{ConfigOverrides, EngineKind};
 
-/// Which gateway to run.
+/// Selects the gateway engine that a runtime runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EngineSelection {
-    /// A real KrakenD where there is one, else the embedded engine. Only this one may change its engine.
+    /// A real KrakenD if one is installed, and otherwise the embedded engine. Only this selection allows engine changes at run
+    /// time.
     Auto,
     /// The real KrakenD at this path; its absence is an error.
     Krakend(PathBuf),
@@ -20,19 +21,19 @@ pub enum EngineSelection {
     Embedded,
 }
 
-/// What of the public address each configuration may change.
+/// Which parts of the public address a new configuration may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebindPolicy {
-    /// Nothing: somebody has set it.
+    /// The address never changes, because the operator has set it explicitly.
     Fixed,
-    /// `listen_ip`, while the port is set.
+    /// The IP address follows the configuration's `listen_ip`, and the port is fixed.
     IpOnly,
-    /// `listen_ip` and `port`.
+    /// The address follows the configuration's `listen_ip` and `port`.
     IpAndPort,
 }
 
 impl RebindPolicy {
-    /// Where a gateway at `now` goes for a configuration that names `configured`.
+    /// Returns the address to listen on, given the `current` one and the newly `configured` one.
     pub(super) fn address(self, current: SocketAddr, configured: SocketAddr) -> SocketAddr {
         match self {
             Self::Fixed => current,
@@ -45,29 +46,29 @@ impl RebindPolicy {
 /// Everything a runtime needs to start.
 #[derive(Debug, Clone)]
 pub struct RuntimeOptions {
-    /// Which gateway to run.
+    /// The gateway engine to run.
     pub kind: EngineSelection,
-    /// The engine that `Auto` starts with, where it can.
+    /// The engine that `Auto` starts with, if it is available.
     pub preferred_engine: Option<EngineKind>,
-    /// Where `Auto` looks before the `PATH`.
+    /// The KrakenD binary that `Auto` tries before searching the `PATH`.
     pub krakend_path: Option<PathBuf>,
     /// The public address; port 0 lets the system choose.
     pub listen: SocketAddr,
-    /// What of `listen` the configurations to come may change.
+    /// Which parts of `listen` later configurations may change.
     pub rebind: RebindPolicy,
-    /// Root keys that differ from what the configurations say.
+    /// The root keys that are overridden in every configuration.
     pub overrides: ConfigOverrides,
-    /// A directory of this runtime's own: rendered files and process records.
+    /// This runtime's private directory for rendered files and process records.
     pub work_dir: PathBuf,
-    /// Where the embedded engine keeps which tokens are revoked; `None` for as long as it runs.
+    /// The file in which the embedded engine persists revoked tokens. With `None` they are kept only in memory.
     pub revocations: Option<PathBuf>,
-    /// How long a KrakenD may take from SIGTERM to its end before SIGKILL.
+    /// How long KrakenD may take to exit after SIGTERM before it gets SIGKILL.
     pub krakend_stop_timeout: Duration,
-    /// How long a new KrakenD may take to answer its health check.
+    /// How long a new KrakenD may take to pass its health check.
     pub krakend_health_timeout: Duration,
-    /// How long requests under the old configuration may run at least after a switch.
+    /// The minimum time that requests under the old configuration get to finish after a switch.
     pub drain_timeout: Duration,
-    /// Of the public port.
+    /// The connection limits of the public port.
     pub connection_limits: ConnectionLimits,
     /// The balancers that speak the PROXY protocol on the public port.
     pub proxy_protocol_from: Vec<TrustedNetwork>,
@@ -76,8 +77,7 @@ pub struct RuntimeOptions {
 }
 
 impl RuntimeOptions {
-    /// The usual limits: 30 s to drain, 10 s to stop, 15 s to become healthy,
-    /// 10,000 connections.
+    /// Creates options with the default limits: 30 s to drain, 10 s to stop, 15 s to become healthy, 10,000 connections.
     #[must_use]
     pub fn new(kind: EngineSelection, listen: SocketAddr, work_dir: PathBuf) -> Self {
         Self {
@@ -102,36 +102,36 @@ impl RuntimeOptions {
 /// Why a runtime could not start. Nothing listens afterwards.
 #[derive(Debug, Error)]
 pub enum RuntimeStartError {
-    /// The public port is taken or not allowed.
+    /// The public port is in use, or binding it is not permitted.
     #[error(
         "cannot listen on {listen} for the gateway: {source}; is another gateway running there?"
     )]
     Listen {
-        /// The address asked for.
+        /// The requested listen address.
         listen: SocketAddr,
-        /// The operating system's answer.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The named KrakenD cannot be run.
+    /// The selected KrakenD binary cannot be run.
     #[error("cannot run KrakenD at {}: {reason}; set its path, or choose the embedded gateway", path.display())]
     Krakend {
-        /// The program asked for.
+        /// The path of the selected binary.
         path: PathBuf,
-        /// What happened.
+        /// The reason why running the binary failed.
         reason: String,
     },
-    /// The program named `krakend` is this one.
+    /// The binary named `krakend` is `krakend-node` itself under another name.
     #[error("{} is krakend-node under another name, not a real KrakenD; set `krakend_bin`, or choose the embedded gateway", path.display())]
     StandIn {
-        /// The program asked for.
+        /// The path of the selected binary.
         path: PathBuf,
     },
     /// The working directory cannot be used.
     #[error("cannot use the gateway's directory {}: {source}", path.display())]
     WorkDir {
-        /// The directory asked for.
+        /// The path of the working directory.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }

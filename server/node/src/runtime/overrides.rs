@@ -7,7 +7,8 @@ use krakend_gateway::{CheckStrictness, check, coerce_like_krakend};
 use serde_json::{Map, Value};
 
 const PREFIX: &str = "KRAKEND_";
-/// No text can stand for these keys, and images and scripts use such names for other things.
+/// Root keys that are never overridden as a whole. No string is a valid value for them, and images and scripts use such variable
+/// names for other purposes.
 const IGNORED_KEYS: [&str; 8] = [
     "version",
     "host",
@@ -31,13 +32,13 @@ pub struct OverrideError {
 struct ConfigOverride {
     variable: String,
     text: String,
-    /// The keys from the root down.
+    /// The path of keys from the document's root to the overridden value.
     path: Vec<String>,
     /// `text`, converted as KrakenD converts it.
     value: Value,
 }
 
-/// The overrides in force.
+/// The overrides of root keys that are applied to every configuration.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ConfigOverrides(Vec<ConfigOverride>);
 
@@ -71,7 +72,7 @@ impl ConfigOverrides {
         self.0.is_empty()
     }
 
-    /// Adds what `run -d` does.
+    /// Adds the override that enables `debug_endpoint`, as `run -d` does.
     pub fn open_debug_endpoint(&mut self) {
         self.0.push(ConfigOverride {
             variable: "--debug".into(),
@@ -81,12 +82,13 @@ impl ConfigOverrides {
         });
     }
 
-    /// Whether KrakenD would read this variable as a root key. It must not see these: the node has applied or ignored them.
+    /// Whether KrakenD would read this variable as a root key. Such variables are hidden from KrakenD, because the node has
+    /// already applied or ignored them.
     pub(crate) fn names_root_key(variable: &str) -> bool {
         root_path(variable).is_some()
     }
 
-    /// Variables and values, without anything that looks like a secret.
+    /// Returns the variables and their values, with anything that looks like a secret redacted.
     pub fn redacted(&self) -> BTreeMap<String, String> {
         let redacted = |it: &ConfigOverride| {
             let is_secret = it
@@ -103,8 +105,9 @@ impl ConfigOverrides {
         all.map(|it| (it.variable.clone(), redacted(it))).collect()
     }
 
-    /// The document with the overrides. They are appended as members, which win over earlier ones of the same name, so that
-    /// findings keep their line numbers. What is no JSON object is left for the gateway's check.
+    /// Returns the document with the overrides applied. They are appended as members, which win over earlier ones of the same
+    /// name, so that findings keep their line numbers. A document that is not a JSON object is returned unchanged, for the
+    /// gateway's check to reject.
     pub fn apply<'d>(&self, document: &'d [u8]) -> Cow<'d, [u8]> {
         let parsed = (!self.is_empty()).then(|| serde_json::from_slice(document).ok());
         let (Some(Value::Object(root)), Some(body)) = (
@@ -150,7 +153,8 @@ impl ConfigOverride {
     }
 }
 
-/// The keys that a variable names, if the first is a root key. As in KrakenD, underscores stay and dots nest.
+/// Returns the key path that a variable names, if it starts with a root key. As in KrakenD, underscores are part of a key and
+/// dots separate nested keys.
 fn root_path(variable: &str) -> Option<Vec<String>> {
     let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let path: Vec<String> = name.split('.').map(str::to_owned).collect();
@@ -160,7 +164,7 @@ fn root_path(variable: &str) -> Option<Vec<String>> {
 fn is_accidental(path: &[String], text: &str) -> bool {
     match path {
         _ if text.is_empty() => true,
-        // Kubernetes gives a service called `krakend` the port `tcp://10.0.0.1:8080`.
+        // For a service called `krakend`, Kubernetes sets `KRAKEND_PORT` to a value like `tcp://10.0.0.1:8080`.
         [key] if key == "port" => text.contains("://"),
         [key] => IGNORED_KEYS.contains(&key.as_str()),
         _ => false,

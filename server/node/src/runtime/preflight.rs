@@ -1,4 +1,5 @@
-//! What a configuration needs of the machine. Without it a gateway mostly starts all the same, and serves wrongly.
+//! Checks that the files and ports which a configuration needs are available. Without them a gateway usually still starts, but
+//! misbehaves.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,10 @@ use krakend_gateway::{CheckStrictness, check_files};
 use super::ConfigRefusedError;
 use super::krakend::{ExtraListener, extra_listeners};
 
-/// So many are named in one refusal.
+/// The maximum number of findings that one refusal lists.
 const MAX_REPORTED_FINDINGS: usize = 10;
 
-/// Refuses a configuration that names files which cannot be read. May wait for the disk.
+/// Refuses a configuration that references unreadable files. May block on the disk.
 pub(super) fn require_files(document: &[u8]) -> Result<(), ConfigRefusedError> {
     require_readable_files(document, |_| true)
 }
@@ -51,7 +52,8 @@ pub(super) fn require_valid_files(document: &[u8]) -> Result<(), ConfigRefusedEr
     refuse_if_any(report.errors().map(ToString::to_string).collect())
 }
 
-/// Refuses a configuration with a listener that cannot be opened. Those of `open` are the gateway's already.
+/// Refuses a configuration with a listener that cannot be bound. The ports in `open` are skipped, because the gateway already
+/// holds them.
 pub(super) async fn require_free_ports(
     document: &[u8],
     open: &[ExtraListener],
@@ -59,7 +61,7 @@ pub(super) async fn require_free_ports(
     let mut needed = extra_listeners(document);
     needed.retain(|listener| open.iter().all(|it| it.port != listener.port));
     needed.dedup_by_key(|listener| listener.address());
-    // Together, as they would serve.
+    // Keep all sockets bound at the same time, as they would be when serving.
     let (mut sockets, mut errors) = (Vec::new(), Vec::new());
     for listener in needed {
         match listener.bind().await {

@@ -1,4 +1,4 @@
-//! Memory and CPU time of this program and of what it started, from `/proc`.
+//! Reads the memory and CPU usage of this process and its descendants from `/proc`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,29 +7,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Kernel clock ticks are exported to user space at 100 Hz on every Linux.
 const MS_PER_TICK: u64 = 10;
 
-/// What some processes use.
+/// The memory and CPU usage of one or more processes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ResourceUsage {
-    /// Resident now.
+    /// The current resident memory.
     pub(crate) memory_bytes: u64,
-    /// Since they started; grows only.
+    /// The CPU time since the processes started. It never decreases.
     pub(crate) cpu_ms: u64,
 }
 
-/// Who uses how much.
+/// The resource usage of the node's process and of its descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ProcessTreeUsage {
-    /// This program, with the embedded engine.
+    /// The usage of this process, which includes the embedded engine.
     pub(crate) own: ResourceUsage,
-    /// The gateways that it started and all that they started. The CPU time of those that have ended stays counted.
+    /// The usage of the gateway processes and their descendants. It includes the CPU time of those that have exited.
     pub(crate) descendants: ResourceUsage,
 }
 
-/// Reads it. `gateway` is the process that serves, for kernels that do not tell a process's children.
+/// Reads the current usage. `gateway` is the id of the serving process, for kernels that do not list a process's children.
 pub(crate) fn read_usage(gateway: Option<u32>) -> ProcessTreeUsage {
     static HIGHEST_MS: AtomicU64 = AtomicU64::new(0);
     let own_pid = std::process::id();
-    // Before the children: one that ends in between is missed once, which the highest makes good, and never counted twice.
+    // Read the parent before its children, so that a child that exits in between is never counted twice. It is missed once
+    // instead, which the high-water mark compensates for.
     let stat = read_stat(own_pid);
     let mut descendants = ResourceUsage {
         memory_bytes: 0,
@@ -57,14 +58,14 @@ pub(crate) fn read_usage(gateway: Option<u32>) -> ProcessTreeUsage {
     }
 }
 
-/// CPU time of a process, and of those children of its that have ended.
+/// The CPU time of a process, and that of its exited children.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct CpuTimes {
     own_ms: u64,
     exited_children_ms: u64,
 }
 
-/// Nothing for a process that is gone.
+/// Reads a process's CPU times, which are zero if it no longer exists.
 fn read_stat(pid: u32) -> CpuTimes {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"));
     text.ok()
@@ -72,8 +73,8 @@ fn read_stat(pid: u32) -> CpuTimes {
         .unwrap_or_default()
 }
 
-/// User and system time: fields 14 and 15, and 16 and 17 of ended children; counted after the program's name, which may itself
-/// contain spaces and brackets.
+/// Parses user and system time from `/proc/<pid>/stat`: fields 14 and 15, and 16 and 17 for exited children. Fields are counted
+/// from the end of the command name, which may contain spaces and brackets.
 fn parse_stat(text: &str) -> Option<CpuTimes> {
     let after_name = text.rsplit_once(')')?.1;
     let mut fields = after_name.split_whitespace().skip(11);
@@ -95,7 +96,7 @@ fn resident_bytes(pid: u32) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// Starts another program with the kernel's usual pages: it would inherit what this one has asked for itself.
+/// Enables transparent huge pages while `start` spawns a child, which would otherwise inherit this process's opt-out.
 pub(crate) fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
     let disabled = transparent_huge_pages_are_disabled().unwrap_or(false);
@@ -108,7 +109,7 @@ pub(crate) fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     started
 }
 
-/// Whether a process, or one that it started, listens on a TCP port of 127.0.0.1; `None` where the system does not tell.
+/// Whether a process or one of its descendants listens on this TCP port of 127.0.0.1. Returns `None` if `/proc` cannot be read.
 pub(crate) fn is_listening(pid: u32, port: u16) -> Option<bool> {
     let sockets = fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok()?;
     let mut listening = sockets
@@ -131,7 +132,8 @@ pub(crate) fn is_listening(pid: u32, port: u16) -> Option<bool> {
     Some(false)
 }
 
-/// From a line of `/proc/net/tcp`: `0: 0100007F:1F90 00000000:0000 0A ...`, where 0A is a listener and the tenth field its inode.
+/// Returns the socket's inode if this line of `/proc/net/tcp` is a listener on `port`. In `0: 0100007F:1F90 00000000:0000 0A
+/// ...`, state 0A means listening, and the tenth field is the inode.
 fn listening_inode(line: &str, port: u16) -> Option<&str> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, local_port) = fields.get(1)?.split_once(':')?;
@@ -140,7 +142,7 @@ fn listening_inode(line: &str, port: u16) -> Option<&str> {
     (port_matches && address_matches && *fields.get(3)? == "0A").then(|| fields.get(9).copied())?
 }
 
-/// Each thread has the children that it started.
+/// Returns a process's children, which `/proc` lists separately for each thread.
 fn children(pid: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{pid}/task"));
     let lists = threads.into_iter().flatten().filter_map(|thread| {

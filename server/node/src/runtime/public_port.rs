@@ -1,4 +1,4 @@
-//! The public port of a gateway. It follows each configuration: its address, its TLS, its time limits.
+//! The gateway's public port, whose address, TLS settings and timeouts follow the configuration.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,39 +18,39 @@ use super::{ApplyError, ConfigRefusedError, RuntimeOptions, RuntimeStartError};
 use crate::disk::run_blocking;
 use crate::listen::listen_address;
 
-/// See the module.
+/// The server on the public port, which can be reconfigured without losing requests.
 pub(super) struct PublicPort<H> {
     handler: H,
     rebind: RebindPolicy,
     limits: ConnectionLimits,
     proxy_protocol_from: Vec<TrustedNetwork>,
-    /// How long requests may run on an address that is given up.
+    /// How long in-flight requests may continue on the old address after the address changes.
     drain_timeout: Duration,
     state: Mutex<PublicPortState>,
-    /// Addresses that are given up.
+    /// The tasks that drain the servers on old addresses.
     draining: TaskTracker,
-    /// One change at a time.
+    /// Serializes changes to the port.
     change_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 struct PublicPortState {
     address: SocketAddr,
-    /// Bound, and not yet accepting; see [`RuntimeOptions::queues_until_configured`].
+    /// The listener while it is bound but not yet accepting; see [`RuntimeOptions::queues_until_configured`].
     queueing: Option<TcpListener>,
-    /// Absent while queueing, and after the end.
+    /// The running server, or `None` while queueing and after shutdown.
     server: Option<Server>,
 }
 
-/// What a configuration needs of the port, held ready until its gateway serves. Dropping it changes nothing.
+/// The port settings of a new configuration, to be committed once its gateway is ready. Dropping the value cancels the change.
 pub(super) struct PreparedPort {
     port: PortSettings,
-    /// Where nothing listens yet.
+    /// The listener on the new address, if the address changes.
     listener: Option<TcpListener>,
     _guard: OwnedMutexGuard<()>,
 }
 
 impl<H: RequestHandler> PublicPort<H> {
-    /// Takes the port.
+    /// Binds the public port.
     pub(super) fn open(options: &RuntimeOptions, handler: H) -> Result<Self, RuntimeStartError> {
         let listen_error = |source| RuntimeStartError::Listen {
             listen: options.listen,
@@ -97,12 +97,12 @@ impl<H: RequestHandler> PublicPort<H> {
         self.state().server.is_some()
     }
 
-    /// Whether the port could be served as the configuration wants it, apart from the address.
+    /// Checks the configuration's port settings, such as TLS, without binding its address.
     pub(super) fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         load(document).map(|_port| ())
     }
 
-    /// Takes the address that `document` names, where that is another one, and serves nobody there.
+    /// Test-binds the address in `document` if it differs from the current one. No connections are accepted on it.
     pub(super) fn try_address(
         &self,
         document: &[u8],
@@ -114,7 +114,7 @@ impl<H: RequestHandler> PublicPort<H> {
         }
         let overlaps = target.ip().is_unspecified() || current.ip().is_unspecified();
         if overlaps && target.port() == current.port() {
-            // A listener there would get clients of the one that serves. So only the IP is tried.
+            // An overlapping listener would take connections from the serving one, so test only the IP address.
             target.set_port(0);
         }
         listen(target)
@@ -124,7 +124,7 @@ impl<H: RequestHandler> PublicPort<H> {
             })
     }
 
-    /// Reads the certificates that `document` names, and takes its address where that is another one.
+    /// Loads the certificates that `document` references, and binds its address if that differs from the current one.
     pub(super) async fn prepare(&self, document: &[u8]) -> Result<PreparedPort, ApplyError> {
         let guard = self.change_lock.clone().lock_owned().await;
         let port = load(document)?.with_proxy_protocol_from(&self.proxy_protocol_from);
@@ -152,7 +152,7 @@ impl<H: RequestHandler> PublicPort<H> {
         })
     }
 
-    /// Serves the port as the configuration wants it. Requests on an address that is given up end first.
+    /// Activates the prepared settings. If the address changes, the old server drains its requests before it closes.
     pub(super) fn commit(&self, prepared: PreparedPort) {
         let mut state = self.state();
         let queueing = state.queueing.take();
@@ -182,7 +182,7 @@ impl<H: RequestHandler> PublicPort<H> {
         }
     }
 
-    /// Reads the certificates of the configuration that serves anew.
+    /// Reloads the certificates of the current configuration.
     pub(super) async fn reload_certificates(&self) -> Result<(), ApplyError> {
         let reloading = self
             .state()
@@ -195,7 +195,7 @@ impl<H: RequestHandler> PublicPort<H> {
         }
     }
 
-    /// Stops accepting, ends what is open, at the latest after `grace`.
+    /// Stops accepting, and gives open connections up to `grace` to finish.
     pub(super) async fn close(&self, grace: Duration) {
         self.state().queueing = None;
         let server = self.state().server.take();
@@ -220,7 +220,8 @@ fn log_unfinished(unfinished: usize) {
     }
 }
 
-/// What is no JSON object is for the gateway's own check to judge.
+/// Loads the port settings. A document that is not a JSON object yields the defaults, and is left for the gateway's check to
+/// reject.
 fn load(document: &[u8]) -> Result<PortSettings, ApplyError> {
     let root: Map<String, Value> = serde_json::from_slice(document).unwrap_or_default();
     Ok(run_blocking(|| PortSettings::load(&root)).map_err(refusal)?)

@@ -1,4 +1,4 @@
-//! A version's specs, sent to a gateway that serves nobody else.
+//! Runs a version's test specs against a trial gateway that receives no client traffic.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use super::ConfigRefusedError;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_BODY_BYTES: usize = 16 << 20;
-/// After so many failures the rest tell nothing new.
+/// The run stops after this many failures, because further ones add little information.
 const MAX_REPORTED_FAILURES: usize = 5;
 
-/// One after the other, by name: a later one may need what an earlier one did.
+/// Runs the specs sequentially in name order, because a spec may depend on the effects of an earlier one.
 pub(super) async fn run(
     specs: &[(String, TestSpec)],
     gateway: SocketAddr,
@@ -79,7 +79,7 @@ async fn send(spec: &TestSpec, gateway: SocketAddr) -> anyhow::Result<ActualResp
     let request = request.context("its request cannot be sent")?;
     let stream = TokioIo::new(TcpStream::connect(gateway).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    // It ends with the sender.
+    // The connection task ends when `sender` is dropped.
     tokio::spawn(connection);
     let (head, body) = sender.send_request(request).await?.into_parts();
     let body = Limited::new(body, MAX_BODY_BYTES).collect().await;

@@ -1,4 +1,4 @@
-//! What answers on the public port: either engine. The port and its connections stay when the other one takes over.
+//! Dispatches requests on the public port to the active engine. The port and its connections survive an engine change.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -15,17 +15,17 @@ use super::krakend::{FrontProxy, FrontProxyBody};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// See the module. Clones share everything.
+/// The request handler that delegates to the active engine. Clones share all state.
 #[derive(Clone)]
 pub(super) struct EngineSwitch {
     pub(super) engine: Engine,
     pub(super) front_proxy: FrontProxy,
-    /// A request holds the inner one until its engine has taken it in.
+    /// The active engine. Each request holds a clone of the inner `Arc` until that engine has accepted it.
     active: Arc<RwLock<Arc<EngineKind>>>,
 }
 
 impl EngineSwitch {
-    /// Both engines count into the same statistics.
+    /// Creates both engines, which record into the same statistics.
     pub(super) fn new(active: EngineKind) -> Self {
         let statistics = GatewayStatistics::new();
         Self {
@@ -39,8 +39,8 @@ impl EngineSwitch {
         *self.dispatch_guard()
     }
 
-    /// Sends new requests to `engine`. Comes back once none is on its way to the other one, which may then give its
-    /// configuration up.
+    /// Sends new requests to `engine`. Returns once no request is still being dispatched to the previous engine, which may then
+    /// unload its configuration.
     pub(super) async fn switch_to(&self, engine: EngineKind) {
         let previous = {
             let active = self.active.write();
@@ -80,7 +80,7 @@ impl RequestHandler for EngineSwitch {
                     .map(Either::Left)
             }
             EngineKind::Krakend => {
-                // Boxed, or each connection of the embedded engine would keep room for it.
+                // The future is boxed, or its size would add to every connection of the embedded engine too.
                 let response = Box::pin(self.front_proxy.handle(request, peer));
                 hold_until_polled(response, dispatch_guard)
                     .await
@@ -113,7 +113,8 @@ impl RequestHandler for EngineSwitch {
     }
 }
 
-/// Both engines take a request in, and keep its configuration for it, before they first wait for anything.
+/// Holds the guard through the first poll of `response`. That is enough, because both engines pin their configuration for a
+/// request before their first await.
 fn hold_until_polled<F: Future + Unpin>(
     mut response: F,
     dispatch_guard: Arc<EngineKind>,

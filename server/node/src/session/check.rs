@@ -1,4 +1,4 @@
-//! What this node's gateway says of a document that may be published, or of a version that is to be ordered.
+//! Handles a manager's requests to check a document before publication, and to prepare a version before it is ordered.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::applier::{OrderApplier, download};
 use crate::orders::DesiredVersion;
 use crate::runtime::ApplyError;
 
-/// Documents at a time: each costs a process, and the gateway that serves needs the processor more.
+/// Limits concurrent checks. Each one starts a process, which competes with the serving gateway for CPU.
 static CHECK_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// Has the gateway judge the document; nothing that serves is touched.
+/// Runs the gateway's check on the document, without affecting traffic.
 pub async fn check_document(
     id: u64,
     request: &CheckDocument,
@@ -26,7 +26,7 @@ pub async fn check_document(
     build_response(id, check(request, manager, applier).await)
 }
 
-/// Fetches and tries a version; nothing that serves is touched.
+/// Downloads and dry-runs a version, without affecting traffic.
 pub async fn prepare(
     id: u64,
     request: &Prepare,

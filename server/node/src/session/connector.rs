@@ -1,3 +1,5 @@
+//! The loop that enrols the node, connects it to the leader, and reconnects when a session ends.
+
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -24,33 +26,33 @@ use crate::trust::{
     session_tls,
 };
 
-/// The words of the documents of 2017, letter for letter.
+/// This message is quoted verbatim from the product's documentation of 2017.
 const NO_SEAT_MESSAGE: &str = "Your current subscription does not allow more nodes running. Please upgrade to add more nodes.";
 
-/// What came of leaving.
+/// The outcome of the node's attempt to leave the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveOutcome {
-    /// The leader has committed it.
+    /// The leader has committed the node's goodbye.
     Confirmed,
-    /// No leader has answered.
+    /// No leader responded in time.
     Unconfirmed,
-    /// There was no place to give up.
+    /// The node had no seat to release.
     NeverJoined,
 }
 
-/// Whether the node runs or ends.
+/// Whether the node is running or shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodePhase {
     Running,
-    /// The gateway has ended and its last statistics are spooled; until then, goodbye is tried.
+    /// The gateway has stopped and its last statistics are spooled. The node tries to send its goodbye until `deadline`.
     Leaving {
         deadline: Instant,
-        /// The seat is given back at once.
+        /// Whether the node leaves permanently, which releases its seat at once.
         is_permanent: bool,
     },
 }
 
-/// Finds the leader and stays with it, for as long as the program runs.
+/// Finds the leader and maintains a session with it for as long as the node runs.
 pub struct LeaderConnector {
     pub settings: NodeSettings,
     pub store: Arc<NodeStore>,
@@ -61,18 +63,18 @@ pub struct LeaderConnector {
     pub status: Arc<StatusReporter>,
     pub lease: Arc<LeaseTracker>,
     pub phase: watch::Receiver<NodePhase>,
-    /// Changes where somebody wants a new session.
+    /// Signals that a new session is requested, as after SIGHUP.
     pub reconnect: watch::Receiver<()>,
-    /// In this run, in whatever session: the leader may have heard it.
+    /// Whether any session of this run has sent a goodbye, which the leader may have received.
     pub sent_goodbye: AtomicBool,
     pub operations: Arc<NodeOperations>,
     pub log_throttle: Mutex<LogThrottle>,
-    /// For how old a manager's certificate may be.
+    /// The group's time, against which the validity of a manager's certificate is checked.
     pub time: ClusterClock,
 }
 
 impl LeaderConnector {
-    /// Ends only when the node leaves; what came of that. Its place in gossip is for the caller to give up.
+    /// Runs sessions until the node leaves, and returns the outcome. The caller is responsible for leaving gossip.
     pub async fn run(&self) -> LeaveOutcome {
         let Some(mut enrollment) = self.enrollment().await else {
             return LeaveOutcome::NeverJoined;
@@ -89,7 +91,7 @@ impl LeaderConnector {
                 true => {}
                 false => self.withdraw_from_gossip(membership.take()).await,
             }
-            // Certificate and trust change while the node runs.
+            // Reload the enrolment, because the certificate and the trusted CAs change at run time.
             if let Ok(Some(newest)) = self.store.update_enrollment(|_| {}) {
                 enrollment = newest;
             }
@@ -118,7 +120,7 @@ impl LeaderConnector {
             if was_joined {
                 self.log_throttle().reset();
             }
-            // A refusal is an answer, but no reason to ask again at once.
+            // After a rejection the backoff is not reset, although the manager was reachable.
             if was_joined && !matches!(end, SessionEndReason::Rejected { .. }) {
                 backoff.reset();
             }
@@ -126,7 +128,7 @@ impl LeaderConnector {
                 tracing::info!("left the cluster");
                 return LeaveOutcome::Confirmed;
             }
-            // Whom the leader does not know has nothing to say goodbye to.
+            // A node that the leader rejects is not registered, so it needs no goodbye.
             if matches!(end, SessionEndReason::Rejected { .. })
                 && *self.phase.borrow() != NodePhase::Running
             {
@@ -150,7 +152,7 @@ impl LeaderConnector {
         LeaveOutcome::Unconfirmed
     }
 
-    /// Comes back when a member's lease ends; never for a node that is no member.
+    /// Returns when the lease expires. Never returns if the node is not a gossip member.
     async fn wait_for_lease_expiry(&self, is_member: bool) {
         let mut valid = self.lease.watch_valid();
         if !is_member || valid.wait_for(|valid| !valid).await.is_err() {
@@ -158,10 +160,10 @@ impl LeaderConnector {
         }
     }
 
-    /// This data directory is a copy, and the node that it is a copy of runs: with a join token this machine becomes a
-    /// node of its own. Without the certainty of being the copy it stays who it is, and is refused.
+    /// Handles another running node with the same id. If this data directory is known to be the copy, the machine enrols as a new
+    /// node with a join token. Otherwise it keeps its identity, and the leader keeps rejecting it.
     async fn enroll_as_new_node(&self, enrollment: &NodeEnrollment, address: &str) {
-        // Two with one id in the pool would push each other out.
+        // Two gossip members with the same id would keep evicting each other.
         self.lease
             .discard("another machine runs with this node's id");
         if !self.store.is_copy() {
@@ -250,7 +252,7 @@ impl LeaderConnector {
         }
     }
 
-    /// A certificate that has run out is good for one thing: the next.
+    /// Renews an expired certificate, which managers accept for this purpose only.
     async fn renew_expired_certificate(&self, enrollment: &NodeEnrollment, address: &str) {
         let connection = match self.connect(enrollment, address).await {
             Ok(connection) => connection,
@@ -266,7 +268,7 @@ impl LeaderConnector {
         }
     }
 
-    /// With another join token than those that were tried, this node may come back as who it was.
+    /// Tries to enrol again under the same node id, which can succeed once a new join token is provided.
     async fn reenroll(&self, enrollment: &NodeEnrollment, address: &str) {
         let Ok(token) = join_token::find(&self.settings) else {
             return;
@@ -307,7 +309,7 @@ impl LeaderConnector {
                 self.delay(backoff.next_delay(rand::random())).await;
             }
             SessionEndReason::Lost(reason) => {
-                // Who was not reached is in the reason.
+                // Connection errors already include the manager's address.
                 self.warn_throttled(match reason.contains(address) {
                     true => reason,
                     false => {
@@ -316,7 +318,7 @@ impl LeaderConnector {
                 });
                 self.delay(backoff.next_delay(rand::random())).await;
             }
-            // Until the next session neither that nor gossip shows the leader a sign of life.
+            // Reconnect to the same leader at once. Until then, neither a session nor gossip shows it that this node is alive.
             SessionEndReason::LeaseGranted | SessionEndReason::Reconnect => {
                 selector.prefer(address)
             }
@@ -332,7 +334,7 @@ impl LeaderConnector {
         let is_repeated = self.status.set_rejected(message);
         if code == "no-seat" {
             if !is_repeated {
-                // Plainly as well: this line is looked for by its words.
+                // Also print the message without log formatting, because it is searched for verbatim.
                 krakend_log::print_stderr!("{NO_SEAT_MESSAGE}");
                 tracing::warn!("{NO_SEAT_MESSAGE}");
                 tracing::info!("the gateway keeps serving; retrying the join automatically");
@@ -342,7 +344,7 @@ impl LeaderConnector {
         }
     }
 
-    /// Who this node is; enrols first where it must.
+    /// Returns the node's enrolment, enrolling first if necessary. Returns `None` if the node stops before that.
     async fn enrollment(&self) -> Option<NodeEnrollment> {
         let mut backoff = RetryBackoff::new(self.settings.retry_max);
         let mut selector = ManagerSelector::new(&self.settings.seeds, &[]);
@@ -389,7 +391,7 @@ impl LeaderConnector {
         enrolling.await.map_err(|error| error.to_string())
     }
 
-    /// For the next start, when the seeds may be gone.
+    /// Persists the managers' addresses for the next start, when the seeds may be gone.
     pub(super) fn save_managers(&self, managers: &[String]) {
         let saved = self.store.update_enrollment(|enrollment| {
             if !managers.is_empty() {
@@ -405,7 +407,7 @@ impl LeaderConnector {
         matches!(*self.phase.borrow(), NodePhase::Leaving { deadline, .. } if Instant::now() > deadline)
     }
 
-    /// Sleeps, but not through the end, nor through that of the lease.
+    /// Sleeps, but wakes early if the node starts to shut down or the lease's validity changes.
     async fn delay(&self, delay: Duration) {
         let mut phase = self.phase.clone();
         let mut valid = self.lease.watch_valid();
@@ -423,7 +425,7 @@ impl LeaderConnector {
         }
     }
 
-    /// Warns of a trouble, and seldom while it lasts.
+    /// Records an error in the status and logs it, throttling repeated warnings.
     pub(super) fn warn_throttled(&self, text: String) {
         self.status.set_error(&text);
         match self.log_throttle().should_log(&text, Instant::now()) {

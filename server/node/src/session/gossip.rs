@@ -1,3 +1,5 @@
+//! Joins and leaves the gossip pool as the node gains and loses its lease.
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -9,12 +11,12 @@ use crate::cluster::{GossipMembership, query_known_members};
 use crate::store::NodeEnrollment;
 
 const GOSSIP_LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two attempts to join gossip while a session lasts.
+/// The range of the random delay between attempts to join gossip during a session.
 const GOSSIP_RETRY_DELAY: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(30);
 
-/// The node's place in gossip, for as long as it has a lease.
+/// The node is a gossip member only while it has a valid lease.
 impl LeaderConnector {
-    /// What kept this node out of gossip may be over while the session lasts.
+    /// Keeps trying to join gossip during a session, because the earlier failure may have been transient.
     pub(super) async fn retry_join_gossip(
         &self,
         enrollment: &NodeEnrollment,
@@ -55,7 +57,7 @@ impl LeaderConnector {
         }
     }
 
-    /// The gossip's hint; without gossip one that never changes.
+    /// Subscribes to gossip's leader hint. Without a membership, the hint is empty and never changes.
     pub(super) fn hint(
         &self,
         membership: Option<&GossipMembership>,
@@ -66,7 +68,8 @@ impl LeaderConnector {
         }
     }
 
-    /// What members say to a node that is none and finds no manager where they were: those that it knew may all have moved.
+    /// Queries gossip members for the managers' addresses. A non-member does this when it reaches no manager, because all the
+    /// managers that it knows may have moved.
     pub(super) async fn query_hint(
         &self,
         enrollment: &NodeEnrollment,
@@ -81,7 +84,7 @@ impl LeaderConnector {
             tracing::debug!("no member was asked for the managers: {error}");
             ClusterHint::default()
         });
-        // What members believe may be older than what this node knows.
+        // Keep the known managers too, because the members' list may be older.
         for manager in managers {
             if !hint.managers.contains(manager) {
                 hint.managers.push(manager.clone());
@@ -90,7 +93,8 @@ impl LeaderConnector {
         hint
     }
 
-    /// The free version is no member: says in gossip that it withdraws, and carries no order out.
+    /// Announces the withdrawal in gossip and drops the pending order, because the free version does not take part in the
+    /// cluster.
     pub(super) async fn withdraw_from_gossip(&self, membership: Option<GossipMembership>) {
         let Some(membership) = membership else { return };
         self.status.update(|status| status.gossip = None);

@@ -1,13 +1,15 @@
+//! Throttles repeated warnings with exponential backoff.
+
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// The same trouble is told again after this long, then after twice as long each time.
+/// A repeated message is logged again after this interval, which then doubles each time.
 const INITIAL_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(3600);
-/// Texts that are remembered; beyond that all are forgotten, and told once more.
+/// How many distinct messages are tracked. Beyond that the throttle is reset, so each is logged once more.
 const MAX_TRACKED_MESSAGES: usize = 100;
 
-/// Which troubles were told: one that lasts must not fill the log, also when it has a text for each manager.
+/// Tracks logged messages, so that a persistent error does not flood the log, even if its text differs for each manager.
 #[derive(Debug, Default)]
 pub struct LogThrottle(HashMap<String, ThrottledMessage>);
 
@@ -18,7 +20,7 @@ struct ThrottledMessage {
 }
 
 impl LogThrottle {
-    /// Whether this is to be told now; from then on it counts as told.
+    /// Returns whether the message should be logged now, and if so records it as logged.
     pub fn should_log(&mut self, text: &str, now: Instant) -> bool {
         if let Some(entry) = self.0.get_mut(text) {
             if now.duration_since(entry.logged_at) < entry.interval {
@@ -42,7 +44,7 @@ impl LogThrottle {
         true
     }
 
-    /// All is well: what comes after it is news.
+    /// Resets the throttle after a recovery, so that the next error is logged at once.
     pub fn reset(&mut self) {
         self.0.clear();
     }

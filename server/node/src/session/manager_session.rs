@@ -1,3 +1,5 @@
+//! The message loop of one session with a manager.
+
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -27,16 +29,16 @@ use crate::store::{GossipKeys, NodeEnrollment};
 use crate::trust::{ManagerConnection, renew};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Managers send a heartbeat each second.
+/// The session is lost after this much silence. Managers send a heartbeat every second.
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
-/// The registration is committed before the first answer.
+/// The first response takes longer, because the leader commits the registration first.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long the end waits for acknowledged statistics, then for the farewell.
+/// How long shutdown waits for the last statistics to be acknowledged.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(3);
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 const OUTGOING_CAPACITY: usize = 64;
 
-/// Tells this process from another one with the same store, on a cloned machine.
+/// Distinguishes this process from one with the same store on a cloned machine.
 static RUN_ID: LazyLock<Uuid> = LazyLock::new(Uuid::new_v4);
 
 /// One session with one manager.
@@ -50,7 +52,7 @@ pub struct ManagerSession<'a> {
 }
 
 impl ManagerSession<'_> {
-    /// Lives until the session ends.
+    /// Runs the session, and returns the reason why it ended.
     pub async fn run(mut self) -> SessionEndReason {
         match self.event_loop().await {
             Ok(never) => match never {},
@@ -62,7 +64,7 @@ impl ManagerSession<'_> {
         let (out, outgoing) = mpsc::channel(OUTGOING_CAPACITY);
         let mut state = SessionState::new(out, self.node.lease.boot_ms());
         let node = self.node;
-        // Before the greeting, so that nothing falls between the two.
+        // Subscribe before sending `Hello`, so that no change in between is missed.
         let mut acks = node.applier.acknowledgements();
         let mut reconnect = node.reconnect.clone();
         reconnect.mark_unchanged();
@@ -94,7 +96,7 @@ impl ManagerSession<'_> {
                 Ok(()) = file.changed() => {}
                 Ok(()) = acks.changed() => {
                     let ack = acks.borrow_and_update().clone();
-                    // A changed engine is told first: the next greeting has it, with what serves.
+                    // After an engine change, the next `Hello` reports engine and version instead.
                     if let Some(ack) = ack.filter(|_| gateway().1 == registered.1) {
                         state.send(Outbound::Acknowledgement(ack))?;
                     }
@@ -109,7 +111,8 @@ impl ManagerSession<'_> {
             if state.awaits_seat && self.is_leaving() {
                 return Err(SessionEndReason::no_seat());
             }
-            // A restart onto another KrakenD release is answered first; each open question holds a sender.
+            // Before reconnecting, reply to open requests, such as a restart onto another KrakenD release. Each of them holds a
+            // sender.
             if gateway() != registered && state.out.strong_count() == 1 {
                 return Err(SessionEndReason::Reconnect);
             }
@@ -190,7 +193,7 @@ impl ManagerSession<'_> {
     ) -> Result<(), SessionEndReason> {
         match message {
             Inbound::Welcome(welcome) => self.welcome(&welcome, state),
-            // The free version gets no orders, except for the serving version.
+            // The free version ignores orders, except those for the serving version.
             Inbound::Desired(_) if !self.node.lease.check() => {}
             Inbound::Desired(desired) | Inbound::Serving(desired) => {
                 match NodeOrder::from_wire(&desired) {
@@ -206,7 +209,7 @@ impl ManagerSession<'_> {
                 let stream = uuid_from("stream", &ack.stream);
                 let stream = stream.map_err(|error| SessionEndReason::Lost(error.to_string()))?;
                 self.node.spool.acknowledge(stream, ack.through_seq);
-                // One that committed less than it got would get the same batch for ever, without a pause.
+                // After a partial commit, the same batch would be resent in a busy loop.
                 if let Some((sent, through)) = state.in_flight.take()
                     && (sent != stream || ack.through_seq < through)
                 {
@@ -237,7 +240,7 @@ impl ManagerSession<'_> {
         Ok(())
     }
 
-    /// Answered when it is done; meanwhile the session goes on.
+    /// Handles a request in its own task, so that the session continues meanwhile.
     fn reply(&self, request: wire::Question, state: &SessionState) {
         let (operations, out) = (self.node.operations.clone(), state.out.clone());
         let applier = self.node.applier.clone();
@@ -256,7 +259,7 @@ impl ManagerSession<'_> {
                 _ => operations.reply(request).await,
             };
             let message = Some(Outbound::Answer(reply));
-            // Who has hung up asks again over the next session.
+            // If the session has ended, the manager repeats the request in the next one.
             let _ = out.send(NodeMessage { message }).await;
         });
     }
@@ -296,7 +299,7 @@ impl ManagerSession<'_> {
     ) -> Result<(), SessionEndReason> {
         let boot_ms = self.node.lease.boot_ms();
         let issued_ms = state.earliest_issue_ms(lease.heard_ms, boot_ms);
-        // The group that it names may be another since the last one.
+        // Reload the enrolment, because the previous lease may have changed its group.
         if let Ok(Some(enrollment)) = self.node.store.update_enrollment(|_| {}) {
             self.enrollment = enrollment;
         }
@@ -315,7 +318,7 @@ impl ManagerSession<'_> {
         }
     }
 
-    /// Authorities that are no longer sent are no longer believed.
+    /// Replaces the trusted CAs and lease keys, so those no longer sent are distrusted.
     fn on_trust(&mut self, trust: &wire::Trust, state: &mut SessionState) {
         let first = self.node.time.set(trust.time_ms);
         if first || !self.node.lease.is_valid() {
@@ -343,7 +346,7 @@ impl ManagerSession<'_> {
         }
     }
 
-    /// Fetches a new certificate over this session's connection; the manager then asks for a new session, which uses it.
+    /// Renews the certificate over this connection. The manager then requests a new session, which uses it.
     fn spawn_renewal(&self, spread_ms: u64, out: mpsc::Sender<NodeMessage>) -> JoinHandle<()> {
         let (store, client) = (self.node.store.clone(), self.connection.client.clone());
         let delay = Duration::from_millis(rand::random_range(0..=spread_ms));
@@ -361,7 +364,7 @@ impl ManagerSession<'_> {
         })
     }
 
-    /// Acknowledged once it is on disk and in use: then the others may rely on it.
+    /// Installs and persists the gossip keys before acknowledging them, so that other members can rely on them.
     fn on_keys(&self, ring: &wire::KeyRing, state: &SessionState) -> Result<(), SessionEndReason> {
         let Some(keys) = GossipKeys::from_wire(ring) else {
             tracing::error!(
@@ -392,7 +395,7 @@ impl ManagerSession<'_> {
                 timeout.as_secs()
             )));
         }
-        // A manager of an older version gives a lease with each registration, and none later.
+        // Managers of older releases grant a lease only at registration.
         let session_ms = state.started.elapsed().as_millis() as u64;
         let is_overdue = self.node.lease.is_renewal_overdue(session_ms);
         if state.term.is_some() && is_overdue && !self.is_leaving() {
@@ -429,7 +432,7 @@ impl ManagerSession<'_> {
         }))
     }
 
-    /// Says goodbye once the final statistics are committed, or have had their time.
+    /// Sends the goodbye once the final statistics are committed or have timed out.
     fn leave_when_done(&self, state: &mut SessionState) -> Result<(), SessionEndReason> {
         let NodePhase::Leaving {
             is_permanent: for_good,
@@ -469,7 +472,7 @@ fn ejected_hosts(hosts: Vec<krakend_gateway::EjectedHost>) -> Vec<wire::EjectedH
     on_wire.collect()
 }
 
-/// What the manager said, or that the connection broke: the protocol's words for that tell nobody more.
+/// Returns the manager's message, or a generic one for transport errors, whose details do not help.
 fn describe_status(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
         Some(_) => "the connection broke".into(),
@@ -477,8 +480,8 @@ fn describe_status(status: &tonic::Status) -> String {
     }
 }
 
-/// Gossip first: the next session tells the manager where this node is. Who is leaving has no use for it, and would register
-/// once more after its goodbye: the history would tell of a return that was none.
+/// Whether to end the session and join gossip, so that the next `Hello` has the gossip address. A leaving node must not:
+/// registering after its goodbye would record a false return.
 fn should_join_gossip(has_lease: bool, is_member: bool, phase: NodePhase) -> bool {
     has_lease && !is_member && phase == NodePhase::Running
 }

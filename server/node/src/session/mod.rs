@@ -1,4 +1,4 @@
-//! The node's life with a manager.
+//! The node's sessions with the leader: connecting, exchanging messages and leaving.
 
 mod check;
 mod connector;
@@ -10,10 +10,10 @@ mod state;
 pub use connector::{LeaderConnector, LeaveOutcome, NodePhase};
 pub use log_throttle::LogThrottle;
 
-/// How a session ended.
+/// The reason why a session ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SessionEndReason {
-    /// The manager does not lead. Empty: it knows no leader.
+    /// The manager is not the leader. `leader` is empty if it knows of none.
     Redirect {
         leader: String,
         managers: Vec<String>,
@@ -22,23 +22,23 @@ pub enum SessionEndReason {
         code: String,
         message: String,
     },
-    /// Gossip names a newer leader.
+    /// Gossip reports a leader with a newer term.
     NewLeader,
     Lost(String),
     /// The manager has committed the goodbye.
     Left,
-    /// This node may take part from now on: it does so with its next session.
+    /// The node has a lease and may join gossip. It reconnects to register as a member.
     LeaseGranted,
-    /// Too little of the lease is left: another registration renews it.
+    /// The lease is about to expire, so the node registers again to renew it.
     RenewalDue,
-    /// What this node said of itself has changed: its gateway's address or engine, or the certificate that it shows.
+    /// The node must register again, because its gateway's address, its engine or its certificate has changed.
     Reconnect,
-    /// The lease has ended: this node must not take part any more.
+    /// The lease has expired, so the node must withdraw from the cluster.
     LeaseExpired,
 }
 
 impl SessionEndReason {
-    /// A node that stops while it waits for a seat: it has nothing to say goodbye to.
+    /// The reason for a node that stops while it waits for a seat. It is not registered, so it sends no goodbye.
     fn no_seat() -> Self {
         Self::Rejected {
             code: "no-seat".into(),

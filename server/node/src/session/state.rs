@@ -1,4 +1,4 @@
-//! What one session remembers.
+//! The mutable state of one session with a manager.
 
 use std::time::Instant;
 
@@ -11,30 +11,30 @@ use uuid::Uuid;
 use super::SessionEndReason;
 use super::manager_session::HEARTBEAT_TIMEOUT;
 
-/// This side turns to its messages at least with each heartbeat.
+/// The session loop runs at least once per heartbeat, so a gap longer than this means that the process was stalled.
 const STALL_THRESHOLD_MS: u64 = 2_000;
 
 pub(super) struct SessionState {
     pub(super) out: mpsc::Sender<NodeMessage>,
-    /// Of the manager that welcomed us.
+    /// The Raft term of the leader that accepted the session; `None` until its `Welcome` arrives.
     pub(super) term: Option<u64>,
-    /// It keeps our question until there is a seat.
+    /// Whether the leader has queued the registration until a seat is free.
     pub(super) awaits_seat: bool,
     pub(super) started: Instant,
-    /// The boot clock when this side last turned to its messages, and before it last stood still.
+    /// The boot clock time at which the session loop last ran.
     last_tick_boot_ms: u64,
     last_stall: Option<ProcessStall>,
     pub(super) last_received: Instant,
-    /// The batch without an answer: one at a time.
+    /// The stream and last sequence number of the unacknowledged statistics batch. Only one batch is in flight at a time.
     pub(super) in_flight: Option<(Uuid, u64)>,
     pub(super) renewing: Option<JoinHandle<()>>,
     pub(super) leaving_since: Option<Instant>,
     pub(super) goodbye_at: Option<Instant>,
-    /// What was last said of the gateway's file.
+    /// The drift state of the gateway's file that was last sent to the manager.
     pub(super) sent_file_state: Option<wire::FileState>,
 }
 
-/// From when until when this process did nothing, by the boot clock.
+/// A period on the boot clock during which this process did not run.
 #[derive(Clone, Copy)]
 struct ProcessStall {
     from_ms: u64,
@@ -59,7 +59,8 @@ impl SessionState {
         }
     }
 
-    /// Notices that the process was paused: what is read now may have waited for it.
+    /// Records an iteration of the session loop, and detects a stall. Messages that are read after a stall may have been buffered
+    /// throughout it.
     pub(super) fn tick(&mut self, boot_ms: u64) {
         if boot_ms.saturating_sub(self.last_tick_boot_ms) > STALL_THRESHOLD_MS {
             self.last_stall = Some(ProcessStall {
@@ -70,8 +71,9 @@ impl SessionState {
         self.last_tick_boot_ms = boot_ms;
     }
 
-    /// The boot clock at a moment after which a lease that is read now was issued. A manager that knows says it; otherwise it
-    /// is no longer under way than a silence may last, but for a pause of this process.
+    /// Returns the earliest boot clock time at which a lease received now can have been issued. That is `echoed_ms`, if the
+    /// manager echoed this node's clock. Otherwise the lease is at most one heartbeat timeout old, unless this process was
+    /// stalled.
     pub(super) fn earliest_issue_ms(&self, echoed_ms: u64, boot_ms: u64) -> u64 {
         if echoed_ms > 0 {
             return echoed_ms;
@@ -105,15 +107,15 @@ mod tests {
         let mut state = state();
         state.tick(101_000);
         assert_eq!(state.earliest_issue_ms(0, 101_000), 98_000);
-        // Stopped for an hour; other messages are read before the lease.
+        // The process is stopped for an hour, and then reads other messages before the lease.
         state.tick(3_701_000);
         state.tick(3_701_010);
         assert_eq!(state.earliest_issue_ms(0, 3_701_010), 101_000);
         state.tick(3_702_000);
         assert_eq!(state.earliest_issue_ms(0, 3_702_000), 101_000);
-        // The manager's word goes first.
+        // The time that the manager echoed takes precedence.
         assert_eq!(state.earliest_issue_ms(100_500, 3_702_000), 100_500);
-        // Long after it, nothing is old any more.
+        // Long after the stall, it no longer affects a lease's age.
         for second in 3_703..3_720 {
             state.tick(second * 1_000);
         }

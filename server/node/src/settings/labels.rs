@@ -1,4 +1,4 @@
-//! Labels: what rollouts and people tell nodes apart by.
+//! Parses the node's labels, by which rollouts and operators select nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 
 const MAX_LABELS: usize = 32;
-/// Of a key, and of a value.
+/// The maximum length of a label's key, and of its value.
 const MAX_CHARACTERS: usize = 63;
 
-/// A map, a list or a text, as texts of `key=value`: for `deserialize_with`.
+/// Deserializes a map, a list or a string into `key=value` strings, for `deserialize_with`.
 pub(super) fn written<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
@@ -41,10 +41,10 @@ impl<'de> Visitor<'de> for LabelsVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
         let mut texts = Vec::new();
-        // Read as text, a number stays as it was written: 1.10 is not 1.1.
+        // Read values as strings, so that a number such as 1.10 does not become 1.1.
         while let Some((key, value)) = entries.next_entry::<String, Option<String>>()? {
             let value = value.unwrap_or_default();
-            // Here, because in a text a comma would begin another label.
+            // Validate before joining, because a comma in the joined string would begin another label.
             let (key, value) = validate(&key, &value)
                 .map_err(|reason| de::Error::custom(format!("the label `{key}`: {reason}")))?;
             texts.push(format!("{key}={value}"));
@@ -53,7 +53,7 @@ impl<'de> Visitor<'de> for LabelsVisitor {
     }
 }
 
-/// The labels in texts of `key=value,key=value`. Those that cannot hold are found.
+/// Parses strings of the form `key=value,key=value`. Invalid labels are reported to `diagnostics`.
 pub(super) fn parse(
     texts: &[String],
     diagnostics: &mut SettingsDiagnostics,
@@ -88,7 +88,7 @@ pub(super) fn parse(
     labels
 }
 
-/// Without the blanks around them.
+/// Validates a label, and returns its key and value with surrounding whitespace trimmed.
 fn validate<'a>(key: &'a str, value: &'a str) -> Result<(&'a str, &'a str), String> {
     let (key, value) = (key.trim(), value.trim());
     if !is_label_key(key) {

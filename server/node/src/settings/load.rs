@@ -1,3 +1,5 @@
+//! Merges the settings from flags, environment and file, validates them, and fills in defaults.
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,10 +29,10 @@ const JOIN_SECRET: &str = "KRAKEND_NODE_JOIN_SECRET";
 const GOSSIP_PORT: u16 = 7000;
 
 impl NodeSettings {
-    /// Reads and merges. A file that the user named must exist; the default one may be missing.
+    /// Reads and merges the settings. A file that the user named must exist; the default one may be missing.
     ///
     /// # Errors
-    /// All that is wrong.
+    /// The error lists every invalid setting.
     pub fn load(
         flags: PartialSettings,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -72,7 +74,7 @@ impl PartialSettings {
             shutdown_delay_s: self.shutdown_delay_s.or(other.shutdown_delay_s),
             name: self.name.or(other.name),
             labels: self.labels.or(other.labels),
-            // Each name by itself: the later one wins.
+            // Variables are merged by name, and later entries win.
             variables: Some(
                 [other.variables, self.variables]
                     .into_iter()
@@ -102,7 +104,7 @@ impl PartialSettings {
         }
     }
 
-    /// What cannot hold is found, and something stands in for it.
+    /// Fills in defaults and validates. An invalid value is reported to `diagnostics` and replaced by a placeholder.
     fn resolve(self, diagnostics: &mut SettingsDiagnostics) -> NodeSettings {
         let mut address = |key, value: &String| {
             let address = host_and_port(value, GOSSIP_PORT);

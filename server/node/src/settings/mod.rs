@@ -1,4 +1,5 @@
-//! Settings: flag, then environment (`KRAKEND_NODE_<KEY>`), then file. Read in this one place.
+//! The node's settings, all of which are read here. A flag takes precedence over the environment (`KRAKEND_NODE_<KEY>`), and the
+//! environment over the file.
 
 mod labels;
 mod load;
@@ -35,7 +36,7 @@ pub enum GatewayChoice {
 }
 
 impl GatewayChoice {
-    /// With the program that is named, if one is.
+    /// Converts the choice into an engine selection, using `krakend_bin` as the binary if it is given.
     pub fn with_binary(self, krakend_bin: Option<&Path>) -> EngineSelection {
         match self {
             Self::Auto => EngineSelection::Auto,
@@ -174,20 +175,20 @@ pub struct PartialSettings {
     pub log_level: Option<String>,
 }
 
-/// Settings that hold.
+/// The effective settings, merged and validated, with defaults filled in.
 #[derive(Clone)]
 pub struct NodeSettings {
     pub seeds: Vec<String>,
     pub data_dir: PathBuf,
     pub join_token_file: PathBuf,
-    /// From the environment; wins over the file.
+    /// The join token from the environment, which takes precedence over `join_token_file`.
     pub join_token: Option<Zeroizing<String>>,
     pub join_secret_file: Option<PathBuf>,
-    /// From the environment; wins over the file.
+    /// The join secret from the environment, which takes precedence over `join_secret_file`.
     pub join_secret: Option<Zeroizing<String>>,
     pub ephemeral: bool,
     pub config_fallback: bool,
-    /// Set by `run -d`.
+    /// Whether `/__debug/` is enabled, which `run -d` does.
     pub opens_debug_endpoint: bool,
     pub name: String,
     pub labels: BTreeMap<String, String>,
@@ -209,6 +210,6 @@ pub struct NodeSettings {
     pub retry_max: Duration,
     pub log_format: LogFormat,
     pub log_level: String,
-    /// What was given and does nothing.
+    /// Warnings about settings that were given but have no effect.
     pub warnings: Vec<String>,
 }

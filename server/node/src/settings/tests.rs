@@ -1,3 +1,5 @@
+//! Tests of the precedence, parsing and validation of the node's settings.
+
 use krakend_settings::keys;
 
 use super::{InvalidSettingsError, NodeSettings, PartialSettings};
@@ -80,7 +82,7 @@ fn an_unknown_key_is_an_error_and_an_unknown_variable_a_warning_both_with_a_sugg
     );
 }
 
-/// `deploy/service.yml` as it is, and with every key that is commented out in it.
+/// Loads `deploy/service.yml` both unchanged and with all its commented-out keys enabled.
 #[test]
 fn the_annotated_example_is_true_and_names_every_key_and_its_default() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/service.yml");
@@ -109,7 +111,7 @@ fn the_annotated_example_is_true_and_names_every_key_and_its_default() {
         load(PartialSettings::default(), &[], &lines.join("\n")).unwrap_or_else(|e| panic!("{e}"));
     let defaults =
         load(PartialSettings::default(), &[], "seed: s:1").unwrap_or_else(|e| panic!("{e}"));
-    // What has a default is shown with it.
+    // The example must show the default value of each setting that has one.
     assert_eq!(all.data_dir, defaults.data_dir);
     assert_eq!(all.join_token_file, defaults.join_token_file);
     assert_eq!(all.gossip_listen, defaults.gossip_listen);

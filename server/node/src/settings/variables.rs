@@ -1,4 +1,4 @@
-//! Values that this node puts into versions.
+//! Parses the `variables` setting, whose values this node substitutes into versions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use krakend_settings::{SettingsDiagnostics, SettingsError};
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 
-/// A map, or one text of `NAME=value`: for `deserialize_with`. A value may hold commas.
+/// Deserializes a map or a single `NAME=value` string, for `deserialize_with`. A value may contain commas.
 pub(super) fn written<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {

@@ -1,6 +1,9 @@
+//! Aligns samples to the sample period and to the one-minute statistics windows.
+
 use krakend_domain::{Millis, WINDOW_MS};
 
-/// The next instant at which a sample ends: a multiple of the period, and never beyond the minute it began in.
+/// Returns the time at which the current sample ends: the next multiple of the period, or the end of the minute if that is
+/// earlier.
 pub fn next_boundary(now_ms: Millis, period_ms: u64) -> Millis {
     let period = period_ms.max(1);
     let by_period = (now_ms / period + 1) * period;
@@ -8,8 +11,8 @@ pub fn next_boundary(now_ms: Millis, period_ms: u64) -> Millis {
     by_period.min(by_window)
 }
 
-/// Start and end of a sample whose counters were read at `read_ms`. It must not cross its window's edge and must not be
-/// negative when the clock was set back; what a late reading counted belongs to the window in which it began.
+/// Returns the start and end of a sample whose counters were read at `read_ms`. The interval never crosses a window boundary, and
+/// is never negative even if the clock was set back. Counts from a late reading belong to the window in which the sample began.
 pub fn interval(start_ms: Millis, read_ms: Millis) -> (Millis, Millis) {
     if read_ms < start_ms {
         return (read_ms, read_ms);
@@ -25,7 +28,7 @@ mod tests {
     #[test]
     fn samples_end_at_multiples_of_the_period_and_at_every_minute() {
         let table = [
-            // now, period, boundary
+            // Columns: current time, period, expected boundary.
             (0, 10_000, 10_000),
             (9_999, 10_000, 10_000),
             (10_000, 10_000, 20_000),

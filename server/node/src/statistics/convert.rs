@@ -1,3 +1,5 @@
+//! Converts a snapshot of the gateway's statistics into the sample format of the managers.
+
 use std::collections::BTreeMap;
 
 use krakend_domain::{BackendSample, EndpointSample, StatisticsSample};
@@ -26,7 +28,7 @@ pub fn fill(sample: &mut StatisticsSample, snapshot: StatisticsSnapshot) {
         .collect();
 }
 
-/// A name may have a secret of this node in it.
+/// Redacts an endpoint or backend name, which may contain one of this node's secrets.
 fn redact(name: &str) -> String {
     krakend_log::redact(name).into_owned()
 }

@@ -1,4 +1,4 @@
-//! From the gateway's counters to samples that managers have committed.
+//! Turns the gateway's counters into samples, and spools them until a manager has committed them.
 
 mod boundary;
 mod convert;

@@ -1,3 +1,5 @@
+//! Periodically takes statistics samples from the gateway and spools them.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::clock;
 use crate::runtime::GatewayRuntime;
 use crate::runtime::process::read_usage;
 
-/// Turns the gateway's counters into samples. Empty ones too: they prove that nothing happened.
+/// Turns the gateway's counters into samples. Empty samples are produced too, because they prove that there was no traffic.
 pub struct StatisticsSampler {
     runtime: Arc<dyn GatewayRuntime>,
     applier: Arc<OrderApplier>,
@@ -24,16 +26,17 @@ pub struct StatisticsSampler {
 }
 
 struct SamplerState {
-    /// One run of the program.
+    /// Identifies the samples of this run of the node.
     stream: Uuid,
     seq: u64,
     start_ms: Millis,
     usage: NodeResourceUsage,
-    /// Before the counters were last read. At first `None`: they have requests from before a version served.
+    /// The stable generation just before the counters were last read. It starts as `None`, because the first counters include
+    /// requests from before any version was served.
     stable: Option<StableGeneration>,
 }
 
-/// Sums since the start of the processes.
+/// The current memory usage, and the CPU time and restarts since the node started.
 #[derive(Clone, Copy, Default)]
 struct NodeResourceUsage {
     memory_bytes: u64,
@@ -42,7 +45,8 @@ struct NodeResourceUsage {
 }
 
 impl StatisticsSampler {
-    /// `wanted` is asked for each sample: without managers, or with none of ours, samples only count here.
+    /// `should_spool` is called for each sample. If it returns false, as on a node without managers or with an expired lease, the
+    /// sample only updates the local totals.
     pub fn new(
         runtime: Arc<dyn GatewayRuntime>,
         applier: Arc<OrderApplier>,
@@ -69,11 +73,11 @@ impl StatisticsSampler {
         }
     }
 
-    /// Samples until it is dropped.
+    /// Takes a sample at every period boundary, until the future is dropped.
     pub async fn run(&self) {
         loop {
             let boundary = next_boundary(clock::wall_ms(), self.period_ms);
-            // The clock may be set while we sleep: never for longer than a period at a time.
+            // Sleep for at most one period at a time, because the wall clock may be set meanwhile.
             while let Some(remaining) = boundary
                 .checked_sub(clock::wall_ms())
                 .filter(|remaining| *remaining > 0)
@@ -87,7 +91,7 @@ impl StatisticsSampler {
         }
     }
 
-    /// Takes what was counted since the last sample. After the gateway's end: the final one.
+    /// Takes a sample of the counts since the previous one. It is called a final time after the gateway has stopped.
     pub async fn sample(&self) {
         let mut state = self.state.lock().await;
         let stable_at_start =
@@ -114,7 +118,7 @@ impl StatisticsSampler {
         convert::fill(&mut sample, snapshot);
         state.seq += 1;
         state.usage = current;
-        // What lies between the edge and a much later reading stays uncovered.
+        // After a very late reading, the skipped windows are not covered by any sample.
         state.start_ms = end_ms.max(read_ms - read_ms % WINDOW_MS);
         if !(self.should_spool)() {
             return;
@@ -125,7 +129,7 @@ impl StatisticsSampler {
     }
 }
 
-/// Node and gateway together.
+/// Returns the combined resource usage of the node and its gateway.
 fn total_usage(runtime: &dyn GatewayRuntime) -> NodeResourceUsage {
     let processes = read_usage(runtime.process_id());
     NodeResourceUsage {

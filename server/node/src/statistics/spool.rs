@@ -1,6 +1,6 @@
-//! Samples on disk until a manager has committed them: `statistics/<stream>/<seq>.sample`.
+//! Spools samples in `statistics/<stream>/<seq>.sample` until a manager has committed them.
 //!
-//! A file is a CRC-32 (little endian) and the sample's bytes as they travel.
+//! Each file holds a little-endian CRC-32, followed by the sample in its wire encoding.
 
 mod file;
 #[cfg(test)]
@@ -16,18 +16,18 @@ use uuid::Uuid;
 
 use crate::disk::{self, DiskError, DiskMutex};
 
-/// More samples than these push the oldest out: at 10 s each, more than a day without a manager.
+/// Beyond this many samples the oldest are dropped. At 10 s each, this covers more than a day without a manager.
 const MAX_SAMPLES: usize = 10_000;
-/// The same for their bytes: with many endpoints a sample is large.
+/// Beyond this total size the oldest samples are dropped too, because a sample with many endpoints is large.
 const MAX_SPOOL_BYTES: u64 = 256 << 20;
 const MAX_BATCH_SAMPLES: usize = 64;
-/// The leader keeps room for the largest message of each session: with a thousand nodes that told an outage in batches of
-/// 256 KiB it was half of its memory, long afterwards.
+/// Batches are small because the leader retains a buffer as large as each session's largest message. With a thousand nodes
+/// catching up after an outage, batches of 256 KiB took half of its memory, even long afterwards.
 const MAX_BATCH_BYTES: usize = 32 * 1024;
 
 pub type SpoolError = DiskError;
 
-/// Samples of one stream, in order, as one message carries them.
+/// Consecutive samples of one stream that are sent in one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SampleBatch {
     pub stream: Uuid,
@@ -35,25 +35,25 @@ pub struct SampleBatch {
     pub samples: Vec<Vec<u8>>,
 }
 
-/// Each stream's samples: sequence, and bytes of the file.
+/// Each stream's id, with the sequence numbers and file sizes of its samples.
 type SpooledStreams = VecDeque<(Uuid, file::SampleFileSizes)>;
 
-/// See the module.
+/// A bounded on-disk queue of the samples that no manager has committed yet.
 pub struct SampleSpool {
     directory: PathBuf,
     max_samples: usize,
     max_bytes: u64,
-    /// Samples that will never be sent.
+    /// The number of samples that were discarded without being sent.
     dropped: AtomicU64,
-    /// Oldest stream first. Only what is on disk is in it.
+    /// The index of the samples that are already on disk, oldest stream first.
     streams: DiskMutex<SpooledStreams>,
-    /// Samples that wait, and their bytes: for who must not wait for the disk.
+    /// The number of spooled samples. Like `bytes`, it can be read without blocking on the disk.
     pending: watch::Sender<usize>,
     bytes: AtomicU64,
 }
 
 impl SampleSpool {
-    /// Uses no disk yet.
+    /// Creates an empty spool. It does not access the disk.
     pub fn new(directory: &Path) -> Self {
         Self::with_limits(directory, MAX_SAMPLES, MAX_SPOOL_BYTES)
     }
@@ -70,7 +70,7 @@ impl SampleSpool {
         }
     }
 
-    /// Finds what earlier runs left. Before the first sample.
+    /// Loads the samples left by earlier runs. Call this before storing the first sample.
     pub fn load(&self) -> Result<(), SpoolError> {
         disk::create_private_dir(&self.directory)?;
         let mut streams = self.streams.lock();
@@ -79,22 +79,22 @@ impl SampleSpool {
         Ok(())
     }
 
-    /// Bytes on disk.
+    /// Returns the total size of the spooled files.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Samples that were lost in this run: damaged, or pushed out.
+    /// Returns how many samples were lost in this run, because they were damaged or evicted.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// How many samples wait, now and as it changes.
+    /// Subscribes to the number of samples that are waiting for a manager.
     pub fn pending(&self) -> watch::Receiver<usize> {
         self.pending.subscribe()
     }
 
-    /// Keeps a sample, with the generation that served throughout it or 0. Returns after it is on disk.
+    /// Stores a sample, and returns after it is on disk. `generation` is the one that was served throughout the sample, or 0.
     pub fn put(
         &self,
         stream: Uuid,
@@ -106,7 +106,8 @@ impl SampleSpool {
             disk::create_private_dir(&stream_dir)?;
             file::write(&stream_dir, sample, generation)
         };
-        // Nobody waits for this. So an acknowledgement may remove the empty directory in between, once.
+        // The write holds no lock, so an acknowledgement may remove the empty directory meanwhile. That can happen only once, so
+        // one retry is enough.
         let bytes = write().or_else(|_| write())?;
         let mut streams = self.streams.lock();
         match streams.iter_mut().find(|(id, _)| *id == stream) {
@@ -120,7 +121,7 @@ impl SampleSpool {
         Ok(())
     }
 
-    /// The oldest samples that wait. Files that cannot be read are named in the log and removed.
+    /// Returns the oldest pending samples. Unreadable files are logged and removed.
     pub fn next_batch(&self) -> Option<SampleBatch> {
         let mut streams = self.streams.lock();
         while let Some((stream, seqs)) = streams.front_mut() {
@@ -136,7 +137,7 @@ impl SampleSpool {
         None
     }
 
-    /// A manager has committed the stream up to this sequence.
+    /// Deletes the stream's samples up to and including `through_seq`, which a manager has committed.
     pub fn acknowledge(&self, stream: Uuid, through_seq: u64) {
         let mut streams = self.streams.lock();
         if let Some((_, seqs)) = streams.iter_mut().find(|(id, _)| *id == stream) {
@@ -145,7 +146,7 @@ impl SampleSpool {
                 self.remove(stream, seq);
             }
         }
-        // The running stream's directory is made again by its next sample.
+        // Remove empty streams. The current stream's next sample recreates its directory.
         streams.retain(|(id, seqs)| {
             if seqs.is_empty() {
                 self.remove_stream(*id);
@@ -188,7 +189,7 @@ impl SampleSpool {
     fn drop_oldest(&self, streams: &mut SpooledStreams) {
         let mut samples: usize = streams.iter().map(|(_, seqs)| seqs.len()).sum();
         let mut bytes = bytes(streams);
-        // The newest stays, however large it is.
+        // The newest sample is always kept, however large it is.
         while samples > 1 && (samples > self.max_samples || bytes > self.max_bytes) {
             let Some((stream, seqs)) = streams.front_mut() else {
                 return;
@@ -221,7 +222,7 @@ impl SampleSpool {
     }
 
     fn remove(&self, stream: Uuid, seq: u64) {
-        // One that stays is sent again, and the manager knows its sequence.
+        // A leftover file is harmless: it is sent again, and the manager deduplicates by sequence number.
         if let Err(error) = disk::remove(&self.path(stream, seq)) {
             tracing::debug!("a sample is not removed: {error}");
         }

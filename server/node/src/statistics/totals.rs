@@ -1,13 +1,15 @@
+//! Cumulative traffic counters for the node's `/metrics`.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use krakend_domain::{LatencySketch, MergedSeries};
 use krakend_gateway::StatisticsSnapshot;
 
-/// What the gateway counted since this program started, as of the newest sample. For the node's own `/metrics`.
+/// The gateway's counters since the node started, as of the newest sample.
 #[derive(Debug, Default)]
 pub struct TrafficTotals {
-    /// By the first digit of the status.
+    /// Request counts, indexed by the first digit of the status code.
     requests: [AtomicU64; 6],
     connections: AtomicU64,
     open_connections: AtomicU64,
@@ -38,13 +40,13 @@ impl TrafficTotals {
             .store(snapshot.open_connections, Ordering::Relaxed);
     }
 
-    /// Requests by class of status: `2xx` and so on.
+    /// Returns the request count of each status class, such as `2xx`.
     pub fn requests(&self) -> impl Iterator<Item = (String, u64)> {
         let classes = self.requests.iter().enumerate().skip(1);
         classes.map(|(class, count)| (format!("{class}xx"), count.load(Ordering::Relaxed)))
     }
 
-    /// Of all requests.
+    /// Returns the latency distribution of all requests.
     pub fn latency(&self) -> MergedSeries {
         let latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
         MergedSeries::from_latencies(&latency)
@@ -58,7 +60,7 @@ impl TrafficTotals {
         self.open_connections.load(Ordering::Relaxed)
     }
 
-    /// Bytes of answers' bodies.
+    /// Returns the total size of the response bodies sent.
     pub fn bytes_sent(&self) -> u64 {
         self.bytes_sent.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! JSON with a checksum over everything else in it: a flipped bit in a number or an id still is JSON.
+//! JSON objects with an embedded checksum. It detects corruption that still parses, such as a flipped bit in a number or an id.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 const CHECKSUM_KEY: &str = "crc32";
 
-/// The object as a file holds it.
+/// Serializes an object, and adds the checksum as one of its members.
 pub fn encode_checksummed<T: Serialize>(content: &T) -> serde_json::Result<Vec<u8>> {
     let mut value = serde_json::to_value(content)?;
     let checksum = crc32fast::hash(&serde_json::to_vec(&value)?);
@@ -14,14 +14,14 @@ pub fn encode_checksummed<T: Serialize>(content: &T) -> serde_json::Result<Vec<u
     serde_json::to_vec_pretty(&value)
 }
 
-/// What a file holds.
+/// The content of a JSON file, with or without a verified checksum.
 pub enum DecodedJson<T> {
     Verified(T),
-    /// It has no checksum: a program before there was one wrote it, or it is damaged.
+    /// The file has no checksum, because an earlier release wrote it or it is damaged.
     Unverified(Value),
 }
 
-/// The content, or why the file is worth nothing.
+/// Parses a file and verifies its checksum, or returns the reason why it is unusable.
 pub fn decode_checksummed<T: DeserializeOwned>(bytes: &[u8]) -> Result<DecodedJson<T>, String> {
     let value = serde_json::from_slice::<Value>(bytes);
     let mut value = value.map_err(|error| error.to_string())?;

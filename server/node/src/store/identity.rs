@@ -1,3 +1,5 @@
+//! Persists the node's identity: its enrolment, private key and gossip keys.
+
 use krakend_domain::{FleetName, NodeId};
 use krakend_gossip::{KeyRing, PacketKey};
 use serde::{Deserialize, Serialize};
@@ -9,31 +11,31 @@ use super::{MachineFingerprint, NodeStore, StoreError};
 use crate::disk;
 
 pub(super) const IDENTITY_FILE: &str = "node.json";
-/// The same once more: without it a node would have to enrol again.
+/// A second copy of the identity, so that one damaged file does not force the node to enrol again.
 pub(super) const IDENTITY_BACKUP_FILE: &str = "node.copy.json";
-/// For people. Whatever else lies in the directory may stay, so the gateway goes on with the version that it serves.
+/// Advice for operators in error messages. The other files in the directory may stay, so the gateway keeps serving its version.
 pub const REENROLL_ADVICE: &str = "stop this node, remove `node.json` and `node.copy.json` from its data directory, and start it with a join token";
 const DEFAULT_KEY_FILE: &str = "node.key";
 const GOSSIP_KEYS_FILE: &str = "gossip-keys.json";
 const NONCE_FILE: &str = "enrolment-nonce";
 
-/// Who this node is: `node.json`.
+/// The node's identity, as stored in `node.json`.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NodeIdentity {
     pub format: u32,
-    /// Made at the first start of this directory: tells a copy from the original.
+    /// Generated when the directory is first used. It distinguishes a copied directory from the original.
     pub store_id: Uuid,
     /// Present once a manager has certified the node.
     pub enrolled: Option<NodeEnrollment>,
     /// The machine that this directory was last used on.
     #[serde(default)]
     pub machine: Option<MachineFingerprint>,
-    /// It came from another machine, and no leader has said yet whether that one is gone.
+    /// Whether the directory came from another machine, and no leader has yet confirmed that the original node is gone.
     #[serde(default)]
     pub copied: bool,
 }
 
-/// The identity, or why the file is worth nothing. Files of earlier programs have no checksum.
+/// Parses an identity file, or returns the reason why it is unusable. Files of earlier releases have no checksum.
 pub(super) fn read_identity(bytes: &[u8]) -> Result<NodeIdentity, String> {
     match decode_checksummed(bytes)? {
         DecodedJson::Verified(identity) => Ok(identity),
@@ -46,30 +48,31 @@ pub(super) fn read_identity(bytes: &[u8]) -> Result<NodeIdentity, String> {
     }
 }
 
-/// What enrolment gave. The private key is a file of its own.
+/// The id, certificates and keys that the node received at enrolment. The private key is in a separate file.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NodeEnrollment {
     pub node_id: NodeId,
     pub fleet: FleetName,
-    /// The leaf, then the CA.
+    /// The certificate chain: the node's certificate, followed by the CA's.
     pub certificate_pem: String,
     pub ca_pem: String,
-    /// Ed25519. The only one that programs without a list know.
+    /// The Ed25519 key that verifies leases. Releases without `lease_verifying_keys` use only this one.
     pub lease_verifying_key: [u8; 32],
-    /// All that leases may be signed with.
+    /// All public keys whose signature on a lease is accepted.
     #[serde(default)]
     pub lease_verifying_keys: Vec<[u8; 32]>,
-    /// File of the private key that the certificate is for: a new one has a file of its own, so that the two never part.
+    /// The file with the certificate's private key. Each new key gets a new file, so that one write switches key and certificate
+    /// together.
     #[serde(default = "first_key_file")]
     pub key_file: String,
-    /// host:port of 7000/tcp, as last heard.
+    /// The last known `host:port` addresses of the managers' port for nodes (7000/tcp).
     pub managers: Vec<String>,
-    /// The group that gave the newest lease.
+    /// The group that issued the newest lease.
     #[serde(default)]
     pub group: Option<LeaseIssuer>,
 }
 
-/// A group as leases name it. A restore or a recovery gives it a new id, and a newer epoch.
+/// The manager group that issued a lease. A restore or a recovery gives it a new id and a newer epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseIssuer {
     pub id: String,
@@ -80,13 +83,13 @@ fn first_key_file() -> String {
     DEFAULT_KEY_FILE.into()
 }
 
-/// Where the key of a certificate to come is kept beside the one that counts.
+/// Returns a fresh file name, so that a new private key does not overwrite the one in use.
 pub(crate) fn new_key_file() -> String {
     format!("node-{:08x}.key", rand::random::<u32>())
 }
 
 impl NodeEnrollment {
-    /// What a lease may be signed with.
+    /// Returns the public keys whose signature on a lease is accepted.
     pub fn lease_keys(&self) -> Vec<[u8; 32]> {
         match self.lease_verifying_keys.is_empty() {
             true => vec![self.lease_verifying_key],
@@ -95,16 +98,16 @@ impl NodeEnrollment {
     }
 }
 
-/// The gossip key ring as it lies on disk.
+/// The gossip key ring as it is stored on disk.
 #[derive(Serialize, Deserialize)]
 #[serde(from = "StoredKeys")]
 pub struct GossipKeys {
     keys: Vec<[u8; 32]>,
-    /// Bit n: packets under `keys[n]` are encrypted.
+    /// A bit mask in which bit n is set if packets under `keys[n]` are encrypted.
     encrypting: u32,
 }
 
-/// Both forms that were ever written.
+/// The legacy and the current file format of the gossip keys.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredKeys {
@@ -126,7 +129,7 @@ impl From<StoredKeys> for GossipKeys {
 }
 
 impl GossipKeys {
-    /// From the wire: 1 to 8 keys of 32 bytes.
+    /// Converts a received key ring. Returns `None` unless it has 1 to 8 keys of 32 bytes.
     pub fn from_wire(ring: &krakend_proto::node::KeyRing) -> Option<Self> {
         let keys = ring
             .keys
@@ -157,7 +160,7 @@ impl Drop for GossipKeys {
 }
 
 impl NodeStore {
-    /// Reads who this node is; a fresh directory gets its store id.
+    /// Reads the node's identity. In a fresh directory, it creates one with a new store id.
     pub fn identity(&self) -> Result<NodeIdentity, StoreError> {
         let path = self.path(IDENTITY_FILE);
         if let Some(bytes) = disk::read(&path)? {
@@ -187,7 +190,7 @@ impl NodeStore {
         Ok(disk::write(&self.path(IDENTITY_BACKUP_FILE), &bytes)?)
     }
 
-    /// Changes what enrolment gave; one change at a time. Nothing before the enrolment.
+    /// Updates the enrolment under a lock and returns it, or returns `None` if the node has not enrolled.
     pub fn update_enrollment(
         &self,
         change: impl FnOnce(&mut NodeEnrollment),
@@ -205,7 +208,7 @@ impl NodeStore {
         Ok(identity.enrolled)
     }
 
-    /// The private key in PEM; `None` where it is missing.
+    /// Reads a private key in PEM format, or returns `None` if the file is missing.
     pub fn private_key(&self, file: &str) -> Result<Option<Zeroizing<String>>, StoreError> {
         let path = self.path(file);
         let Some(bytes) = disk::read(&path)? else {
@@ -222,13 +225,13 @@ impl NodeStore {
         Ok(disk::write(&self.path(file), pem.as_bytes())?)
     }
 
-    /// A key whose certificate was exchanged. Left over it does no harm.
+    /// Removes the key of a replaced certificate. Errors are ignored, because a leftover key is harmless.
     pub fn remove_private_key(&self, file: &str) {
         let _ = disk::remove(&self.path(file));
     }
 
-    /// By this the managers know a node that asks again, because the answer was lost after it had used up a join token. The same one
-    /// until it has enrolled, over restarts, too.
+    /// Returns the nonce by which managers recognize a retried enrolment, whose first response was lost after it had used up a
+    /// join token. The nonce stays the same, across restarts too, until the node has enrolled.
     pub fn enrolment_nonce(&self) -> Result<[u8; 32], StoreError> {
         let path = self.path(NONCE_FILE);
         let stored = disk::read(&path)?.and_then(|it| <[u8; 32]>::try_from(it).ok());
@@ -240,7 +243,7 @@ impl NodeStore {
         Ok(nonce)
     }
 
-    /// With the token it would buy another certificate.
+    /// Removes the nonce, because together with the join token it could obtain another certificate.
     pub fn remove_enrolment_nonce(&self) {
         let _ = disk::remove(&self.path(NONCE_FILE));
     }
@@ -258,7 +261,7 @@ impl NodeStore {
 pub(crate) mod tests {
     use super::*;
 
-    /// What the enrolment of a node with this id might have given.
+    /// Returns a dummy enrolment for a node with this id.
     pub(crate) fn enrollment(id: u128) -> NodeEnrollment {
         NodeEnrollment {
             node_id: NodeId(Uuid::from_u128(id)),

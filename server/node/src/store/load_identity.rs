@@ -1,4 +1,4 @@
-//! Who this node is, at a start: damage is made good where that is possible, and a copied directory noticed.
+//! Loads the node's identity at startup, repairs it if possible, and detects a copied data directory.
 
 use std::sync::PoisonError;
 
@@ -11,9 +11,11 @@ use crate::disk;
 use crate::lease::StoredLease;
 
 impl NodeStore {
-    /// Reads who this node is. A file that is damaged comes back from its copy; without one the node has to enrol again,
-    /// and asks for the id that can still be read. On another machine than before the directory gets a new store id, so
-    /// that a leader can tell the two apart, and its lease goes: it was given to one machine.
+    /// Loads the node's identity. A damaged file is restored from its backup. Without a backup the node must enrol again, and
+    /// requests its old id if that is still readable.
+    ///
+    /// On a different machine the directory gets a new store id, so that a leader can distinguish the two. Its lease is removed,
+    /// because a lease is granted to one machine.
     pub fn load_identity(&self) -> Result<NodeIdentity, StoreError> {
         self.load_identity_on(MachineFingerprint::current())
     }
@@ -68,7 +70,7 @@ impl NodeStore {
         self.identity()
     }
 
-    /// The id that a damaged identity had, where it can still be read: enrolment asks for it.
+    /// Returns the node id recovered from a damaged identity, which the next enrolment requests.
     pub fn recovered_node_id(&self) -> Option<NodeId> {
         *self
             .recovered_id
@@ -97,12 +99,12 @@ impl NodeStore {
         }
     }
 
-    /// Whether this directory came from another machine, and no leader has taken it for the node itself yet.
+    /// Whether this directory came from another machine, and no leader has accepted it as the original node yet.
     pub fn is_copy(&self) -> bool {
         self.identity().is_ok_and(|identity| identity.copied)
     }
 
-    /// A leader has said who this is.
+    /// Clears the `copied` flag once a leader has confirmed this node's identity.
     pub fn clear_copied_flag(&self) {
         let _guard = self.identity_lock.lock();
         let result = self.identity().and_then(|mut identity| {
@@ -211,7 +213,7 @@ mod tests {
         assert_ne!(copy.store_id, identity.store_id);
         assert!(copy.enrolled.is_some(), "a leader decides");
         assert!(!store.path("lease.json").exists() && store.is_copy());
-        // It stays one over restarts, until a leader has spoken.
+        // The directory stays marked as a copy across restarts, until a leader confirms its identity.
         let reloaded = store.load_identity_on(machine("b")).expect("read");
         assert_eq!(reloaded.store_id, copy.store_id);
         assert!(store.is_copy());

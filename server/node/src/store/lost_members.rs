@@ -1,5 +1,5 @@
-//! Members that went down. After a partition one of them is the way to its other side, also for a node that was started again
-//! meanwhile.
+//! Persists the gossip members that went down. After a partition they are the contacts on its other side, even if this node has
+//! restarted meanwhile.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::{NodeStore, StoreError};
 
 const LOST_MEMBERS_FILE: &str = "lost_members.json";
-/// Who was down for so long is remembered no more.
+/// A member that has been down for this long is forgotten.
 const RETENTION_MS: Millis = 30 * 86_400_000;
 
 #[derive(Serialize, Deserialize)]
@@ -23,9 +23,9 @@ struct StoredDownMember {
 }
 
 impl NodeStore {
-    /// Members that were down when this was last written, and went down within the last 30 days.
+    /// Returns the persisted members that went down within the last 30 days.
     pub fn lost_members(&self, now_ms: Millis) -> Vec<DownMember> {
-        // Losing them costs a detour, not a start.
+        // The list only helps discovery, so an unreadable file must not prevent a start.
         let stored = self
             .read_json::<Vec<StoredDownMember>>(LOST_MEMBERS_FILE)
             .ok()
@@ -74,7 +74,7 @@ mod tests {
         let later = store.lost_members(NOW_MS + 22 * DAY_MS);
         let later: Vec<_> = later.iter().map(|it| (it.id, it.down_ms)).collect();
         assert_eq!(later, [(lost[0].id, 23 * DAY_MS)]);
-        // Its clock was set back meanwhile.
+        // The node's clock was set back meanwhile.
         assert_eq!(store.lost_members(0).len(), 2);
     }
 }

@@ -1,9 +1,11 @@
+//! Identifies the machine, to detect a data directory that was copied from another one.
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use krakend_domain::Digest;
 
-/// Which machine a data directory belongs to, as digests: what the installation and the (virtual) hardware call themselves.
+/// Identifies a machine by the digests of its installation id and its (virtual) hardware id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineFingerprint {
     installation: Option<Digest>,
@@ -11,7 +13,7 @@ pub struct MachineFingerprint {
 }
 
 impl MachineFingerprint {
-    /// This one. Only root may read what the hardware calls itself.
+    /// Returns this machine's fingerprint. The hardware id is readable only by root.
     pub fn current() -> Self {
         Self::from_ids(
             read_id("/etc/machine-id").as_deref(),
@@ -22,7 +24,7 @@ impl MachineFingerprint {
     pub(super) fn from_ids(installation: Option<&str>, hardware: Option<&str>) -> Self {
         let digest = |purpose: &str, text: &str| {
             let mut hash = Sha256::new();
-            // The id itself must not become known.
+            // Hash with an application-specific prefix, because the raw id must stay confidential.
             hash.update(b"krakend-node data directory ");
             hash.update(purpose.as_bytes());
             hash.update(text.as_bytes());
@@ -34,7 +36,7 @@ impl MachineFingerprint {
         }
     }
 
-    /// Whether this is certainly another machine. What only one of the two knows proves nothing.
+    /// Whether `other` is certainly a different machine. An id that only one of the fingerprints has is ignored.
     pub fn differs(&self, other: &Self) -> bool {
         let differ = |a: &Option<Digest>, b: &Option<Digest>| {
             a.as_ref().zip(b.as_ref()).is_some_and(|(a, b)| a != b)
@@ -42,7 +44,7 @@ impl MachineFingerprint {
         differ(&self.installation, &other.installation) || differ(&self.hardware, &other.hardware)
     }
 
-    /// Fills in what is not known yet.
+    /// Fills in missing ids from `other`.
     pub fn or(self, other: Self) -> Self {
         Self {
             installation: self.installation.or(other.installation),
@@ -54,7 +56,7 @@ impl MachineFingerprint {
 fn read_id(path: &str) -> Option<String> {
     let text = std::fs::read_to_string(path).ok()?;
     let text = text.trim();
-    // An image that is not set up yet.
+    // The id is empty or "uninitialized" in an image that is not set up yet.
     (!text.is_empty() && text != "uninitialized").then(|| text.to_owned())
 }
 

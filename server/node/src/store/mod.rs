@@ -1,4 +1,4 @@
-//! The node's data directory: who it is, what it serves, what it may do.
+//! The node's data directory, which holds its identity, the served version and its lease.
 
 pub(crate) mod checksummed;
 mod identity;
@@ -24,7 +24,7 @@ pub use identity::{GossipKeys, LeaseIssuer, NodeEnrollment, NodeIdentity, REENRO
 pub use machine::MachineFingerprint;
 pub use orders::{DrainCommand, LastGoodVersion, OrderId};
 
-/// What the node program keeps in its data directory.
+/// The name patterns of the files and directories that the node creates in its data directory.
 const OWNED_FILES: [&str; 20] = [
     "control.sock",
     "drain.json*",
@@ -48,17 +48,17 @@ const OWNED_FILES: [&str; 20] = [
     "versions",
 ];
 
-/// An open data directory. Held by one process at a time.
+/// An open data directory, locked against use by other processes.
 pub struct NodeStore {
     directory: PathBuf,
-    /// Held while who this node is is read, changed and written.
+    /// Held during a read-modify-write of the node's identity.
     identity_lock: DiskMutex<()>,
-    /// The id of an identity that was damaged.
+    /// The node id recovered from a damaged identity file.
     recovered_id: Mutex<Option<krakend_domain::NodeId>>,
     _lock: File,
 }
 
-/// A data directory that cannot be used.
+/// The reason why the data directory, or a file in it, cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("the data directory cannot be used: {0}")]
@@ -72,11 +72,11 @@ pub enum StoreError {
 }
 
 impl NodeStore {
-    /// Makes the directory where it is missing and locks it until the store is dropped.
+    /// Creates the directory if it is missing, and locks it until the store is dropped.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
         disk::create_private_dir(directory)?;
         disk::create_private_dir(&directory.join("versions"))?;
-        // A disk that takes no writes is no reason not to serve.
+        // A read-only disk must not keep the node from serving.
         if let Err(error) =
             disk::run_blocking(|| private_files::restrict_permissions(directory, &OWNED_FILES))
         {
@@ -84,7 +84,7 @@ impl NodeStore {
             tracing::warn!("other accounts may read what is in {directory}: {error}");
         }
         let path = directory.join("lock");
-        // Made only where it is missing: a node starts and serves also from a disk that takes no writes.
+        // Create the lock file only if it is missing, so that a node can also start from a read-only disk.
         let lock = OpenOptions::new().write(true).open(&path);
         let lock = lock
             .or_else(|_| private_files::create_new(&path))
@@ -130,9 +130,9 @@ impl NodeStore {
         Ok(disk::write(&path, &bytes)?)
     }
 
-    /// Addresses of members seen in gossip, to find the group when all seeds are dead.
+    /// Returns the persisted addresses of gossip members, which are used to find the group when all seeds are down.
     pub fn members(&self) -> Vec<std::net::SocketAddr> {
-        // Losing them costs a detour, not a start.
+        // The list only helps discovery, so an unreadable file must not prevent a start.
         self.read_json("members.json")
             .ok()
             .flatten()
@@ -148,7 +148,7 @@ impl NodeStore {
 mod tests {
     use super::*;
 
-    /// As an earlier version made it, too.
+    /// This also covers a directory that an earlier release created with wider permissions.
     #[test]
     fn nobody_else_reads_a_data_directory() {
         use std::os::unix::fs::PermissionsExt;

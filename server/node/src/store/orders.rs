@@ -1,3 +1,5 @@
+//! Persists the newest order, the last good version with its document, and the drain state.
+
 use std::fmt;
 
 use krakend_domain::Digest;
@@ -8,7 +10,7 @@ use super::{NodeStore, StoreError};
 use crate::disk;
 use crate::runtime::EngineKind;
 
-/// The highest order ever taken from a manager: `seen.json`. Older ones are not obeyed.
+/// Identifies an order. The highest id ever accepted is stored in `seen.json`, and older orders are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OrderId {
     pub epoch: u64,
@@ -25,28 +27,28 @@ impl fmt::Display for OrderId {
     }
 }
 
-/// The version that last came to serve: `last_good.json`. Its document is `versions/<digest>.json`.
+/// The version that was last served successfully, as stored in `last_good.json`. Its document is `versions/<digest>.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastGoodVersion {
     pub epoch: u64,
     pub generation: u64,
     pub number: u64,
-    /// Of the canonical form: the version's name.
+    /// The digest of the document's canonical form, which identifies the version.
     pub digest: Digest,
-    /// Of the document's bytes as downloaded.
+    /// The SHA-256 of the document's bytes as downloaded.
     pub body_sha256: Digest,
-    /// Of the file as the gateway got it.
+    /// The digest of the rendered file that was passed to the gateway.
     pub rendered: Digest,
-    /// The engine that an order has named last and that the node followed. It starts with it where its settings allow.
+    /// The last engine that an order selected and the node ran. The node starts with it if its settings allow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<EngineKind>,
 }
 
-/// The newest word on whether this node shall take traffic: `drain.json`.
+/// The newest command to drain this node or put it back into traffic, as stored in `drain.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainCommand {
     pub epoch: u64,
-    /// Log index of the word.
+    /// The Raft log index of the command.
     pub index: u64,
     pub draining: bool,
 }
@@ -85,20 +87,20 @@ impl NodeStore {
         self.write_json("last_good.json", last_good)
     }
 
-    /// A stored document whose bytes still have the digest they had; `None` when it is missing or damaged.
+    /// Reads a stored document and verifies its digest. Returns `None` if it is missing or damaged.
     pub fn document(&self, digest: &Digest, body_sha256: &Digest) -> Option<Vec<u8>> {
         let bytes = disk::read(&self.path(&format!("versions/{digest}.json"))).ok()??;
         let actual_digest: [u8; 32] = Sha256::digest(&bytes).into();
         (actual_digest == body_sha256.0).then_some(bytes)
     }
 
-    /// Configurations may hold credentials, so only the owner reads them.
+    /// Stores a document. Only the owner can read the file, because configurations may hold credentials.
     pub fn set_document(&self, digest: &Digest, bytes: &[u8]) -> Result<(), StoreError> {
         let path = self.path(&format!("versions/{digest}.json"));
         Ok(disk::write(&path, bytes)?)
     }
 
-    /// Removes documents except the one that serves.
+    /// Removes all stored documents but the one with the digest `except`.
     pub fn prune_documents(&self, except: &Digest) {
         let retained_name = format!("{except}.json");
         let Ok(entries) = std::fs::read_dir(self.path("versions")) else {
@@ -108,7 +110,7 @@ impl NodeStore {
             .flatten()
             .filter(|entry| entry.file_name() != *retained_name)
         {
-            // One that stays behind costs only its space.
+            // A file that cannot be removed only wastes disk space.
             let _ = disk::remove(&entry.path());
         }
     }

@@ -1,3 +1,5 @@
+//! Builds the TLS client configuration for sessions with managers.
+
 use std::sync::Arc;
 
 use krakend_proto::tls::{TlsError, TlsMaterial, TrustedTime, client_config};
@@ -5,13 +7,13 @@ use rustls::ClientConfig;
 
 use crate::store::{NodeEnrollment, REENROLL_ADVICE};
 
-/// Certificates that cannot be used. Something in the data directory is damaged.
+/// The stored certificates cannot be used, because a file in the data directory is damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}; to enrol again, {REENROLL_ADVICE}")]
 pub struct StoredCertificateError(#[from] TlsError);
 
-/// Mutual TLS with the node's own certificate. A manager's certificate is judged by the group's time, where that is
-/// known: a gateway machine's clock may be anywhere, and that must not part it from its control plane.
+/// Configures mutual TLS with the node's certificate. A manager's certificate is validated against the group's time, if known, so
+/// that a wrong clock on a gateway machine cannot cut it off from the control plane.
 pub fn session_tls(
     enrollment: &NodeEnrollment,
     key_pem: &str,

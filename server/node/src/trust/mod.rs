@@ -1,4 +1,4 @@
-//! TLS towards managers: the pinned authority, the node's certificate and its renewal, the connection.
+//! TLS connections to managers: the pinned CA, the node's certificate and its renewal.
 
 mod client;
 mod renew;

@@ -1,3 +1,5 @@
+//! Renews the node's certificate and rotates its private key.
+
 use std::time::Duration;
 
 use krakend_proto::node::{RenewRequest, node_service_client::NodeServiceClient};
@@ -9,7 +11,7 @@ use crate::store::{NodeStore, StoreError, new_key_file};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a certificate was not exchanged. The one before stays.
+/// The reason why a certificate was not renewed. The previous one stays in use.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateRenewalError {
     #[error("the manager refused this node a certificate: {0}")]
@@ -22,8 +24,8 @@ pub enum CertificateRenewalError {
     Key(#[from] rcgen::Error),
 }
 
-/// Exchanges this node's certificate over a connection that shows the one before. With the new one goes a new key, so
-/// that an old copy of the disk opens nothing. The new certificate; on disk on return.
+/// Renews this node's certificate over a connection that is authenticated with the current one. The key is replaced too, so that
+/// an old copy of the disk grants no access. Returns the new certificate once it is on disk.
 pub async fn renew(
     store: &NodeStore,
     mut client: NodeServiceClient<Channel>,
@@ -49,7 +51,7 @@ pub async fn renew(
     let pem = Zeroizing::new(key.serialize_pem());
     store.set_private_key(&file, &pem)?;
     let mut previous_key_file = None;
-    // With this write the new key counts.
+    // This write switches to the new key and certificate together.
     store.update_enrollment(|enrollment| {
         previous_key_file = Some(std::mem::replace(&mut enrollment.key_file, file));
         enrollment.certificate_pem.clone_from(&certificate);

@@ -1,14 +1,17 @@
+//! Tracks the managers' time, so that certificate validation does not depend on this machine's clock.
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use krakend_proto::tls::TrustedTime;
 
-/// The group's time as a manager said it last, and how long ago that was. Nothing after a start, until one has.
+/// The group's time as last received from a manager, and when it was received. It is unknown after a start, until a manager sends
+/// it.
 #[derive(Clone, Default)]
 pub struct ClusterClock(Arc<Mutex<Option<(u64, Instant)>>>);
 
 impl ClusterClock {
-    /// True when it is the first word for an hour.
+    /// Records the group's time. Returns true if this is the first update, or the first for an hour.
     pub fn set(&self, ms: u64) -> bool {
         let mut last_sync = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let previous = last_sync.replace((ms, Instant::now()));

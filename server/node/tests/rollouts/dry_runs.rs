@@ -1,4 +1,4 @@
-//! What could keep a version from serving is found beside what serves.
+//! Tests that a dry run finds the errors in a version without affecting the serving gateway.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The engine changes behind a port that stays.
+//! Tests engine changes while the public port stays open.
 
 use std::time::Duration;
 
@@ -127,7 +127,7 @@ async fn a_failed_change_leaves_the_old_engine_serving() {
         return;
     };
     let backend = MockBackend::start().await;
-    // It passes KrakenD's check and ends its router.
+    // A duplicate endpoint passes KrakenD's check, but makes its router panic.
     let endpoint = json!({"endpoint": "/x", "backend": [{"url_pattern": "/"}]});
     let duplicate = backend.document_with("v1", json!({"endpoints": [endpoint, endpoint]}));
     for (from, to) in [(Embedded, Krakend), (Krakend, Embedded)] {

@@ -1,4 +1,4 @@
-//! A node's part in staged rollouts: preparation, restarts, a change of engine, and samples that name what served.
+//! Tests a node's part in staged rollouts: preparation, restarts, engine changes, and samples that carry the served generation.
 
 mod dry_runs;
 mod engines;
@@ -13,7 +13,7 @@ use std::path::Path;
 use krakend_node::runtime::{EngineKind, EngineSelection, RebindPolicy};
 use runtime_support::TestRuntime;
 
-/// A node with `gateway: auto` that has KrakenD, and starts with `engine`.
+/// Starts a runtime on `engine`, with `gateway: auto` and KrakenD installed.
 async fn start_auto(binary: &Path, engine: EngineKind) -> TestRuntime {
     TestRuntime::start_with(EngineSelection::Auto, |options| {
         options.krakend_path = Some(binary.into());
@@ -22,7 +22,7 @@ async fn start_auto(binary: &Path, engine: EngineKind) -> TestRuntime {
     .await
 }
 
-/// One that follows the configuration's address, and that address.
+/// Starts a runtime whose address follows the configuration. Also returns its current address as root keys.
 async fn start_rebindable(kind: EngineSelection) -> (TestRuntime, serde_json::Value) {
     let running = TestRuntime::start_with_rebind(kind, RebindPolicy::IpAndPort).await;
     let port = running.runtime.local_addr().port();
@@ -30,7 +30,7 @@ async fn start_rebindable(kind: EngineSelection) -> (TestRuntime, serde_json::Va
     (running, address)
 }
 
-/// Free once the listener is dropped.
+/// Occupies a port until the returned listener is dropped.
 fn occupied_port() -> (TcpListener, u16) {
     let port = krakend_test_ports::reserve();
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("a port");

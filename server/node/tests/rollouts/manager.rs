@@ -1,4 +1,4 @@
-//! A manager that only hands documents out, and counts that.
+//! A mock manager that only serves document downloads, and counts them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,7 +32,7 @@ impl MockManager {
         (manager, client)
     }
 
-    /// The order for it; its version has the generation's number.
+    /// Offers a document for download, and returns the order for it. The version number equals the generation.
     pub fn publish(&self, generation: u64, document: &[u8]) -> Desired {
         let digest = Sha256::digest(document).to_vec();
         let mut documents = self.documents.lock().expect("documents");

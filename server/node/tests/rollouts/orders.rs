@@ -1,4 +1,4 @@
-//! Orders and preparations as a session hands them over, and what is answered.
+//! Tests how the applier handles the orders and prepare requests from a session, and what it acknowledges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl TestNode {
         self.applier.new_order(order, self.client.clone());
     }
 
-    /// Gives the order, and waits for its answer and the end of the work.
+    /// Submits the order, waits until the applier has finished, and returns the acknowledgement.
     async fn acknowledgement(&self, desired: &Desired) -> Acknowledgement {
         let mut acknowledgements = self.applier.acknowledgements();
         self.order(desired);
@@ -79,7 +79,7 @@ impl TestNode {
         self.applier.prepare(desired, self.client.clone()).await
     }
 
-    /// The engine that runs, and the one that is stored.
+    /// Returns the running engine and the persisted one.
     fn engines(&self) -> (EngineKind, Option<EngineKind>) {
         let good = self.store.last_good().expect("read").expect("a version");
         (self.running.runtime.kind().engine(), good.engine)
@@ -151,7 +151,7 @@ async fn an_ordered_restart_happens_once_restores_the_document_and_is_refused_wh
     assert_ne!(second, first);
     let stored = node.store.document(&good.digest, &good.body_sha256);
     assert_eq!(stored.as_ref(), Some(&document));
-    // As after a reconnect, and as a later order.
+    // Neither the same order, as resent after a reconnect, nor a later one restarts the gateway again.
     node.assert_applies(&order(2, 2)).await;
     node.assert_applies(&order(3, 2)).await;
     assert_eq!(runtime.process_id(), second);

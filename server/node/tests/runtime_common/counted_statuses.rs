@@ -1,4 +1,4 @@
-//! The status under which both gateways count a request that does not end as its head says.
+//! Tests the status under which both gateways count a request whose outcome differs from its response's status line.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const POST: &str = "POST /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 const CHUNKED: &str = "Transfer-Encoding: chunked";
 const EVENTS: &str = "Transfer-Encoding: chunked\r\nContent-Type: text/event-stream";
 const CONTENT_LENGTH: &str = "Content-Length: 100000000";
-/// More than KrakenD holds back.
+/// A body size that exceeds KrakenD's response buffer.
 const LARGE_BYTES: usize = 20_000;
 
 /// The behaviour of a backend after the first chunk of its response.
@@ -53,7 +53,8 @@ async fn backend(
     address
 }
 
-/// Sends one request to a `no-op` endpoint of each gateway, and reads its response for as long as it is not counted.
+/// Sends one request to a `no-op` endpoint of each gateway, reads the response until the request is counted, and asserts the
+/// counted status.
 async fn assert_counted(backend: SocketAddr, mut root: Value, request: &str, status: u16) {
     root["version"] = 3.into();
     root["endpoints"] = ["GET", "POST"]

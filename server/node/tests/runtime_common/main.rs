@@ -1,4 +1,4 @@
-//! What holds for both gateways.
+//! Tests of the behaviour that both gateway engines share.
 
 mod counted_statuses;
 #[path = "../runtime_support/mod.rs"]
@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 const PATHS: &[&str] = &["/pass", "/send", "/one", "/two", "/item/7"];
 
-/// Both gateways, or the embedded one where there is no KrakenD.
+/// Returns both engines, or only the embedded one if KrakenD is not installed.
 fn gateways() -> Vec<EngineSelection> {
     let krakend = krakend_binary().map(EngineSelection::Krakend);
     [EngineSelection::Embedded]
@@ -260,7 +260,7 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         assert_eq!(running.url(""), old);
         assert_eq!(running.get(&client(), "/one").await.0, StatusCode::OK);
 
-        // Clients follow whenever they like: there is no moment without an answer.
+        // Clients can move to the new port at any time, because one of the ports always responds.
         let load = LoadGenerator::start(2, old.clone(), PATHS);
         let (second, _) = free().await;
         let document = backend.document_with("v2", on(second));
@@ -281,7 +281,7 @@ async fn a_new_port_is_served_before_the_old_one_closes_and_a_taken_one_is_refus
         let (status, _) = in_flight.await.expect("a task").expect("answered");
         assert_eq!(status, StatusCode::OK);
 
-        // The same port at more addresses is no port that is taken.
+        // Widening the same port to all addresses must not fail as a port conflict.
         let document = backend.document_with("v3", json!({"port": second, "listen_ip": "0.0.0.0"}));
         running.runtime.apply(&document).await.expect("applied");
         assert!(running.runtime.local_addr().ip().is_unspecified());
@@ -303,7 +303,7 @@ async fn a_configuration_with_tls_is_served_over_tls_and_one_without_its_files_i
         running.runtime.apply(&plain).await.expect("applied");
         let file = |name: &str| running.directory.path().join(name);
         let keys = json!([{"public_key": file("a.pem"), "private_key": file("a.key")}]);
-        // KrakenD redirects what it does not take for HTTPS.
+        // KrakenD redirects requests that it does not recognize as HTTPS.
         let extra = json!({"security/http": {"ssl_redirect": true}});
         let extra = match gateway {
             EngineSelection::Embedded => json!({}),

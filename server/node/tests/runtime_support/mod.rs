@@ -1,5 +1,4 @@
-//! A backend that counts, clients that keep their connections, and a runtime
-//! in a directory of its own.
+//! Test helpers: a mock backend that counts calls, keep-alive clients, and a runtime in a temporary directory.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -27,8 +26,8 @@ use tokio::sync::watch;
 
 pub type HttpClient = Client<HttpConnector, Full<Bytes>>;
 
-/// The KrakenD to test with. Where there is none: a failure with `CI=true`,
-/// elsewhere a skip that is said.
+/// Returns the KrakenD binary to test with. If there is none, it panics with `CI=true`, and otherwise prints that the test is
+/// skipped.
 pub fn krakend_binary() -> Option<PathBuf> {
     let built = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -50,7 +49,7 @@ pub fn krakend_binary() -> Option<PathBuf> {
     None
 }
 
-/// Answers JSON, counts by path. `/held` waits until [`Backend::release`].
+/// A backend that responds with JSON and counts calls by path. `/held` blocks until [`MockBackend::release`].
 pub struct MockBackend {
     pub address: SocketAddr,
     counts: Arc<Mutex<BTreeMap<String, u64>>>,
@@ -114,12 +113,12 @@ impl MockBackend {
         headers.get(name).and_then(Value::as_str).map(str::to_owned)
     }
 
-    /// Endpoints of each kind on this backend; `name` tells versions apart.
+    /// Builds a configuration with endpoints of each kind for this backend. `name` distinguishes versions.
     pub fn document(&self, name: &str) -> Vec<u8> {
         self.document_with(name, json!({}))
     }
 
-    /// With more keys at its root.
+    /// Like `document`, with additional root keys.
     pub fn document_with(&self, name: &str, root_keys: Value) -> Vec<u8> {
         let mut document = json!({
             "version": 3, "name": name, "timeout": "20s", "host": [format!("http://{}", self.address)],
@@ -173,7 +172,7 @@ async fn respond(
     Ok(response.body(Full::from(text)).expect("a response"))
 }
 
-/// A runtime with its directory.
+/// A running gateway runtime with its temporary directory.
 pub struct TestRuntime {
     pub runtime: Arc<dyn GatewayRuntime>,
     pub directory: TempDir,
@@ -184,7 +183,7 @@ impl TestRuntime {
         Self::start_with_rebind(kind, RebindPolicy::Fixed).await
     }
 
-    /// One whose address the configurations may change.
+    /// Starts a runtime whose address configurations may change as `rebind` allows.
     pub async fn start_with_rebind(kind: EngineSelection, rebind: RebindPolicy) -> Self {
         Self::start_with(kind, |options| options.rebind = rebind).await
     }
@@ -224,7 +223,7 @@ impl TestRuntime {
     }
 }
 
-/// A client that keeps its connections.
+/// Creates an HTTP client that keeps its connections alive.
 pub fn client() -> HttpClient {
     Client::builder(TokioExecutor::new()).build_http()
 }
@@ -254,7 +253,7 @@ pub async fn request(
     Ok((status, body.to_bytes()))
 }
 
-/// Waits until `condition` holds; the test's patience is 20 s.
+/// Waits until `condition` holds, and panics after 20 s.
 pub async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
     while !condition().await {
@@ -266,7 +265,7 @@ pub async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> b
     }
 }
 
-/// Clients that ask without pause until they are told to stop.
+/// Clients that send requests continuously until they are stopped.
 pub struct LoadGenerator {
     stop: Arc<AtomicBool>,
     tasks: Vec<tokio::task::JoinHandle<(u64, Vec<String>)>>,
@@ -281,7 +280,7 @@ impl LoadGenerator {
         Self { stop, tasks }
     }
 
-    /// How many were answered well, and what went wrong.
+    /// Stops the clients, and returns the number of successful requests and a description of each failure.
     pub async fn stop(self) -> (u64, Vec<String>) {
         self.stop.store(true, Ordering::SeqCst);
         let (mut successes, mut failures) = (0, Vec::new());

@@ -1,7 +1,7 @@
-//! From one engine to the other, behind a port that stays open.
+//! Switches between the engines while the public port stays open.
 //!
-//! The new one serves before the switch turns, and the old one ends the requests that it has. The configuration's other
-//! listeners belong to one engine at a time, so they are closed for a moment.
+//! The new engine is ready before requests switch over, and the old one finishes its in-flight requests. The configuration's
+//! extra listeners belong to one engine at a time, so they are briefly closed.
 
 use super::{ActiveEngineState, EngineHost};
 use crate::runtime::embedded::EmbeddedGateway;
@@ -9,7 +9,7 @@ use crate::runtime::krakend::{ExtraListener, KrakendBinary, KrakendGateway, extr
 use crate::runtime::{AppliedConfig, ApplyError, ConfigRefusedError, EngineKind, EngineSelection};
 
 impl EngineHost {
-    /// KrakenD where that is `engine`, else `None`; or why this node cannot have that engine.
+    /// Returns KrakenD if `engine` selects it, or `None` for the embedded engine. Fails if this node cannot run that engine.
     pub(super) async fn resolve_engine(
         &self,
         engine: EngineKind,
@@ -28,7 +28,7 @@ impl EngineHost {
         if engine == EngineKind::Embedded {
             return Ok(None);
         }
-        // Also where one was found before: it may have been removed since.
+        // Check the binary even if it was found before, because it may have been removed since.
         let binary = match self.krakend.get() {
             Some(krakend) => KrakendBinary::open(krakend.binary_path()).await.ok(),
             None => KrakendBinary::find(self.options.krakend_path.as_deref()).await,
@@ -83,11 +83,11 @@ impl EngineHost {
         krakend: &KrakendGateway,
         document: &[u8],
     ) -> Result<AppliedConfig, ApplyError> {
-        // What can be known is known before a listener closes.
+        // Run all possible checks before any listener is closed.
         EmbeddedGateway::dry_run(document)?;
         let validated = EmbeddedGateway::validate(document)?;
         let prepared = self.port.prepare(document).await?;
-        // The engine tries each of its ports once.
+        // Free the ports first, because the embedded engine does not retry a failed bind.
         krakend.close_listeners().await;
         let applied = self
             .embedded
@@ -103,7 +103,7 @@ impl EngineHost {
 }
 
 impl ActiveEngineState {
-    /// Neither engine can tell the other which tokens are revoked.
+    /// Refuses an engine change that would lose revoked tokens, which cannot be transferred between the engines.
     pub(super) fn check_engine_change(&self, document: &[u8]) -> Result<(), ConfigRefusedError> {
         if self.may_have_revocations
             && extra_listeners(document)

@@ -1,4 +1,4 @@
-//! The KrakenD program: where it is, which version, what its check says.
+//! Locates the KrakenD binary, reads its version, and runs its configuration check.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -16,11 +16,10 @@ use crate::runtime::{
     ApplyError, ConfigOverrides, ConfigRefusedError, EngineSelection, RuntimeStartError,
 };
 
-/// `version` and `check` answer within milliseconds; a program that does not
-/// is not a KrakenD.
+/// KrakenD's `version` and `check` finish within milliseconds, so a binary that exceeds this timeout is not a KrakenD.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A KrakenD program that answered `version`.
+/// A KrakenD binary whose `version` command succeeded.
 #[derive(Debug, Clone)]
 pub(crate) struct KrakendBinary {
     pub(crate) path: PathBuf,
@@ -28,7 +27,7 @@ pub(crate) struct KrakendBinary {
 }
 
 impl KrakendBinary {
-    /// Asks the program at `path` for its version.
+    /// Runs the binary at `path` to read its version.
     pub(crate) async fn open(path: &Path) -> Result<Self, RuntimeStartError> {
         let start_error = |reason: String| RuntimeStartError::Krakend {
             path: path.to_path_buf(),
@@ -54,7 +53,7 @@ impl KrakendBinary {
         })
     }
 
-    /// The first that answers: `preferred`, then `krakend` on the `PATH`.
+    /// Returns the first working binary, trying `preferred` and then each `krakend` on the `PATH`.
     pub(crate) async fn find(preferred: Option<&Path>) -> Option<Self> {
         let on_path: Vec<PathBuf> = std::env::var_os("PATH")
             .map(|path| {
@@ -74,7 +73,7 @@ impl KrakendBinary {
         None
     }
 
-    /// The program that `choice` selects; `None` for the embedded gateway.
+    /// Returns the binary that `choice` selects, or `None` for the embedded gateway.
     pub(crate) async fn choose(
         choice: &EngineSelection,
         preferred: Option<&Path>,
@@ -83,7 +82,7 @@ impl KrakendBinary {
             EngineSelection::Embedded => Ok(None),
             EngineSelection::Auto => Ok(Self::find(preferred).await),
             EngineSelection::Krakend(path) => match Self::open(path).await {
-                // A link to this program may come before the real KrakenD on the PATH.
+                // A link to `krakend-node` may come before the real KrakenD on the PATH.
                 Err(error @ RuntimeStartError::StandIn { .. }) if path == Path::new("krakend") => {
                     Self::find(None).await.map(Some).ok_or(error)
                 }
@@ -99,7 +98,7 @@ impl KrakendBinary {
         work_dir: &Path,
     ) -> Result<(), ApplyError> {
         static CANDIDATES: AtomicU64 = AtomicU64::new(0);
-        // KrakenD names lines, so it gets the author's own text unless that needs translating.
+        // KrakenD's errors cite line numbers, so it gets the original text unless that needs translating.
         let parsed = KrakendDocument::parse(source).ok();
         let translated = parsed.map(|it| it.translated_for(&self.version));
         let translated = translated
@@ -117,7 +116,7 @@ impl KrakendBinary {
         checked
     }
 
-    /// Runs `krakend check -c file`; its words come back unchanged.
+    /// Runs `krakend check -c file`. A refusal contains KrakenD's output verbatim.
     async fn check(&self, file: &Path) -> Result<(), ApplyError> {
         let mut command = scrubbed_command(&self.path);
         command.arg("check").arg("-c").arg(file);
@@ -134,7 +133,8 @@ impl KrakendBinary {
     }
 }
 
-/// A command with the node's environment, such as KrakenD's licence, but without the variables that the node has applied itself.
+/// Builds a command that inherits the node's environment, such as KrakenD's licence, except for credentials and the variables
+/// that the node has already applied.
 pub(crate) fn scrubbed_command(path: &Path) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
@@ -151,7 +151,8 @@ pub(crate) fn scrubbed_command(path: &Path) -> Command {
     command
 }
 
-/// KrakenD gets a finished file: rendering or overriding it again would undo what the node wrote.
+/// Whether a variable is hidden from KrakenD. KrakenD gets a finished file, and rendering or overriding it again would undo the
+/// node's changes.
 fn is_scrubbed(name: &str) -> bool {
     name == "FC_ENABLE"
         || CREDENTIAL_VARIABLES.contains(&name)

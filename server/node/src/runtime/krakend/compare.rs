@@ -1,4 +1,5 @@
-//! Asks the embedded engine what KrakenD was asked, and tells where their answers differ. Clients get KrakenD's.
+//! Mirrors KrakenD's requests to the embedded engine, and reports where the responses differ. Clients always get KrakenD's
+//! response.
 
 mod difference;
 
@@ -14,33 +15,33 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use difference::{CapturedResponse, difference};
 
-/// Larger answers are not compared.
+/// Responses with a larger body are not compared.
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// Requests that are compared at a time; others pass by.
+/// How many requests are compared concurrently. Further requests are served without a comparison.
 const MAX_CONCURRENT_COMPARISONS: usize = 16;
 
-/// One request that both have answered.
+/// The result of comparing both engines' responses to one request.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct ComparisonResult {
-    /// Method and pattern.
+    /// The endpoint's method and path pattern.
     pub endpoint: String,
-    /// What differs, in words; `None` for equal answers.
+    /// A description of the difference, or `None` if the responses are equal.
     pub difference: Option<String>,
 }
 
-/// Goes on until the receiver of what it finds is gone.
+/// A running comparison of the two engines. It lasts until the receiver of its results is dropped.
 pub(crate) struct ShadowComparison {
     engine: Engine,
-    /// Of a hundred requests.
+    /// The percentage of requests to compare.
     percent: u8,
     results: mpsc::Sender<ComparisonResult>,
     permits: Arc<Semaphore>,
 }
 
-/// Where KrakenD's answer to a compared request goes.
+/// Delivers KrakenD's response to the task that compares it.
 pub(crate) struct KrakendResponseSender(oneshot::Sender<CapturedResponse>);
 
-/// KrakenD's answer while it is on its way to the client.
+/// Copies KrakenD's response while it streams to the client.
 pub(crate) struct ResponseCapture {
     response: CapturedResponse,
     body: Vec<u8>,
@@ -63,7 +64,7 @@ impl KrakendResponseSender {
 }
 
 impl ResponseCapture {
-    /// Nothing once it is larger than what is compared.
+    /// Appends a chunk of the body. Returns `None` once the body is too large to compare.
     pub(crate) fn append(mut self, bytes: &[u8]) -> Option<Self> {
         self.body.extend_from_slice(bytes);
         (self.body.len() <= MAX_BODY_BYTES).then_some(self)
@@ -71,13 +72,13 @@ impl ResponseCapture {
 
     pub(crate) fn finish(mut self) {
         self.response.body = self.body.into();
-        // Nobody compares any more.
+        // Sending fails only if the comparison task has already ended.
         let _ = self.sender.0.send(self.response);
     }
 }
 
 impl ShadowComparison {
-    /// `share` is of a hundred requests.
+    /// Creates a comparison that samples `percent` percent of the GET requests.
     pub(crate) fn new(
         engine: Engine,
         percent: u8,
@@ -91,12 +92,13 @@ impl ShadowComparison {
         }
     }
 
-    /// Whether nobody wants to know any more.
+    /// Whether the receiver of the results was dropped.
     pub(crate) fn is_closed(&self) -> bool {
         self.results.is_closed()
     }
 
-    /// Asks the engine as well, if this request is to be compared: a GET, whose repetition changes nothing.
+    /// Also sends the request to the embedded engine, if it is sampled. Only GET requests qualify, because they are safe to
+    /// repeat.
     pub(crate) fn mirror(
         &self,
         parts: &Parts,
@@ -114,13 +116,13 @@ impl ShadowComparison {
         tokio::spawn(async move {
             let _permit = permit;
             let embedded = send_to_engine(&engine, &parts, peer).await;
-            // The client went away, or the answer is too large.
+            // Skip the comparison if the client disconnected or a response is too large.
             let (Some(embedded), Ok(krakend)) = (embedded, krakend_receiver.await) else {
                 return;
             };
             let mut mismatch = difference(&krakend, [&embedded, &embedded]);
             if mismatch.is_some() {
-                // It may be what changes by itself.
+                // Repeat the request, to rule out values that vary between any two responses.
                 let Some(repeated) = send_to_engine(&engine, &parts, peer).await else {
                     return;
                 };

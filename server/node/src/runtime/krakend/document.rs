@@ -1,4 +1,4 @@
-//! What the node changes in a configuration before KrakenD reads it.
+//! Inspects and adapts a configuration before KrakenD reads it.
 
 use std::collections::HashMap;
 
@@ -10,8 +10,7 @@ use serde_json::{Map, Value};
 use super::{counters::backend_names, front_proxy::tls_termination};
 use crate::runtime::ConfigRefusedError;
 
-/// Parts of KrakenD that may refuse the node's own health check, or answer it
-/// otherwise (an allow-list of hosts does).
+/// KrakenD components that may reject the node's health check or change its response, as an allow-list of hosts does.
 const FILTER_NAMESPACES: [&str; 8] = [
     "security/http",
     "github_com/devopsfaith/krakend-httpsecure",
@@ -22,7 +21,7 @@ const FILTER_NAMESPACES: [&str; 8] = [
     "plugin/http-server",
     "github_com/devopsfaith/krakend/transport/http/server/handler",
 ];
-/// Without them KrakenD logs everything to its standard output.
+/// KrakenD's logging components. Without them, KrakenD logs everything to standard output.
 const LOGGER_NAMESPACES: [&str; 6] = [
     "telemetry/logging",
     "github_com/devopsfaith/krakend-gologging",
@@ -41,24 +40,24 @@ const CONSUMER_NAMESPACES: [&str; 4] = [
 pub(super) const ROUTER_NAMESPACES: [&str; 2] =
     ["router", "github_com/luraproject/lura/router/gin"];
 
-/// Stands for a backend's host where KrakenD's counters do not tell which.
+/// The placeholder for a backend's host when KrakenD's metrics do not show which host was called.
 const SEVERAL_HOSTS: &str = "(several)";
 
-/// A backend as its author wrote it.
+/// A backend's URL pattern and host, as written in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BackendName {
     pub(crate) url_pattern: String,
     pub(crate) host: String,
 }
 
-/// A configuration as the node needs to know it.
+/// A parsed KrakenD configuration, with accessors for the settings that the node needs.
 #[derive(Debug, Clone)]
 pub(crate) struct KrakendDocument {
     root: Map<String, Value>,
 }
 
 impl KrakendDocument {
-    /// Takes a configuration that KrakenD's own check accepted.
+    /// Parses a configuration that KrakenD's own check accepted.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ConfigRefusedError> {
         let refuse = |text: String| ConfigRefusedError { text };
         let parsed = serde_json::from_slice::<Value>(bytes);
@@ -71,7 +70,7 @@ impl KrakendDocument {
         Ok(Self { root })
     }
 
-    /// The same configuration in the syntax of this KrakenD release.
+    /// Translates the configuration into the syntax of this KrakenD release.
     pub(super) fn translated_for(
         &self,
         release: &str,
@@ -93,7 +92,7 @@ impl KrakendDocument {
         &self.root
     }
 
-    /// The same for a gateway that only says what it does, to the node alone and at debug level: it consumes no messages.
+    /// Returns a copy for a trial process, which logs at debug level, only to the node, and consumes no queue messages.
     pub(super) fn for_trial(&self) -> Self {
         let mut root = self.root.clone();
         root.shift_remove("async_agent");
@@ -110,7 +109,7 @@ impl KrakendDocument {
         Self { root }
     }
 
-    /// Where KrakenD answers its health check; `None` when that is disabled.
+    /// Returns the path of KrakenD's health check, or `None` if it is disabled.
     pub(crate) fn health_path(&self) -> Option<String> {
         let router = self.router();
         let disabled = router.and_then(|r| r.get("disable_health"));
@@ -125,8 +124,7 @@ impl KrakendDocument {
         ))
     }
 
-    /// Whether the health check must answer 200. Otherwise any answer shows
-    /// that KrakenD serves.
+    /// Whether the health check must return 200. Otherwise any response shows that KrakenD is serving.
     pub(crate) fn expects_health_200(&self) -> bool {
         let extra = self.root.get("extra_config");
         let filtered = extra.is_some_and(|extra| {
@@ -137,19 +135,19 @@ impl KrakendDocument {
         !filtered && self.health_path().is_some()
     }
 
-    /// How this configuration wants the client's address found. KrakenD sends it to its backends as the one address in
-    /// `X-Forwarded-For`; behind the front door it is told the result.
+    /// Returns the configured rules for determining the client's address. The front proxy applies them and passes the result to
+    /// KrakenD, which sends it to backends as the only address in `X-Forwarded-For`.
     pub(crate) fn client_ip_rules(&self) -> ClientIpRules {
         self.router().map(ClientIpRules::read).unwrap_or_default()
     }
 
-    /// Whether KrakenD must hear that requests came over TLS, which the front door ends.
+    /// Whether KrakenD needs `X-Forwarded-Proto` to know that the front proxy terminated TLS.
     pub(crate) fn needs_forwarded_proto(&self) -> bool {
         tls_termination::needs_forwarded_proto(&self.root)
     }
 
-    /// Pattern and host of each backend as they were written, by its names in KrakenD's figures, without their secrets:
-    /// statistics have more readers. Where KrakenD counts several as one, their hosts are not told.
+    /// Maps each backend's keys in KrakenD's metrics to its configured pattern and host. Secrets are redacted, because more
+    /// people can read statistics than configurations. If KrakenD counts several hosts under one key, the host is a placeholder.
     pub(crate) fn backend_names(&self) -> HashMap<String, BackendName> {
         let mut names: HashMap<String, BackendName> = HashMap::new();
         for (parent, backend) in self.backends() {
@@ -171,7 +169,7 @@ impl KrakendDocument {
         names
     }
 
-    /// Each backend with its endpoint or agent.
+    /// Iterates over all backends, each paired with its endpoint or async agent.
     pub(super) fn backends(&self) -> impl Iterator<Item = (&Value, &Value)> {
         let lists = ["endpoints", "async_agent"].map(|key| self.root.get(key));
         let lists = lists.into_iter().flatten().filter_map(Value::as_array);

@@ -1,4 +1,4 @@
-//! One KrakenD process: started, followed, stopped.
+//! Spawns one KrakenD process, captures its output, and stops it.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -22,8 +22,8 @@ use crate::runtime::process::with_huge_pages;
 
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A running KrakenD. [`GatewayProcess::stop`] ends it well; dropping it, or
-/// cancelling the token it was started with, kills it.
+/// A running KrakenD process. [`GatewayProcess::stop`] stops it gracefully. Dropping it, or cancelling the token it was started
+/// with, kills it.
 #[derive(Debug)]
 pub(crate) struct GatewayProcess {
     pub(crate) pid: u32,
@@ -40,8 +40,8 @@ enum StopSignal {
 }
 
 impl GatewayProcess {
-    /// Writes `rendered` to `file` and runs KrakenD from it on `port`. File
-    /// and process record go away with the process.
+    /// Writes `rendered` to `file` and runs KrakenD with it on `port`. The file and the process record are removed when the
+    /// process exits.
     pub(crate) fn spawn(
         binary: &KrakendBinary,
         file: &Path,
@@ -58,8 +58,7 @@ impl GatewayProcess {
             .arg(file)
             .arg("-p")
             .arg(port.to_string());
-        // Ctrl-C reaches a whole process group: KrakenD must not stop before
-        // the front door has closed.
+        // Use a separate process group, so that Ctrl-C does not stop KrakenD before the front proxy has closed.
         command.process_group(0);
         let mut child = with_huge_pages(|| command.spawn())?;
         let pid = child.id().unwrap_or_default();
@@ -85,26 +84,27 @@ impl GatewayProcess {
         })
     }
 
-    /// Whether the process has ended.
+    /// Whether the process has exited.
     pub(crate) fn has_exited(&self) -> bool {
         self.exited.borrow().is_some()
     }
 
-    /// Waits for the end; `None` when the system did not say how it ended.
+    /// Waits for the process to exit. Returns `None` if the exit status is unavailable.
     pub(crate) async fn wait(&self) -> Option<ExitStatus> {
         let mut exited = self.exited.clone();
         let status = exited.wait_for(Option::is_some).await;
         status.ok().and_then(|s| *s).flatten()
     }
 
-    /// Waits for the end and for the last line. What the process has started may hold the pipe open.
+    /// Waits for the process to exit and for its remaining output. The second wait is bounded, because the process's children may
+    /// hold the pipe open.
     pub(crate) async fn wait_for_output(&self) -> Option<ExitStatus> {
         let status = self.wait().await;
         let _result = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, self.readers.wait()).await;
         status
     }
 
-    /// SIGTERM, and SIGKILL after `limit`: KrakenD swallows a second SIGTERM.
+    /// Sends SIGTERM, and SIGKILL after `timeout`, because KrakenD ignores a second SIGTERM.
     pub(crate) async fn stop(&self, timeout: Duration) {
         // A closed queue means the process is gone already.
         let _result = self.stop_signals.send(StopSignal::Terminate).await;
@@ -115,14 +115,14 @@ impl GatewayProcess {
         }
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) async fn kill(&self) {
         let _result = self.stop_signals.send(StopSignal::Kill).await;
         self.wait().await;
     }
 }
 
-/// Owns the child: only here is its process id known to be still its own.
+/// Owns, signals and reaps the child. Only this task can be sure that the process id has not been reused.
 async fn manage_child(
     mut child: Child,
     mut stop_signals: mpsc::Receiver<StopSignal>,
@@ -140,7 +140,7 @@ async fn manage_child(
         match stop_signal {
             Some(StopSignal::Terminate) => signal(&child, Signal::SIGTERM),
             Some(StopSignal::Kill) => signal(&child, Signal::SIGKILL),
-            // Nobody uses it any more.
+            // The handle was dropped, or the token was cancelled.
             None => {
                 is_attached = false;
                 signal(&child, Signal::SIGKILL);
@@ -155,7 +155,7 @@ async fn manage_child(
     exit.send_replace(Some(status));
 }
 
-/// To all of its process group: KrakenD may be started by a script.
+/// Signals the child's whole process group, because KrakenD may be started by a wrapper script.
 fn signal(child: &Child, signal: Signal) {
     let Some(pid) = child.id().and_then(|p| i32::try_from(p).ok()) else {
         return;
@@ -165,7 +165,7 @@ fn signal(child: &Child, signal: Signal) {
     }
 }
 
-/// Writes a file only its owner reads: configurations hold secrets.
+/// Writes a file that only its owner can read, because configurations hold secrets.
 pub(crate) fn write_private(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     run_blocking(|| {
         let mut options = OpenOptions::new();

@@ -1,4 +1,4 @@
-//! A KrakenD that serves, with all the front door needs to use it.
+//! A running KrakenD, with everything that the front proxy needs to forward requests to it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use super::gateway_process::GatewayProcess;
 use super::listeners::ExtraListener;
 use super::scrape::MetricsScraper;
 
-/// Bodies the front door sends on: the client's own, or none.
+/// The request body that the front proxy forwards: the client's body, or an empty one.
 pub(crate) type UpstreamBody = Either<IncomingBody, Empty<Bytes>>;
 
-/// An answer to the node's own questions must come at once.
+/// The timeout for the node's own requests to KrakenD, which are health checks and scrapes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A connection waits so long for its next request.
+/// How long an idle connection to KrakenD stays in the pool.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One serving KrakenD.
+/// One KrakenD process, with its configuration, connection pool and count of in-flight requests.
 pub(crate) struct KrakendInstance {
     pub(crate) process: GatewayProcess,
-    /// What it was started from.
+    /// The configuration file that the process was started with.
     pub(crate) file: PathBuf,
     pub(crate) port: u16,
-    /// All its other ports, in the order in which its file was written with them.
+    /// The process's other ports, in the order in which they were assigned when its file was rendered.
     pub(crate) ports: Vec<u16>,
     pub(crate) digest: [u8; 32],
     /// The KrakenD release that this process runs.
@@ -42,28 +42,28 @@ pub(crate) struct KrakendInstance {
     pub(crate) rendered: Vec<u8>,
     pub(crate) routes: Option<RouteTable>,
     pub(crate) client_ip_rules: ClientIpRules,
-    /// Whether it must hear that requests came over TLS, which the front door ends.
+    /// Whether KrakenD needs `X-Forwarded-Proto` to know that the front proxy terminated TLS.
     pub(crate) needs_forwarded_proto: bool,
     pub(crate) health_path: Option<String>,
     pub(crate) expects_health_200: bool,
     pub(super) counters: Option<MetricsScraper>,
-    /// What else the configuration opens, and the ports where this gateway has it.
+    /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
     connections: ConnectionPool<UpstreamBody>,
     in_flight: AtomicUsize,
-    /// Set by every response, and cleared by [`Live::is_responsive`].
+    /// Set by every response, and cleared by [`KrakendInstance::is_responsive`].
     has_responded: AtomicBool,
     idle: Notify,
-    /// Set before it is stopped on purpose: its end is then no accident.
+    /// Set before the process is stopped on purpose, so that its exit is not treated as a crash.
     retired: AtomicBool,
 }
 
-/// What [`Live`] is made of beside its own parts.
+/// The constructor arguments of a [`KrakendInstance`].
 pub(crate) struct KrakendInstanceParts {
     pub(crate) process: GatewayProcess,
     pub(crate) file: PathBuf,
     pub(crate) port: u16,
-    /// All its other ports, in the order in which its file was written with them.
+    /// The process's other ports, in the order in which they were assigned when its file was rendered.
     pub(crate) ports: Vec<u16>,
     pub(crate) digest: [u8; 32],
     /// The KrakenD release that this process runs.
@@ -76,7 +76,7 @@ pub(crate) struct KrakendInstanceParts {
     pub(crate) health_path: Option<String>,
     pub(crate) expects_health_200: bool,
     pub(super) counters: Option<MetricsScraper>,
-    /// What else the configuration opens, and the ports where this gateway has it.
+    /// The configuration's extra listeners, each with the port on which this process serves it.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
 }
 
@@ -117,7 +117,7 @@ impl KrakendInstance {
         Ok(response)
     }
 
-    /// Whether it has responded to anything since the last call, or responds to a health check now, with any status.
+    /// Whether the process has sent any response since the last call, or responds to a health check now, with any status.
     pub(super) async fn is_responsive(&self) -> bool {
         if self.has_responded.swap(false, Ordering::Relaxed) {
             return true;
@@ -125,7 +125,7 @@ impl KrakendInstance {
         self.get_health().await.is_some()
     }
 
-    /// Counts a request in; the guard counts it out.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub(crate) fn begin_request(self: Arc<Self>) -> InFlightGuard {
         self.in_flight.fetch_add(1, Ordering::SeqCst);
         InFlightGuard(self)
@@ -144,8 +144,8 @@ impl KrakendInstance {
         }
     }
 
-    /// From now on no connection outlives its request: a KrakenD that is told to stop waits about five seconds
-    /// for connections that are open and have carried no request yet.
+    /// Marks the instance as retired and stops pooling its connections. A stopping KrakenD would wait about five seconds for open
+    /// connections that have not yet carried a request.
     pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
         self.connections.disable_reuse();
@@ -155,8 +155,8 @@ impl KrakendInstance {
         self.retired.load(Ordering::SeqCst)
     }
 
-    /// Whether it answers its health check, with 200 where nothing in the
-    /// configuration may interfere.
+    /// Whether the process responds to its health check. The status must be 200, unless the configuration may interfere with the
+    /// check.
     pub(crate) async fn is_healthy(&self) -> bool {
         let Some(response) = self.get_health().await else {
             return false;
@@ -185,7 +185,7 @@ impl KrakendInstance {
     }
 }
 
-/// A request that runs on a [`Live`] gateway.
+/// Counts one request as in flight on a [`KrakendInstance`] until it is dropped.
 pub(crate) struct InFlightGuard(Arc<KrakendInstance>);
 
 impl InFlightGuard {

@@ -1,4 +1,4 @@
-//! From a configuration to a KrakenD that answers.
+//! Launches a KrakenD process for a configuration, and waits until it is healthy.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use super::scrape::MetricsScraper;
 use crate::runtime::process::is_listening;
 use crate::runtime::{ApplyError, specs};
 
-/// Between asking for a spare port and KrakenD's taking it, another program may.
+/// How many launches are attempted, because another process may bind a spare port before KrakenD does.
 const MAX_PORT_ATTEMPTS: usize = 5;
 const PORT_IN_USE_MESSAGE: &str = "bind: address already in use";
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -30,7 +30,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Starts KrakenD processes.
 pub(crate) struct KrakendLauncher {
     pub(crate) binary_path: PathBuf,
-    /// As the program last reported it.
+    /// The version that the binary last reported.
     installed_version: Mutex<String>,
     pub(crate) work_dir: PathBuf,
     pub(crate) health_timeout: Duration,
@@ -38,9 +38,9 @@ pub(crate) struct KrakendLauncher {
     launch_count: AtomicU64,
 }
 
-/// Why one attempt failed.
+/// The reason why one launch attempt failed.
 enum LaunchError {
-    /// Another program has the port: try the next.
+    /// Another process has bound a port, so the launch is retried with new ports.
     PortInUse(ApplyError),
     Fatal(ApplyError),
 }
@@ -62,7 +62,7 @@ impl KrakendLauncher {
         }
     }
 
-    /// The program as it is installed at this moment. An upgrade replaces it under a running node.
+    /// Reads the installed binary's version again, because an upgrade can replace the binary while the node runs.
     pub(crate) async fn installed_binary(&self) -> Result<KrakendBinary, ApplyError> {
         let binary = KrakendBinary::open(&self.binary_path)
             .await
@@ -86,7 +86,7 @@ impl KrakendLauncher {
             .clone()
     }
 
-    /// A KrakenD that serves `source`, healthy.
+    /// Starts a KrakenD for `source`, and returns it once it is healthy.
     pub(crate) async fn launch(
         &self,
         source: &[u8],
@@ -96,7 +96,7 @@ impl KrakendLauncher {
             .await
     }
 
-    /// Starts a KrakenD that serves nobody, to see that it does start and to hear about its plugins.
+    /// Starts a trial KrakenD that gets no traffic, to verify that it starts and that its plugins load.
     pub(crate) async fn dry_run(&self, document: &KrakendDocument) -> Result<(), ApplyError> {
         let document = document.for_trial();
         let instance = self
@@ -110,7 +110,7 @@ impl KrakendLauncher {
         )?)
     }
 
-    /// Starts a KrakenD that answers these requests alone.
+    /// Starts a trial KrakenD and runs the test specs against it.
     pub(crate) async fn run_specs(
         &self,
         document: &KrakendDocument,
@@ -222,13 +222,14 @@ impl KrakendLauncher {
     }
 }
 
-/// Whether the answers come from our process. Another program may have taken the port first; ours ends then.
+/// Whether the process that listens on the port is the launched one. If another process bound the port first, the launched one
+/// will exit.
 fn owns_port(instance: &KrakendInstance) -> bool {
     !instance.process.has_exited()
         && is_listening(instance.process.pid, instance.port) != Some(false)
 }
 
-/// KrakenD goes on without a listener whose port was taken.
+/// Searches the output for a failed bind of an extra port, because KrakenD keeps running without that listener.
 fn port_conflict(instance: &KrakendInstance) -> Option<LaunchError> {
     let is_in_use = |port: &u16| {
         let line = format!(":{port}: {PORT_IN_USE_MESSAGE}");
@@ -264,8 +265,8 @@ fn not_healthy(instance: &KrakendInstance, reason: String) -> ApplyError {
     }
 }
 
-/// The endpoints to count requests by. KrakenD may accept what our own parser
-/// does not: such a configuration serves, and is counted without endpoints.
+/// Parses the routes by which requests are counted. If KrakenD accepts a configuration that our parser rejects, it is still
+/// served, but requests are not attributed to endpoints.
 fn routes_of(source: &[u8]) -> Option<RouteTable> {
     let routes = krakend_gateway::parse_routes(source);
     if routes.is_none() {
@@ -274,7 +275,7 @@ fn routes_of(source: &[u8]) -> Option<RouteTable> {
     routes
 }
 
-/// So many loopback ports that were free a moment ago.
+/// Returns `count` loopback ports that are free at the time of the call.
 fn spare_ports(count: usize) -> std::io::Result<Vec<u16>> {
     let listeners: std::io::Result<Vec<_>> = (0..count)
         .map(|_| TcpListener::bind(("127.0.0.1", 0)))

@@ -1,6 +1,7 @@
-//! The ports that a configuration opens beside the gateway's own.
+//! The extra listeners that a configuration opens besides the gateway's main port.
 //!
-//! Two gateways run side by side during a switch, so each gets spare ports, and the node listens where the configuration says.
+//! Two KrakenD processes run side by side during a switch, so each gets spare ports, and the node listens on the configured
+//! addresses.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,9 +9,9 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 use tokio::net::TcpListener;
 
-/// The default of `telemetry/metrics`.
+/// The default listen address of `telemetry/metrics`.
 const DEFAULT_METRICS_ADDRESS: &str = ":8090";
-/// The default of an OpenTelemetry exporter for Prometheus.
+/// The default port of an OpenTelemetry exporter for Prometheus.
 const DEFAULT_EXPORTER_PORT: u16 = 9090;
 
 pub(super) const METRICS: [&str; 2] = [
@@ -24,15 +25,15 @@ const OPEN_CENSUS: [&str; 2] = [
 ];
 const REVOKER: [&str; 2] = ["auth/revoker", "github_com/devopsfaith/bloomfilter"];
 
-/// One of them, as its author wrote it.
+/// A listener for metrics or token revocation, with the address written in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ExtraListener {
-    /// The namespace that opens it.
+    /// The `extra_config` namespace that opens the listener.
     pub(crate) namespace: &'static str,
-    /// Empty for all addresses.
+    /// The host to bind, or empty for all addresses.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// How long a revoked token stays so, at most; zero for all but `auth/revoker`.
+    /// The maximum time for which a token stays revoked. It is zero for all namespaces except `auth/revoker`.
     pub(crate) revocation_ttl: Duration,
 }
 
@@ -45,7 +46,7 @@ impl ExtraListener {
         self.namespace == REVOKER[0]
     }
 
-    /// As Go does: no host means every address, of both families where there are two.
+    /// Binds the listener. As in Go, an empty host means all addresses, both IPv4 and IPv6 where available.
     pub(crate) async fn bind(&self) -> std::io::Result<TcpListener> {
         if matches!(self.host.as_str(), "" | "0.0.0.0") {
             let wildcard = (krakend_gossip::wildcard_address(), self.port).into();
@@ -61,8 +62,8 @@ impl fmt::Display for ExtraListener {
     }
 }
 
-/// Gives each listener in a configuration's `extra_config` the loopback port that `spare` says. One that takes any port, or
-/// whose address KrakenD cannot read either, stays as it is.
+/// Moves each listener in a configuration's `extra_config` to the loopback port that `assign_port` returns. A listener on port 0,
+/// or with an address that KrakenD cannot parse either, is left unchanged.
 pub(super) fn redirect(
     extra: &mut Map<String, Value>,
     mut assign_port: impl FnMut(ExtraListener) -> u16,
@@ -95,7 +96,7 @@ pub(super) fn redirect(
     }
     for section in sections(extra, &REVOKER) {
         let seconds = member(section, "ttl").and_then(|ttl| ttl.as_u64());
-        // Its filter has three parts, and gives one up after each such time.
+        // KrakenD's Bloom filter has three rotating parts, and discards one after each TTL.
         let revocation_ttl = Duration::from_secs(seconds.unwrap_or(0).saturating_mul(3));
         redirect_port(section, REVOKER[0], &mut |listener| {
             assign_port(ExtraListener {
@@ -124,7 +125,7 @@ fn redirect_metrics(
     }
 }
 
-/// Of a component that listens on all addresses whatever one writes.
+/// Changes only the port, for a component that always listens on all addresses.
 fn redirect_port(
     section: &mut Map<String, Value>,
     namespace: &'static str,
@@ -145,7 +146,7 @@ fn listener(namespace: &'static str, host: String, port: u16) -> ExtraListener {
     }
 }
 
-/// What stands under any of a namespace's names.
+/// Iterates over the sections under any of a namespace's aliases.
 fn sections<'a>(
     extra: &'a mut Map<String, Value>,
     names: &[&str],
@@ -156,7 +157,7 @@ fn sections<'a>(
     matching.filter_map(|(_, section)| section.as_object_mut())
 }
 
-/// Go reads JSON without regard to upper and lower case.
+/// Looks up an object member case-insensitively, as Go's JSON decoder does.
 fn member<'a>(section: &'a mut Map<String, Value>, name: &str) -> Option<&'a mut Value> {
     let mut members = section.iter_mut();
     members.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))

@@ -1,4 +1,4 @@
-//! What a gateway process writes: to the log, and its last lines kept.
+//! Forwards a gateway process's output to the node's log, and retains its last lines.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -6,19 +6,19 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tracing::Level;
 
-/// Enough for a Go panic with its stack.
+/// How many lines are retained. This is enough for a Go panic with its stack trace.
 const MAX_LINES: usize = 200;
-/// Longer lines are cut off there.
+/// Longer lines are truncated to this length.
 const MAX_LINE_BYTES: usize = 16 * 1024;
 
-/// Of a trial: several for each endpoint.
+/// How many lines of a trial process are retained. It logs several for each endpoint.
 const MAX_TRIAL_LINES: usize = 200_000;
 
-/// The last lines of one process, oldest first.
+/// The last output lines of one process, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProcessOutputTail {
     lines: Arc<Mutex<VecDeque<String>>>,
-    /// Of a process that serves nobody: its lines are kept and not logged.
+    /// Whether this is a trial process, whose lines are retained but not logged.
     is_trial: bool,
 }
 
@@ -48,7 +48,7 @@ impl ProcessOutputTail {
         lines.iter().cloned().collect()
     }
 
-    /// The same up to a stack trace, which says nothing to whoever wrote the configuration; the log has it.
+    /// Returns the lines before any Go stack trace. The trace does not help the configuration's author, and is still in the log.
     pub(crate) fn without_trace(&self) -> Vec<String> {
         let mut lines = self.to_vec();
         let trace = lines.iter().position(|it| it.starts_with("goroutine "));
@@ -67,8 +67,8 @@ impl ProcessOutputTail {
     }
 }
 
-/// Reads `output` to its end, line by line. It must never stop earlier: a
-/// gateway whose pipe is full or closed stops serving.
+/// Reads `output` line by line until EOF. It must never stop earlier, because a gateway whose pipe is full or closed stops
+/// serving.
 pub(crate) async fn capture_output(
     output: impl AsyncRead + Unpin,
     pid: u32,
@@ -113,7 +113,8 @@ fn emit(pid: u32, line: &str) {
     }
 }
 
-/// KrakenD's word for it stands before a colon, or with `telemetry/logging` after an arrow. Its access log has none.
+/// Parses a line's log level. KrakenD prints it before a colon, or after an arrow with `telemetry/logging`. Access log lines have
+/// no level.
 fn parse_level(line: &str) -> Level {
     let after_arrow = line.split_once("\u{25b6} ").map(|(_, rest)| rest);
     let before_colon = line

@@ -1,9 +1,8 @@
-//! The real KrakenD, supervised.
+//! Runs and supervises a real KrakenD.
 //!
-//! The node owns the public port; KrakenD listens on a spare loopback port. A
-//! new configuration is a second process: checked, started, probed, then new
-//! requests switch over while the first drains and ends. A process that dies
-//! is started again with growing pauses.
+//! The node owns the public port, and KrakenD listens on a spare loopback port. A new configuration is checked, then started and
+//! probed as a second process. New requests switch over to it while the first process drains and exits. A crashed process is
+//! restarted with exponential backoff.
 
 mod binary;
 mod compare;
@@ -48,22 +47,21 @@ use supervisor::KrakendSupervisor;
 use super::{ActiveEngine, AppliedConfig, ApplyError, RuntimeOptions, RuntimeStartError};
 use crate::disk::run_blocking;
 
-/// How often KrakenD's counters are read where they are few: a gateway that is killed takes at
-/// most so much of them along.
+/// How often KrakenD's counters are scraped, as long as they are few. A killed gateway loses at most this interval's counts.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(2);
-/// Compared requests of which nobody has been told yet.
+/// How many comparison results may be queued for the receiver.
 const COMPARISON_QUEUE_CAPACITY: usize = 64;
-/// So long a sample waits for them.
+/// How long a statistics sample waits for KrakenD's counters.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// See the module.
+/// The engine that serves through supervised KrakenD processes.
 pub(crate) struct KrakendGateway {
     supervisor: Arc<KrakendSupervisor>,
     cancel: CancellationToken,
 }
 
 impl KrakendGateway {
-    /// Ready to serve behind `door`; no process runs yet.
+    /// Sets up the supervisor behind the front proxy. No process is started yet.
     pub(crate) fn start(
         options: &RuntimeOptions,
         binary: KrakendBinary,
@@ -113,7 +111,7 @@ impl KrakendGateway {
         &self.supervisor.launcher.binary_path
     }
 
-    /// KrakenD's own check, and whether the plugins load.
+    /// Runs KrakenD's own check, and verifies that the configured plugins load.
     pub(crate) async fn check(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
         match plugins::are_configured(&parsed) {
@@ -122,7 +120,7 @@ impl KrakendGateway {
         }
     }
 
-    /// The check, and a start: some configurations pass the one and end the other.
+    /// Runs KrakenD's check and a trial start, because some configurations pass the check but crash at startup.
     pub(crate) async fn dry_run(&self, document: &[u8]) -> Result<(), ApplyError> {
         let parsed = self.supervisor.check(document).await?;
         self.supervisor.launcher.dry_run(&parsed).await
@@ -139,7 +137,8 @@ impl KrakendGateway {
             .await
     }
 
-    /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches
+    /// the new configuration.
     pub(crate) async fn apply(
         &self,
         document: &[u8],
@@ -152,7 +151,7 @@ impl KrakendGateway {
         self.supervisor.restart_gracefully().await
     }
 
-    /// Comes back when the ports of the configuration's other listeners are free.
+    /// Closes the configuration's extra listeners, and waits until their ports are free.
     pub(crate) async fn close_listeners(&self) {
         self.supervisor.relays.close().await;
     }
@@ -163,12 +162,12 @@ impl KrakendGateway {
         }
     }
 
-    /// Comes back when the configuration's other listeners are open, or have had their time.
+    /// Waits until the configuration's extra listeners are bound, or a timeout expires.
     pub(crate) async fn wait_for_listeners(&self) {
         self.supervisor.relays.wait_until_bound().await;
     }
 
-    /// Gives its configuration up. The process ends after its requests.
+    /// Unloads the configuration. The process exits after its in-flight requests finish.
     pub(crate) async fn deactivate(&self) {
         self.supervisor.deactivate().await;
     }
@@ -189,7 +188,8 @@ impl KrakendGateway {
         };
         let mut source: serde_json::Value =
             serde_json::from_slice(source).map_err(|error| error.to_string())?;
-        // An edit below a short name must not end up beside the long name that it was translated from.
+        // Shorten the source's namespaces too. Otherwise an edit under a short name would be added next to the long name that it
+        // was translated from.
         let syntaxes = [
             SyntaxVersion::from_document(&source),
             Some(SyntaxVersion::from_release(&instance.version)),
@@ -207,11 +207,11 @@ impl KrakendGateway {
             .map(|instance| instance.digest)
     }
 
-    /// Adds what KrakenD has counted to the statistics.
+    /// Adds KrakenD's backend counters to the statistics.
     pub(crate) async fn collect(&self) {
         let shared = &self.supervisor.proxy;
         if let Some(instance) = shared.current() {
-            // A gateway that answers late holds up no sample: what it counted comes with the next one.
+            // A slow gateway must not delay the sample. Its counts go into the next sample instead.
             let collecting = instance.collect(&shared.statistics);
             let _ = tokio::time::timeout(COLLECT_TIMEOUT, collecting).await;
         }
@@ -242,14 +242,14 @@ impl KrakendGateway {
         self.supervisor.restarts()
     }
 
-    /// After the public port has closed.
+    /// Stops all KrakenD processes. Call this after the public port has closed.
     pub(crate) async fn stop(&self) {
         self.supervisor.stop().await;
         self.cancel.cancel();
     }
 }
 
-/// What a configuration opens beside the gateway's own port, on either engine.
+/// Returns the listeners that a configuration opens besides the gateway's main port, on either engine.
 pub(crate) fn extra_listeners(document: &[u8]) -> Vec<ExtraListener> {
     KrakendDocument::parse(document).map_or_else(|_| Vec::new(), |it| it.listeners())
 }

@@ -1,8 +1,7 @@
-//! Gateway processes that outlived a node that was killed.
+//! Cleans up orphaned gateway processes after the node was killed.
 //!
-//! Each process has a record beside its file in the working directory. At the
-//! next start those still running are killed, but only when `/proc` shows the
-//! same program running from the same file: process ids are reused.
+//! Each process has a record next to its configuration file in the working directory. At the next start, those still running are
+//! killed. Process ids are reused, so this happens only if `/proc` shows the same binary running with the same file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +21,7 @@ struct ProcessRecord {
     file: PathBuf,
 }
 
-/// Notes that `pid` runs `program` from `file`; returns the record's path.
+/// Records that `pid` runs `program` with the configuration `file`, and returns the record's path.
 pub(crate) fn record(file: &Path, pid: u32, program: &Path) -> std::io::Result<PathBuf> {
     let record = ProcessRecord {
         pid: i32::try_from(pid).map_err(std::io::Error::other)?,
@@ -36,7 +35,7 @@ pub(crate) fn record(file: &Path, pid: u32, program: &Path) -> std::io::Result<P
     Ok(path)
 }
 
-/// Kills what earlier runs of this node left in `work_dir`, and clears it.
+/// Kills the processes that earlier runs of this node recorded in `work_dir`, and removes their files.
 pub(crate) fn clear(work_dir: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(work_dir)? {
         let path = entry?.path();
@@ -56,7 +55,8 @@ pub(crate) fn clear(work_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Kills this node's gateways before it exits without a shutdown. They have process groups of their own, and would run on.
+/// Kills this node's gateways before it exits without a graceful shutdown. They have their own process groups, and would
+/// otherwise keep running.
 pub(crate) fn kill_gateways(work_dir: &Path) {
     let paths = fs::read_dir(work_dir)
         .into_iter()
@@ -69,7 +69,8 @@ pub(crate) fn kill_gateways(work_dir: &Path) {
     }
 }
 
-/// A record that cannot be read is of a process that was just starting.
+/// Returns the record at `path` if its process is still running. An unreadable record is skipped; it belongs to a process that
+/// was just starting.
 fn running_process(path: &Path) -> Option<ProcessRecord> {
     let record = serde_json::from_slice(&fs::read(path).ok()?).ok();
     record.filter(is_running)
@@ -90,7 +91,7 @@ fn is_running(record: &ProcessRecord) -> bool {
     let Ok(program) = fs::read_link(proc.join("exe")) else {
         return false;
     };
-    // The kernel marks a program that was replaced on disk since.
+    // The kernel appends " (deleted)" if the binary has since been replaced on disk.
     let program = program.to_string_lossy();
     let program = program.strip_suffix(" (deleted)").unwrap_or(&program);
     let Ok(arguments) = fs::read(proc.join("cmdline")) else {
@@ -113,14 +114,14 @@ mod tests {
             let mut command = Command::new(&sleep);
             let child = command.arg(seconds).stdin(Stdio::null()).spawn();
             let child = child.expect("sleep runs");
-            // The kernel lets us go on a moment before the new program's arguments can be seen.
+            // `spawn` can return shortly before the child's arguments appear in `/proc`.
             let arguments = format!("/proc/{}/cmdline", child.id());
             while fs::read(&arguments).expect("it runs").is_empty() {
                 std::thread::yield_now();
             }
             child
         };
-        // `sleep` takes its argument where KrakenD takes its file.
+        // The argument of `sleep` plays the role of KrakenD's configuration file.
         let (mut recorded, mut other) = (start("600"), start("601"));
         let write = |name: &str, pid: u32, file: &str| {
             let record = ProcessRecord {

@@ -1,5 +1,5 @@
-//! Plugins that a configuration names and KrakenD does not find: it serves on without them, and says so at debug level or
-//! not at all.
+//! Detects configured plugins that KrakenD fails to load. KrakenD serves without them, and logs that only at debug level or not
+//! at all.
 
 use serde_json::Value;
 
@@ -19,20 +19,20 @@ const MODIFIER_NAMESPACES: [&str; 2] = [
     "github.com/devopsfaith/krakend/proxy/plugin",
 ];
 
-/// What KrakenD writes about a named server or client plugin that it does not use.
+/// The messages that KrakenD logs when it does not use a configured server or client plugin.
 const UNUSED_PLUGIN_MESSAGES: [&str; 4] = [
     "No plugins registered for the module",
     "No plugin registered as",
     "Wrong plugin handler type",
     "Error getting the plugin handler",
 ];
-/// What it writes about an endpoint's or backend's modifiers that it uses.
+/// The message that KrakenD logs when it adds the modifier plugins of an endpoint or a backend.
 const MODIFIER_ADDED_MESSAGE: &str = "[Modifier Plugins] Adding";
-/// Each file is tried as each kind of plugin; that it is none of the other kinds is no fault.
+/// KrakenD tries to load each file as every kind of plugin, so this message about the other kinds is harmless.
 const OTHER_KIND_MESSAGE: &str = "not found in plugin";
 
-/// Refuses a configuration whose plugins are not all in use; `lines` is all that KrakenD wrote at debug level while it
-/// started from it.
+/// Refuses a configuration unless all its plugins are in use. `lines` is KrakenD's complete debug output from starting with that
+/// configuration.
 pub(super) fn check_loaded(
     document: &KrakendDocument,
     lines: &[String],
@@ -72,14 +72,14 @@ pub(super) fn check_loaded(
     })
 }
 
-/// Whether it names any.
+/// Whether the configuration uses any plugin.
 pub(super) fn are_configured(document: &KrakendDocument) -> bool {
     [&SERVER_NAMESPACES, &CLIENT_NAMESPACES, &MODIFIER_NAMESPACES]
         .iter()
         .any(|names| !configured_names(document, *names).is_empty())
 }
 
-/// The names in each section of a kind, wherever it stands.
+/// Returns the plugin names of each section under `namespaces`, at the service, endpoint and backend levels.
 fn configured_names(document: &KrakendDocument, namespaces: &[&str]) -> Vec<Vec<String>> {
     let root = document.root().get("extra_config");
     let endpoints = document.root().get("endpoints").and_then(Value::as_array);
@@ -116,7 +116,7 @@ mod tests {
         "endpoints": [{"extra_config": {"plugin/req-resp-modifier": {"name": ["shape"]}},
             "backend": [{"extra_config": {"plugin/http-client": {"name": "caller"}}}]}]}"#;
 
-    /// As KrakenD 2.13 writes them.
+    /// The output of KrakenD 2.13 when all plugins load.
     const SUCCESS_OUTPUT: &str = r#"KRAKEND DEBUG: [SERVICE: Executor Plugin] plugin #1 (gate.so): plugin: symbol ClientRegisterer not found in plugin gate
 KRAKEND INFO: [SERVICE: Handler Plugin] Total plugins loaded: 1
 KRAKEND DEBUG: [ENDPOINT: /a][Modifier Plugins] Adding 1 request and 0 response modifiers

@@ -1,4 +1,4 @@
-//! What the front door and the supervisor share: which gateway serves now.
+//! The state that the front proxy shares with the supervisor, mainly the current KrakenD instance.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -8,13 +8,13 @@ use krakend_gateway::GatewayStatistics;
 use super::compare::ShadowComparison;
 use super::instance::{InFlightGuard, KrakendInstance};
 
-/// The serving gateway, switched as a whole.
+/// Holds the serving KrakenD instance, which is swapped atomically.
 pub(crate) struct FrontProxyState {
     current: RwLock<Option<Arc<KrakendInstance>>>,
     pub(crate) statistics: Arc<GatewayStatistics>,
     configured: AtomicBool,
     draining: AtomicBool,
-    /// Almost always false: then nobody looks further.
+    /// Lets requests skip the `comparison` lock in the usual case that no comparison is running.
     is_comparing: AtomicBool,
     comparison: Mutex<Option<Arc<ShadowComparison>>>,
 }
@@ -31,7 +31,7 @@ impl FrontProxyState {
         }
     }
 
-    /// From now on until nobody wants to know any more, or another configuration serves.
+    /// Starts or stops a comparison. It runs until its receiver is dropped or another instance takes over.
     pub(crate) fn set_comparison(&self, comparison: Option<ShadowComparison>) {
         self.is_comparing
             .store(comparison.is_some(), Ordering::SeqCst);
@@ -62,9 +62,8 @@ impl FrontProxyState {
             .clone()
     }
 
-    /// Begins a request on the serving gateway. The count grows under the
-    /// lock that a switch takes, so after a switch the old gateway's count
-    /// only falls.
+    /// Begins a request on the serving instance. The in-flight count is incremented under the lock that a switch takes, so after
+    /// a switch the old instance's count can only fall.
     pub(crate) fn begin_request(&self) -> Option<InFlightGuard> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         current
@@ -72,7 +71,7 @@ impl FrontProxyState {
             .map(|instance| Arc::clone(instance).begin_request())
     }
 
-    /// New requests go to `next` from now on; returns what served before.
+    /// Routes new requests to `next`, and returns the previous instance.
     pub(crate) fn switch(&self, next: Arc<KrakendInstance>) -> Option<Arc<KrakendInstance>> {
         self.configured.store(true, Ordering::SeqCst);
         self.set_comparison(None);
@@ -87,7 +86,7 @@ impl FrontProxyState {
             .replace(next)
     }
 
-    /// Takes `dead` out if it is the one that serves.
+    /// Removes `dead` if it is the serving instance, and returns whether it was.
     pub(crate) fn remove(&self, dead: &Arc<KrakendInstance>) -> bool {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let is_current = current
@@ -107,7 +106,7 @@ impl FrontProxyState {
         self.draining.load(Ordering::SeqCst)
     }
 
-    /// Whether a request asks for the gateway's health.
+    /// Whether `path` is the gateway's health check path.
     pub(crate) fn is_health_path(&self, path: &str) -> bool {
         let current = self.current();
         let configured = current

@@ -1,4 +1,4 @@
-//! The file that one KrakenD process runs from, and the way back to the configuration that it stands for.
+//! Renders the configuration file for one KrakenD process, and recovers the source configuration from such a file.
 
 use serde_json::{Map, Value, json};
 
@@ -7,24 +7,25 @@ use super::document::{KrakendDocument, ROUTER_NAMESPACES};
 use super::front_proxy::tls_termination;
 use super::listeners::{self, ExtraListener, METRICS, OPEN_TELEMETRY};
 
-/// Longer than the front door keeps its connections: else KrakenD could close one just as a request goes out on it.
+/// KrakenD's idle timeout must exceed that of the front proxy's pool. Otherwise KrakenD could close a connection just as a
+/// request is sent on it.
 const IDLE_TIMEOUT: &str = "180s";
-/// How often the page of an old KrakenD starts its latency histograms anew.
+/// How often the stats page of an old KrakenD resets its latency histograms.
 const COLLECTION_TIME: &str = "10s";
-/// The node's own exporter among the user's.
+/// The name of the Prometheus exporter that the node adds to the user's exporters.
 const EXPORTER_NAME: &str = "krakend-node";
 
-/// See the module.
+/// The configuration file for one KrakenD process, and the ports assigned in it.
 pub(crate) struct RenderedConfig {
     pub(crate) bytes: Vec<u8>,
-    /// Where it tells what it counts.
+    /// The source and the port from which the process's metrics are scraped.
     pub(crate) counters: Option<(MetricsSource, u16)>,
-    /// The configuration's own listeners, and where they are.
+    /// The configuration's extra listeners, each with its assigned port.
     pub(crate) listeners: Vec<(ExtraListener, u16)>,
 }
 
 impl KrakendDocument {
-    /// What it opens beside the gateway's own port.
+    /// Returns the listeners that the configuration opens besides the gateway's main port.
     pub(crate) fn listeners(&self) -> Vec<ExtraListener> {
         let mut listeners = Vec::new();
         let extra = self.root().get("extra_config").and_then(Value::as_object);
@@ -37,13 +38,13 @@ impl KrakendDocument {
         listeners
     }
 
-    /// How many spare ports [`Document::render`] takes.
+    /// Returns how many spare ports [`KrakendDocument::render`] needs.
     pub(crate) fn port_count(&self) -> usize {
         self.listeners().len() + 1
     }
 
-    /// KrakenD listens on loopback behind the front door, everything else on the spare `ports`; it shows its counters, and
-    /// takes the client's address from the front door alone.
+    /// Rewrites the configuration for use behind the front proxy. KrakenD listens on loopback, moves its extra listeners to the
+    /// spare `ports`, exposes its metrics, and trusts only the front proxy for the client's address.
     pub(crate) fn render(&self, source: Option<MetricsSource>, ports: &[u16]) -> RenderedConfig {
         let mut root = self.root().clone();
         tls_termination::render(&mut root);
@@ -83,7 +84,7 @@ impl KrakendDocument {
     }
 }
 
-/// Beside the user's exporters, where there are some: what they get stays as it is.
+/// Adds the node's Prometheus exporter. If the user has exporters too, the data that they receive is unchanged.
 fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
     let exporter = json!({"name": EXPORTER_NAME, "host": "127.0.0.1", "port": port});
     if let Some(section) = extra.get_mut(OPEN_TELEMETRY).and_then(Value::as_object_mut) {
@@ -110,7 +111,7 @@ fn add_exporter(extra: &mut Map<String, Value>, port: u16) -> u16 {
     port
 }
 
-/// The user's page, or one of the node's own.
+/// Enables the stats page, reusing the user's listener if there is one. Returns its port.
 fn add_stats_page(
     extra: &mut Map<String, Value>,
     metrics_port: u16,
@@ -127,7 +128,7 @@ fn add_stats_page(
     port
 }
 
-/// What stands under any of a namespace's names; an empty section where there is none.
+/// Iterates over the sections under any of a namespace's aliases, inserting an empty section if there is none.
 fn sections_or_insert<'a>(
     extra: &'a mut Map<String, Value>,
     names: &[&str],
@@ -165,8 +166,8 @@ fn object_at<'a>(root: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<Str
     }
 }
 
-/// The configuration that a gateway's file stands for: `source`, and whatever somebody has changed in `found` since the file
-/// was `rendered` from it. What the node itself wrote differs in neither.
+/// Recovers the source configuration with a three-way merge: applies to `source` the edits between the file as `rendered` and its
+/// `current` content. The node's own changes are the same in both, so they drop out.
 pub(super) fn recover_source(
     current: &[u8],
     rendered: &[u8],

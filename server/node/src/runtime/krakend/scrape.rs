@@ -1,4 +1,4 @@
-//! Reads what a gateway counts about its backends, seldom enough to cost it next to nothing.
+//! Scrapes KrakenD's backend metrics, rarely enough that the cost for KrakenD is negligible.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -12,20 +12,21 @@ use super::counters::{BackendCalls, CounterBaseline, MetricsSource};
 use super::document::BackendName;
 use super::instance::KrakendInstance;
 
-/// For a whole answer.
+/// The timeout for a scrape, including the response body.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
-/// KrakenD works about a tenth of a second for each megabyte of figures: half a percent of one processor's time.
+/// KrakenD needs about a tenth of a second for each megabyte of metrics, so this delay limits scraping to half a percent of one
+/// CPU.
 const DELAY_PER_MEGABYTE: Duration = Duration::from_secs(18);
 const MAX_SCRAPE_DELAY: Duration = Duration::from_secs(60);
-/// Those who ask regularly pause that long anyway.
+/// Delays up to this length are not enforced, because the periodic scrapes are that far apart anyway.
 const NEGLIGIBLE_DELAY: Duration = Duration::from_secs(2);
-/// The figures of a hundred thousand backends.
+/// This is enough for the metrics of a hundred thousand backends.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-/// KrakenD may count a call shortly after it has answered.
+/// The delay between the final scrapes. KrakenD may count a call shortly after it has sent the response.
 const SETTLE_DELAY: Duration = Duration::from_millis(50);
 const MAX_SETTLE_READS: usize = 20;
 
-/// What is known of one gateway's counters.
+/// The metrics endpoint of one KrakenD process, and the values scraped from it so far.
 pub(crate) struct MetricsScraper {
     port: u16,
     source: MetricsSource,
@@ -35,7 +36,7 @@ pub(crate) struct MetricsScraper {
 
 struct ScrapeState {
     baseline: CounterBaseline,
-    /// Asking earlier would cost the gateway too much.
+    /// The earliest time for the next scrape, which limits the load on the gateway.
     not_before: Option<Instant>,
 }
 
@@ -74,12 +75,12 @@ impl MetricsScraper {
 }
 
 impl KrakendInstance {
-    /// Adds what the gateway counted since the last time, unless that is too short ago.
+    /// Adds the calls since the last scrape to `statistics`, unless that scrape was too recent.
     pub(crate) async fn collect(&self, statistics: &GatewayStatistics) {
         self.read_counters(statistics, false).await;
     }
 
-    /// Collects until nothing new appears: for the last counters of a gateway without traffic.
+    /// Scrapes until no new calls appear, to get the final counters of a drained gateway.
     pub(crate) async fn collect_settled(&self, statistics: &GatewayStatistics) {
         for _ in 0..MAX_SETTLE_READS {
             let new_calls = self.read_counters(statistics, true).await;
@@ -91,12 +92,12 @@ impl KrakendInstance {
         }
     }
 
-    /// How many calls were new.
+    /// Scrapes once, and returns the number of new backend calls.
     async fn read_counters(&self, statistics: &GatewayStatistics, force: bool) -> u64 {
         let Some(counters) = &self.counters else {
             return 0;
         };
-        // Held over the request: two readers must not count one call twice.
+        // The lock is held during the request, so that concurrent scrapes do not count a call twice.
         let mut state = counters.state.lock().await;
         let too_early = state
             .not_before
@@ -114,7 +115,7 @@ impl KrakendInstance {
         let response = tokio::time::timeout(SCRAPE_TIMEOUT, reading).await;
         let delay = match &response {
             Ok(Some(bytes)) => DELAY_PER_MEGABYTE.mul_f64(bytes.len() as f64 / 1e6),
-            // Not there yet, or gone.
+            // The metrics endpoint is not up yet, or the process has exited.
             Ok(None) => Duration::ZERO,
             Err(_) => MAX_SCRAPE_DELAY,
         };

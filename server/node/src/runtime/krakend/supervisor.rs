@@ -1,4 +1,5 @@
-//! Keeps the wanted configuration served: switches, drains, restarts.
+//! Keeps a KrakenD process serving the desired configuration: switches to new processes, drains old ones, and restarts after
+//! crashes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,31 +17,33 @@ use super::proxy_state::FrontProxyState;
 use super::relay::ListenerRelays;
 use crate::runtime::{AppliedConfig, ApplyError};
 
-/// Pause before the second restart in a row; doubles up to the longest.
+/// The delay before the second consecutive restart. It doubles up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// A gateway that lived so long starts over with a first, immediate restart.
+/// After a process has run this long, the backoff is reset and its next restart is immediate.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
-/// Longer than a sample, so that reading the counters usually spares an idle gateway the health check and its log line.
+/// The interval between liveness checks. It is longer than the sample period, so that a metrics scrape usually spares an idle
+/// gateway the health check and its log line.
 const CHECK_INTERVAL: Duration = Duration::from_secs(11);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// An overloaded gateway still responds to something in this time.
+/// A gateway counts as hung after this many failed checks. One that is merely overloaded still sends some response in that time.
 const HUNG_AFTER_CHECKS: u32 = 8;
-/// With two, a rollback need not wait for the process before the bad version. Each further one would cost its memory.
+/// How many replaced processes may drain at once. With two, a rollback need not wait for the process that preceded the bad
+/// version. Each further one would cost more memory.
 const MAX_DRAINING: usize = 2;
-/// The endpoints' timeouts end requests earlier, except for streams.
+/// The upper bound on draining. Only streams reach it, because the endpoints' timeouts end other requests earlier.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(3_600);
 
-/// See the module.
+/// Manages the life cycle of KrakenD processes.
 pub(crate) struct KrakendSupervisor {
     pub(crate) proxy: Arc<FrontProxyState>,
     pub(crate) launcher: KrakendLauncher,
     pub(crate) relays: ListenerRelays,
     drain_timeout: Duration,
     stop_timeout: Duration,
-    /// One change at a time: apply, restart or stop.
+    /// This lock serializes apply, restart and stop.
     state: Mutex<SupervisorState>,
-    /// Ends a launch that a stop would have to wait for.
+    /// Cancels a running launch, so that a stop need not wait for it.
     stopping: CancellationToken,
     restarts: AtomicU32,
     consecutive_failures: AtomicU32,
@@ -49,7 +52,7 @@ pub(crate) struct KrakendSupervisor {
 #[derive(Default)]
 struct SupervisorState {
     source: Option<Arc<Vec<u8>>>,
-    /// The oldest first.
+    /// The replaced processes that are still draining, oldest first.
     draining: VecDeque<DrainingGateway>,
     stopped: bool,
 }
@@ -57,7 +60,7 @@ struct SupervisorState {
 /// A replaced gateway that finishes its requests.
 struct DrainingGateway {
     task: JoinHandle<()>,
-    /// Ends it as soon as it has had the drain timeout.
+    /// Cancelling this token stops the process as soon as its drain timeout has elapsed.
     evict: CancellationToken,
 }
 
@@ -90,14 +93,15 @@ impl KrakendSupervisor {
         })
     }
 
-    /// KrakenD's own check, then what the front door needs.
+    /// Runs KrakenD's own check, then parses the document for the front proxy.
     pub(crate) async fn check(&self, source: &[u8]) -> Result<KrakendDocument, ApplyError> {
         let binary = self.launcher.installed_binary().await?;
         binary.check_source(source, &self.launcher.work_dir).await?;
         Ok(KrakendDocument::parse(source)?)
     }
 
-    /// `ready` is called once nothing can fail any more, before the first request gets to the configuration.
+    /// Applies the configuration. `on_ready` is called after the last step that can fail, and before the first request reaches
+    /// the new configuration.
     pub(crate) async fn apply(
         self: &Arc<Self>,
         source: &[u8],
@@ -121,7 +125,7 @@ impl KrakendSupervisor {
             .await
     }
 
-    /// Another process for the configuration that is served.
+    /// Replaces the serving process with a new one that has the same configuration.
     pub(crate) async fn restart_gracefully(self: &Arc<Self>) -> Result<AppliedConfig, ApplyError> {
         let mut state = self.state.lock().await;
         if state.stopped {
@@ -170,11 +174,12 @@ impl KrakendSupervisor {
         Ok(AppliedConfig { rendered_digest })
     }
 
-    /// Serves nothing until the next `apply`, after new requests go elsewhere. The gateway drains and ends.
+    /// Drains and stops the process, and serves nothing until the next `apply`. Call this once new requests go to the other
+    /// engine.
     pub(crate) async fn deactivate(self: &Arc<Self>) {
         let mut state = self.state.lock().await;
         state.source = None;
-        // A gateway that died may have been started again, with its listeners.
+        // Close the relays again, because a restart after a crash may have reopened them.
         self.relays.close().await;
         self.proxy.set_comparison(None);
         let Some(instance) = self.proxy.current() else {
@@ -184,7 +189,7 @@ impl KrakendSupervisor {
         state.draining.push_back(self.start_draining(instance));
     }
 
-    /// Ends the serving gateway, after the front door has closed.
+    /// Stops the serving and the draining processes. Call this after the front proxy has closed.
     pub(crate) async fn stop(self: &Arc<Self>) {
         self.stopping.cancel();
         let mut state = self.state.lock().await;
@@ -203,7 +208,7 @@ impl KrakendSupervisor {
         }
     }
 
-    /// How often a gateway that died was started again.
+    /// Returns how many times a crashed gateway was restarted.
     pub(crate) fn restarts(&self) -> u32 {
         self.restarts.load(Ordering::Relaxed)
     }
@@ -219,7 +224,7 @@ impl KrakendSupervisor {
         }
     }
 
-    /// Makes `live` the one that serves and watches over it.
+    /// Makes `instance` the serving one and starts monitoring it. Returns the previous instance.
     fn install(self: &Arc<Self>, instance: Arc<KrakendInstance>) -> Option<Arc<KrakendInstance>> {
         tracing::info!(target: "gateway", pid = instance.process.pid, port = instance.port, "a gateway took over");
         let old = self.proxy.switch(Arc::clone(&instance));
@@ -233,7 +238,7 @@ impl KrakendSupervisor {
         DrainingGateway { task, evict }
     }
 
-    /// Lets `old` finish its requests, reads its last counters, ends it.
+    /// Lets `old` finish its requests, collects its final counters, and stops it.
     async fn retire(self: Arc<Self>, old: Arc<KrakendInstance>, evict: CancellationToken) {
         old.retire();
         tracing::info!(target: "gateway", pid = old.process.pid, "the old gateway drains");
@@ -272,7 +277,7 @@ impl KrakendSupervisor {
         }
         let how = status.map_or_else(|| "in an unknown way".to_owned(), |s| s.to_string());
         tracing::error!(target: "gateway", pid = instance.process.pid, how, "the gateway died; starting it again");
-        // Boxed: watching and restarting call each other.
+        // The future is boxed because `watch` and `restart_after_crash` are mutually recursive.
         let restart: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> =
             Box::pin(self.restart_after_crash());
         restart.await;
@@ -298,7 +303,7 @@ impl KrakendSupervisor {
                 Ok(instance) => {
                     let handover = self.relays.replay_revocations(&instance.listeners).await;
                     if let Err(error) = &handover {
-                        // Better than no gateway at all.
+                        // Continue anyway, because a gateway without the revocations is better than no gateway.
                         tracing::error!(target: "gateway", %error, "the new gateway does not know which tokens are revoked");
                     }
                     self.restarts.fetch_add(1, Ordering::Relaxed);
@@ -314,7 +319,8 @@ impl KrakendSupervisor {
     }
 }
 
-/// Checks are counted instead of time, so that a pause of the whole machine kills nothing.
+/// Returns once the process is unresponsive. It counts failed checks instead of time, so that a pause of the whole machine is not
+/// mistaken for a hang.
 async fn wait_until_hung(instance: &KrakendInstance) {
     let mut failures = 0;
     while failures < HUNG_AFTER_CHECKS {

@@ -1,3 +1,5 @@
+//! Reads, writes and lists the spool's checksummed sample files.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
@@ -10,14 +12,14 @@ use crate::disk::{self, DiskError};
 const EXTENSION: &str = "sample";
 const CHECKSUM_BYTES: usize = 4;
 
-/// Sequences, and the bytes of their files.
+/// Maps each sample's sequence number to the size of its file.
 pub type SampleFileSizes = BTreeMap<u64, u64>;
 
 pub fn name(seq: u64) -> String {
     format!("{seq}.{EXTENSION}")
 }
 
-/// The file's bytes.
+/// Writes a sample's file, and returns its size in bytes.
 pub fn write(
     directory: &Path,
     sample: &StatisticsSample,
@@ -30,7 +32,7 @@ pub fn write(
     Ok(bytes.len() as u64)
 }
 
-/// The sample's bytes as they travel, or why the file is worth nothing.
+/// Returns the sample in its wire encoding, or the reason why the file is unusable.
 pub fn read(path: &Path) -> Result<Vec<u8>, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     let (checksum, body) = bytes
@@ -43,7 +45,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, String> {
     Ok(body.to_vec())
 }
 
-/// What earlier runs left, the oldest run first.
+/// Lists the streams left by earlier runs, oldest first.
 pub fn scan(directory: &Path) -> Result<VecDeque<(Uuid, SampleFileSizes)>, DiskError> {
     let mut runs = Vec::new();
     let entries = std::fs::read_dir(directory).map_err(DiskError::at(directory))?;
@@ -64,7 +66,7 @@ pub fn scan(directory: &Path) -> Result<VecDeque<(Uuid, SampleFileSizes)>, DiskE
     Ok(streams.collect())
 }
 
-/// What a crash left half written goes.
+/// Lists a stream's sample files, and removes partial files left by a crash.
 fn scan_stream(directory: &Path) -> SampleFileSizes {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let seq = |path: &Path| -> Option<u64> {
@@ -83,7 +85,7 @@ fn scan_stream(directory: &Path) -> SampleFileSizes {
     entries.filter_map(file).collect()
 }
 
-/// When the run's first readable sample began.
+/// Returns the start time of the stream's first readable sample.
 fn stream_start_ms(directory: &Path, seqs: &SampleFileSizes) -> u64 {
     let mut samples = seqs.keys().filter_map(|seq| {
         let bytes = read(&directory.join(name(*seq))).ok()?;

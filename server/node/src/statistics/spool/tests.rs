@@ -1,3 +1,5 @@
+//! Tests of the sample spool: ordering, acknowledgements, limits and damaged files.
+
 use super::*;
 
 fn sample(seq: u64, start_ms: u64) -> StatisticsSample {

@@ -1,4 +1,4 @@
-//! Where two answers differ, but for what changes by itself: a time, a counter, a cookie.
+//! Finds the difference between two responses, ignoring volatile values such as timestamps, counters and cookies.
 
 use std::mem::discriminant;
 
@@ -7,7 +7,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, DATE, HeaderValue, TRANSFER_ENCOD
 use http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::Value;
 
-/// They say nothing about what was answered, or name the program.
+/// Headers that are not compared, because they are unrelated to the content or only identify the gateway.
 const IGNORED_HEADERS: [HeaderName; 5] = [
     CONNECTION,
     CONTENT_LENGTH,
@@ -15,10 +15,10 @@ const IGNORED_HEADERS: [HeaderName; 5] = [
     TRANSFER_ENCODING,
     HeaderName::from_static("x-krakend"),
 ];
-/// Between the words of a text, also of XML.
+/// The bytes at which a text or XML body is split into tokens.
 const TOKEN_SEPARATORS: &[u8] = b" \t\r\n<>\"',;=&";
 
-/// An answer as a client sees it.
+/// A buffered response, as a client would receive it.
 #[derive(Clone, Debug)]
 pub(super) struct CapturedResponse {
     pub status: StatusCode,
@@ -26,8 +26,8 @@ pub(super) struct CapturedResponse {
     pub body: Bytes,
 }
 
-/// What a client would notice, in words. `ours` are two answers to the same question: where they differ from each other, they may
-/// differ from KrakenD's as well.
+/// Describes the first difference that a client would notice. `embedded` holds two responses to the same request. Any part in
+/// which those two differ is volatile, and may differ from KrakenD's response too.
 pub(super) fn difference(
     krakend: &CapturedResponse,
     embedded: [&CapturedResponse; 2],
@@ -87,7 +87,7 @@ fn difference_of_bodies(krakend: &Bytes, embedded: [&Bytes; 2]) -> Option<String
     differs.then(|| format!("the bodies differ ({left} and {right} bytes)"))
 }
 
-/// Whether there are more or less of them, or one is another, and both answers of ours agree on that.
+/// Whether KrakenD's list differs in its length or in an item on which both embedded responses agree.
 fn differ<T: PartialEq>(krakend: &[T], [embedded, repeated]: [Vec<T>; 2]) -> bool {
     if embedded.len() != repeated.len() {
         return false;
@@ -97,7 +97,7 @@ fn differ<T: PartialEq>(krakend: &[T], [embedded, repeated]: [Vec<T>; 2]) -> boo
         || pairs.any(|(krakend, (embedded, repeated))| krakend != embedded && embedded == repeated)
 }
 
-/// The JSON pointer of the first place that differs. Its values are the clients', and are not told.
+/// Returns the JSON pointer of the first difference. The values are not reported, because they are client data.
 fn first_json_difference(
     krakend: &Value,
     [embedded, repeated]: [&Value; 2],
@@ -201,7 +201,7 @@ mod tests {
         };
         let at = |pointer: &str| Some(format!("the bodies differ at {pointer}"));
 
-        // The body changes, and the status and the header do not.
+        // The body varies between requests, while the status and the header are stable.
         let (embedded, repeated) = (of(200, "1", "[1]"), of(200, "1", "[2]"));
         let reported = difference(&of(404, "1", "[0]"), [&embedded, &repeated]);
         assert!(reported.is_some_and(|it| it.contains("404")));
@@ -211,7 +211,7 @@ mod tests {
             difference(&of(200, "1", "[0]"), [&embedded, &repeated]),
             None
         );
-        // The status and the header change, and the body does not.
+        // The status and the header vary between requests, while the body is stable.
         let (embedded, repeated) = (of(200, "2", "[1]"), of(503, "3", "[1]"));
         assert_eq!(
             difference(&of(503, "1", "[1]"), [&embedded, &repeated]),
@@ -221,13 +221,13 @@ mod tests {
             difference(&of(503, "1", "[0]"), [&embedded, &repeated]),
             at("/0")
         );
-        // A header that KrakenD does not have is one too many, whatever is in it.
+        // A header that KrakenD does not send is reported even if its value varies.
         let without = response(200, ("date", "today"), "[1]");
         let reported = difference(&without, [&embedded, &repeated]);
         assert!(reported.is_some_and(|it| it.starts_with("the header x-id is none")));
 
         for (case, expected) in [
-            // Theirs, and ours twice: another place in the same body.
+            // Each case has KrakenD's body and two embedded ones. A volatile member does not hide a difference in another member.
             (
                 [r#"{"t":1,"a":1}"#, r#"{"t":2,"a":1}"#, r#"{"t":3,"a":1}"#],
                 None,
@@ -236,18 +236,18 @@ mod tests {
                 [r#"{"t":1,"a":1}"#, r#"{"t":2,"a":2}"#, r#"{"t":3,"a":2}"#],
                 at("/a"),
             ),
-            // The value changes, its type does not.
+            // A difference in type is reported even if the value is volatile.
             ([r#"{"t":"1"}"#, r#"{"t":2}"#, r#"{"t":3}"#], at("/t")),
-            // A member that comes and goes, and one that is always there.
+            // An extra member is reported only if both embedded responses have it.
             ([r#"{"a":1}"#, r#"{"a":1,"t":2}"#, r#"{"a":1}"#], None),
             (
                 [r#"{"a":1}"#, r#"{"a":1,"t":2}"#, r#"{"a":1,"t":3}"#],
                 at("/t"),
             ),
-            // A list whose length changes, and one whose items do.
+            // A list's length is ignored if it varies, but not if only the items vary.
             (["[1,2]", "[1]", "[1,2,3]"], None),
             (["[1,2]", "[1]", "[2]"], Some("the bodies differ".into())),
-            // Text goes word by word.
+            // Text is compared token by token.
             (
                 [
                     "<t>10:59</t><a>1</a>",

@@ -1,5 +1,5 @@
-//! KrakenD's OpenTelemetry exporter for Prometheus: a histogram `krakend_backend_duration` for each backend of each endpoint
-//! that was called, and each outcome.
+//! Parses the output of KrakenD's OpenTelemetry exporter for Prometheus. It has one `krakend_backend_duration` histogram for each
+//! combination of endpoint, backend and outcome that occurred.
 
 use std::collections::HashMap;
 
@@ -7,12 +7,12 @@ use prost::Message;
 
 use super::{BackendCalls, LatencyDistribution, backend_names};
 
-/// What Prometheus itself asks for: it costs KrakenD half as much as text, and has a tenth of its bytes.
+/// Requests protobuf, as Prometheus itself does. It costs KrakenD half as much as text, and is a tenth of the size.
 pub(super) const ACCEPT: &str =
     "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited";
 const BACKEND_DURATION_METRIC: &str = "krakend_backend_duration";
 
-/// As much of Prometheus' `metrics.proto` as histograms need.
+/// The subset of Prometheus' `metrics.proto` that is needed to read histograms.
 #[derive(Clone, PartialEq, Message)]
 struct MetricFamily {
     #[prost(string, tag = "1")]
@@ -43,26 +43,26 @@ struct PrometheusHistogram {
     count: u64,
     #[prost(double, tag = "2")]
     sum: f64,
-    /// In order; the one without a bound may be missing.
+    /// The buckets in ascending order. The `+Inf` bucket may be missing.
     #[prost(message, repeated, tag = "3")]
     bucket: Vec<HistogramBucket>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct HistogramBucket {
-    /// With those of all buckets before.
+    /// The cumulative count, which includes all lower buckets.
     #[prost(uint64, tag = "1")]
     count: u64,
     #[prost(double, tag = "2")]
     bound: f64,
 }
 
-/// See the module.
+/// The histogram last scraped for each label set.
 #[derive(Default)]
 pub(crate) struct ExporterBaseline(HashMap<Vec<PrometheusLabel>, PrometheusHistogram>);
 
 impl ExporterBaseline {
-    /// What is new in an answer; remembers it.
+    /// Returns the calls that are new in a scraped body, and updates the baseline.
     pub(super) fn read_deltas(&mut self, mut body: &[u8]) -> Vec<BackendCalls> {
         let mut deltas = Vec::new();
         while let Ok(family) = MetricFamily::decode_length_delimited(&mut body) {
@@ -119,7 +119,8 @@ fn names(labels: &[PrometheusLabel]) -> Vec<String> {
     )
 }
 
-/// `return_error_details` turns a failure into an incomplete response. `concurrent_calls` cancels the slower calls, which is no failure.
+/// Whether the labels mark failed calls. Incomplete calls count, because `return_error_details` turns a failure into an
+/// incomplete response. Cancelled calls do not, because `concurrent_calls` cancels the slower ones.
 fn has_failed(labels: &[PrometheusLabel]) -> bool {
     let is_incomplete = label_value(labels, "complete") == "false";
     label_value(labels, "error") == "true"
@@ -137,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// Calls of less than 10 ms, of less than 20, and of more.
+    /// Encodes a scrape response. `calls` has the counts below 10 ms, from 10 to 20 ms, and above.
     fn scrape_body(calls: [u64; 3], sum: f64) -> Vec<u8> {
         let label = |(name, value): (&str, &str)| PrometheusLabel {
             name: name.into(),

@@ -1,21 +1,22 @@
-//! How long calls took, as far as a distribution's summary tells.
+//! Estimates the latencies of individual calls from quantiles or a histogram.
 
 use std::time::Duration;
 
-/// A latency distribution as points of its quantile function, nanoseconds.
+/// A latency distribution, stored as points of its quantile function in nanoseconds.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct LatencyDistribution(Vec<(f64, f64)>);
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
 impl LatencyDistribution {
-    /// From quantiles in nanoseconds, in order.
+    /// Builds a distribution from ascending pairs of quantile and nanoseconds.
     pub(super) fn from_quantiles(points: Vec<(f64, f64)>) -> Self {
         Self(points)
     }
 
-    /// From a histogram in seconds: each bucket's upper bound and calls, and the sum of all. The fullest bucket's calls lie
-    /// around what the sum leaves for them: most backends answer within the first one, ten milliseconds wide.
+    /// Builds a distribution from a histogram in seconds: each bucket's upper bound and count, and the sum of all latencies. The
+    /// fullest bucket's calls are centred on the mean that the sum implies for them, because most backends respond within the
+    /// first bucket, which is a coarse 10 ms wide.
     pub(super) fn from_buckets(buckets: &[(f64, u64)], sum: f64) -> Self {
         let total: u64 = buckets.iter().map(|(_, calls)| calls).sum();
         let fullest = (0..buckets.len())
@@ -26,7 +27,7 @@ impl LatencyDistribution {
         };
         let edges = |index: usize| {
             let low = index.checked_sub(1).map_or(0.0, |before| buckets[before].0);
-            // Nobody knows how far beyond the last bound.
+            // The last bucket has no upper bound.
             let high = Some(buckets[index].0).filter(|high| high.is_finite());
             (low, high)
         };
@@ -51,7 +52,7 @@ impl LatencyDistribution {
         Self(points)
     }
 
-    /// The latency of call `index` of `calls`, spread evenly over the quantiles.
+    /// Estimates the latency of call `index` out of `calls`, spacing the calls evenly over the quantiles.
     pub(crate) fn estimate(&self, index: u64, calls: u64) -> Duration {
         let q = (index as f64 + 0.5) / calls.max(1) as f64;
         let after = self.0.partition_point(|&(p, _)| p < q);
@@ -67,7 +68,7 @@ impl LatencyDistribution {
     }
 }
 
-/// The widest range around a mean within its bounds.
+/// Returns the widest range centred on `mean` that fits between `low` and `high`.
 fn centered_range(mean: f64, low: f64, high: Option<f64>) -> (f64, f64) {
     let mean = mean.max(low).min(high.unwrap_or(f64::INFINITY));
     let radius = (mean - low).min(high.map_or(f64::INFINITY, |high| high - mean));
@@ -107,11 +108,11 @@ mod tests {
         let calls = all([100, 0, 0, 0], 0.040);
         assert_near(calls.iter().sum::<f64>(), 40.0);
         assert!(calls.iter().all(|ms| *ms <= 0.8), "{calls:?}");
-        // One slow one among them takes nothing away from the others.
+        // One slow call does not distort the estimates for the others.
         let calls = all([99, 0, 1, 0], 0.0396 + 0.035);
         assert_near(calls[..99].iter().sum::<f64>(), 39.6);
         assert_near(calls[99], 35.0);
-        // Beyond the last bound the sum alone knows.
+        // In the unbounded bucket, the estimate comes from the sum alone.
         assert_near(all([0, 0, 0, 1], 12.0)[0], 12_000.0);
         assert!(all([0; 4], 0.0).is_empty());
     }

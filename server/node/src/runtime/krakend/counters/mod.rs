@@ -1,4 +1,4 @@
-//! What KrakenD counts about its backends: cumulative figures of one process, turned into what is new since the last read.
+//! Converts the cumulative backend metrics of a KrakenD process into deltas since the last scrape.
 
 mod exporter;
 mod latency;
@@ -6,21 +6,21 @@ mod stats_page;
 
 pub(crate) use latency::LatencyDistribution;
 
-/// Calls of one backend since the last read.
+/// The calls to one backend since the last scrape.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BackendCalls {
-    /// See [`backend_names`].
+    /// The backend's lookup keys; see [`backend_names`].
     pub(crate) names: Vec<String>,
     /// Whether these calls failed.
     pub(crate) error: bool,
-    /// How many.
+    /// The number of calls.
     pub(crate) calls: u64,
-    /// How long they took, as far as KrakenD says.
+    /// The latency of the calls, estimated from KrakenD's metrics.
     pub(crate) latency: LatencyDistribution,
 }
 
-/// What a backend is called in KrakenD's figures and in our own tables: with its endpoint, and alone where KrakenD tells no
-/// more. Each part may be as its author wrote it or as KrakenD compiled it: `/p/{id}` is `/p/{{.Id}}` or `/p/:id` there.
+/// Returns the keys that match a backend in KrakenD's metrics to the configuration: one with its endpoint, and one without, for
+/// metrics that lack the endpoint. Patterns are normalized, because KrakenD reports `/p/{id}` as `/p/{{.Id}}` or `/p/:id`.
 pub(crate) fn backend_names(method: &str, endpoint: &str, pattern: &str) -> Vec<String> {
     let pattern = normalize_pattern(pattern);
     let slash = if pattern.starts_with('/') { "" } else { "/" };
@@ -45,22 +45,22 @@ fn normalize_pattern(pattern: &str) -> String {
     pattern.to_lowercase()
 }
 
-/// Where a KrakenD tells.
+/// The endpoint from which KrakenD's metrics are scraped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MetricsSource {
-    /// The Prometheus exporter of its OpenTelemetry, since 2.6: it lists what was called.
+    /// KrakenD's OpenTelemetry exporter for Prometheus, available since 2.6. It lists only backends that were called.
     Exporter,
-    /// The page of `telemetry/metrics`. It lists what might be called, and sorts that list for each of its names when it is
-    /// first asked: a second for 100 endpoints, half a minute for 500.
+    /// The `/__stats` page of `telemetry/metrics`. It lists every configured backend, and on the first request sorts that list
+    /// once per name. That takes a second for 100 endpoints, and half a minute for 500.
     StatsPage,
 }
 
-/// More backends than these are not worth the page's price.
+/// With more backends than this, the stats page is too expensive to scrape.
 const MAX_STATS_PAGE_BACKENDS: usize = 100;
 
 impl MetricsSource {
-    /// What a KrakenD of this version is asked when it has so many backends; `None` when it is better left alone. One that
-    /// somebody built without telling its version is taken for a new one.
+    /// Selects the source for this KrakenD version and number of backends, or `None` if scraping would cost too much. A build
+    /// without a version number is assumed to be recent.
     pub(crate) fn select(version: &str, backends: usize) -> Option<Self> {
         let mut numbers = version.split(['.', '-']).map_while(|it| it.parse().ok());
         let version: Option<(u32, u32)> = numbers.next().zip(numbers.next());
@@ -70,7 +70,7 @@ impl MetricsSource {
         }
     }
 
-    /// What to ask for, and in which form.
+    /// Returns the path and the `Accept` header of a scrape request.
     pub(crate) fn path_and_accept(self) -> (&'static str, &'static str) {
         match self {
             Self::Exporter => ("/metrics", exporter::ACCEPT),
@@ -79,7 +79,7 @@ impl MetricsSource {
     }
 }
 
-/// What was already read from one process.
+/// The counter values last scraped from one process, against which deltas are computed.
 pub(crate) enum CounterBaseline {
     Exporter(exporter::ExporterBaseline),
     StatsPage(stats_page::StatsPageBaseline),
@@ -93,7 +93,7 @@ impl CounterBaseline {
         }
     }
 
-    /// What is new in an answer; remembers it.
+    /// Returns the calls that are new in a scraped body, and updates the baseline.
     pub(crate) fn read_deltas(&mut self, body: &[u8]) -> Vec<BackendCalls> {
         match self {
             Self::Exporter(baseline) => baseline.read_deltas(body),

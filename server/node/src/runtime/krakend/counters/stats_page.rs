@@ -1,5 +1,5 @@
-//! KrakenD's `/__stats`: keys are flat, and the backend's name inside them may hold dots, so they
-//! are taken apart from both ends.
+//! Parses KrakenD's `/__stats` page. Its keys are dot-separated, and the backend name inside them may contain dots, so keys are
+//! parsed from both ends.
 
 use std::collections::HashMap;
 
@@ -20,17 +20,17 @@ const QUANTILES: [(f64, &str); 7] = [
     (1.0, "max"),
 ];
 
-/// What was already read from one process.
+/// The values last scraped from the stats page of one process.
 #[derive(Debug, Default)]
 pub(crate) struct StatsPageBaseline {
     counters: HashMap<String, u64>,
-    /// The last distribution seen under each label: KrakenD empties its
-    /// histograms now and then, and a read just after that finds none.
+    /// The last latency distribution for each label. It is retained because KrakenD resets its histograms periodically, and a
+    /// scrape right after that finds them empty.
     latencies: HashMap<String, LatencyDistribution>,
 }
 
 impl StatsPageBaseline {
-    /// What is new in an answer; remembers it.
+    /// Returns the calls that are new in a scraped body, and updates the baseline.
     pub(super) fn read_deltas(&mut self, body: &[u8]) -> Vec<BackendCalls> {
         let stats = serde_json::from_slice(body);
         stats.map_or_else(|_| Vec::new(), |stats| self.advance(&stats))
@@ -66,7 +66,7 @@ impl StatsPageBaseline {
     }
 }
 
-/// `<name>.complete.<bool>.error.<bool>`: the name, and whether it failed.
+/// Parses `<name>.complete.<bool>.error.<bool>` into the backend's name and whether the calls failed.
 fn split_label(label: &str) -> Option<(&str, bool)> {
     let (rest, error) = label.rsplit_once(".error.")?;
     let (name, complete) = rest.rsplit_once(".complete.")?;

@@ -1,4 +1,4 @@
-//! One request through the front door.
+//! Forwards one request to KrakenD, and retries it when that is safe.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,11 +17,11 @@ use crate::runtime::krakend::compare::KrakendResponseSender;
 use crate::runtime::krakend::instance::{InFlightGuard, UpstreamBody};
 use crate::runtime::krakend::proxy_state::FrontProxyState;
 
-/// A dead pooled connection fails at once. A later close means that KrakenD has worked on the request, as when `write_timeout` ends
-/// it, and would do the same again.
+/// A request is replayed to the same process only if it fails within this time. A dead pooled connection fails at once. A later
+/// close means that KrakenD processed the request, as when `write_timeout` ends it, and a replay would fail in the same way.
 const REPLAY_WINDOW: Duration = Duration::from_secs(1);
 
-/// Answers one request.
+/// Handles one request from a client.
 pub(super) async fn handle(
     state: &FrontProxyState,
     peer: SocketAddr,
@@ -49,7 +49,8 @@ async fn forward(
         request.method(),
         request.uri().path(),
     );
-    // As in Go's server: the request is about the server itself (RFC 9110, 9.3.7), and its target fits into no URL.
+    // Respond to `OPTIONS *` directly, as Go's server does. It is about the server itself (RFC 9110, 9.3.7), and its target
+    // cannot be part of a URL.
     if request.method() == Method::OPTIONS && request.uri().path() == "*" {
         tracker.set_status(StatusCode::OK);
         return Response::new(Either::Right(Full::default()));
@@ -88,10 +89,10 @@ async fn forward(
                 || started.elapsed() < REPLAY_WINDOW
         };
         match (retry.take(), state.begin_request().filter(is_worthwhile)) {
-            // Without a body nothing is lost by asking again; whoever serves
-            // now may be another gateway than a moment ago.
+            // A request without a body can be replayed. It goes to the current process, which may have changed since the last
+            // attempt.
             (Some(retry_parts), Some(current)) if may_retry(&retry_parts, &error) => {
-                // Each attempt uses up one dead connection of the pool.
+                // Keep retrying after a stale connection, because each attempt removes one from the pool.
                 retry = matches!(error, HttpExchangeError::Stale(_)).then(|| retry_parts.clone());
                 (parts, body, in_flight) = (retry_parts, Either::Right(Empty::new()), current);
             }
@@ -100,7 +101,7 @@ async fn forward(
     }
 }
 
-/// Nothing was sent, or the method changes nothing. As in Go, a PUT or DELETE that may have arrived is not repeated.
+/// A retry is allowed if nothing was sent or the method is safe. As in Go, a PUT or DELETE that may have arrived is not retried.
 fn may_retry(parts: &Parts, error: &HttpExchangeError) -> bool {
     error.is_unsent() || parts.method.is_safe()
 }
@@ -172,7 +173,7 @@ fn retry_later(tracker: &mut RequestTracker, message: &str) -> Response<FrontPro
     response
 }
 
-/// What balancers ask for; it is not counted.
+/// The response to a load balancer's health check while draining. It is not counted in the statistics.
 fn draining_response() -> Response<FrontProxyBody> {
     message_response(StatusCode::SERVICE_UNAVAILABLE, "this node is draining")
 }

@@ -1,4 +1,4 @@
-//! Headers that belong to one connection and not to the message.
+//! Removes hop-by-hop headers, and adds the forwarding headers that KrakenD needs.
 
 use http::header::{
     CONNECTION, EXPECT, PROXY_AUTHENTICATE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
@@ -19,7 +19,7 @@ static HOP_BY_HOP: [HeaderName; 8] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// Takes away what RFC 9110 (7.6.1) does not let an intermediary pass on.
+/// Removes the headers that an intermediary must not forward (RFC 9110, 7.6.1).
 pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     krakend_gateway::remove_connection_options(headers);
     while let Some(name) = headers.keys().find(|it| HOP_BY_HOP.contains(it)).cloned() {
@@ -27,15 +27,16 @@ pub(super) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Prepares a client's headers for KrakenD, which takes the client's address from [`CLIENT_ADDRESS`] alone. `X-Forwarded-For` stays
-/// as it came, because rate limits and scripts read it. `is_secure`: it must hear that the request came over TLS.
+/// Prepares a client's headers for KrakenD, which reads the client's address only from [`CLIENT_ADDRESS`]. An existing
+/// `X-Forwarded-For` is left unchanged, because rate limits and scripts read it. `needs_forwarded_proto` marks the request as
+/// received over TLS.
 pub(super) fn prepare_request(
     headers: &mut HeaderMap,
     client: std::net::IpAddr,
     needs_forwarded_proto: bool,
 ) {
     strip_hop_by_hop(headers);
-    // The front door has answered `100 Continue` itself.
+    // The front proxy has already sent `100 Continue` itself.
     headers.remove(EXPECT);
     if let Ok(value) = HeaderValue::from_str(&client.to_string()) {
         headers.insert(CLIENT_ADDRESS, value.clone());

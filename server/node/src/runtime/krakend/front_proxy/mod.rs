@@ -1,8 +1,7 @@
-//! The front door: the node's public port in front of KrakenD.
+//! The front proxy, which forwards requests from the node's public port to KrakenD.
 //!
-//! Connections, TLS and HTTP/2 end here; KrakenD gets HTTP/1.1, bodies streamed
-//! both ways. Which gateway a request goes to is looked up once, when it
-//! arrives, so a switch never tears a request.
+//! It terminates client connections, TLS and HTTP/2, and speaks HTTP/1.1 to KrakenD, streaming bodies in both directions. The
+//! target process is chosen once, when a request arrives, so a switch never interrupts a request.
 
 mod forward;
 pub(super) mod headers;
@@ -18,7 +17,7 @@ use krakend_gateway::{GatewayStatistics, IncomingBody};
 use super::proxy_state::FrontProxyState;
 pub(crate) use request_tracker::FrontProxyBody;
 
-/// Answers what comes in at the public port.
+/// Handles the requests on the public port by forwarding them to KrakenD.
 #[derive(Clone)]
 pub(crate) struct FrontProxy(pub(super) Arc<FrontProxyState>);
 

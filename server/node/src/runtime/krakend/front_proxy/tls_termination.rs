@@ -1,13 +1,13 @@
-//! What KrakenD must know of TLS that the front door ends for it.
+//! Adapts KrakenD's configuration to the front proxy's TLS termination.
 
 use serde_json::{Map, Value, json};
 
-/// The one part of KrakenD that looks whether a request came over TLS: it redirects those that did not.
+/// The only KrakenD component that checks whether a request came over TLS. It redirects those that did not.
 const HTTP_SECURITY: [&str; 2] = ["security/http", "github_com/devopsfaith/krakend-httpsecure"];
-/// The front door says so in this header, where KrakenD is told to look.
+/// The header with which the front proxy marks TLS requests. KrakenD is configured to trust it.
 pub(super) const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
-/// Whether the front door tells KrakenD that requests came over TLS.
+/// Whether the front proxy must signal to KrakenD that requests came over TLS.
 pub(in crate::runtime::krakend) fn needs_forwarded_proto(root: &Map<String, Value>) -> bool {
     let terminates_tls = matches!(krakend_gateway::TlsSettings::read(root), Ok(Some(_)));
     let extra = root.get("extra_config");
@@ -15,7 +15,7 @@ pub(in crate::runtime::krakend) fn needs_forwarded_proto(root: &Map<String, Valu
         && extra.is_some_and(|extra| HTTP_SECURITY.iter().any(|it| extra.get(it).is_some()))
 }
 
-/// Takes TLS out of what KrakenD runs from, and lets it believe the front door.
+/// Removes `tls` from KrakenD's configuration, and makes KrakenD trust the front proxy's `X-Forwarded-Proto`.
 pub(in crate::runtime::krakend) fn render(root: &mut Map<String, Value>) {
     let needs_forwarded_proto = needs_forwarded_proto(root);
     root.shift_remove("tls");

@@ -1,4 +1,4 @@
-//! The listener of `auth/revoker` for the engine in this process, which has no port of its own for it.
+//! The `auth/revoker` listener for the embedded engine, which does not open that port itself.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,14 +13,14 @@ use super::{MAX_CONNECTIONS, RETRY_INTERVAL, bind_with_retry};
 
 const NAMESPACE: &str = "auth/revoker";
 
-/// See the module.
+/// Serves KrakenD's token revocation RPCs on behalf of the embedded engine.
 #[derive(Default)]
 pub(crate) struct EmbeddedRevokerListener {
     open: Mutex<Option<(u16, DropGuard)>>,
 }
 
 impl EmbeddedRevokerListener {
-    /// Listens where the engine's configuration says, and nowhere else.
+    /// Opens, moves or closes the listener to match the engine's configuration.
     pub(crate) fn reconfigure(&self, engine: &Engine) {
         let port = port(engine);
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -120,7 +120,7 @@ mod tests {
             .call(ADD, &claims(&["jti-a", "jti-b"]))
             .await
             .unwrap();
-        // Go's signed numbers have their sign in the lowest bit.
+        // Gob stores the sign in the lowest bit, so the count 2 is encoded as 4.
         assert_eq!(added, Ok(vec![1, 4, 0]));
         let checked = client
             .call(CHECK, &claims(&["jti-a", "jti-c"]))

@@ -1,4 +1,4 @@
-//! Bytes between a client and the gateway that serves.
+//! Relays a TCP connection between a client and the serving gateway.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -10,12 +10,13 @@ use tokio::sync::watch;
 use super::RelayTarget;
 use crate::runtime::krakend::instance::InFlightGuard;
 
-/// How long a client waits for a gateway that is starting again.
+/// How long a client waits for a gateway that is restarting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Until one of them closes. Once another gateway serves, the old one hears no more questions: it ends the answer that it is
-/// at, if any, and closes. So a client that keeps its connection gets a new one, and no answer is cut off.
+/// Copies bytes in both directions until one side closes. When another gateway takes over, the connection to the old one is
+/// half-closed, so that it finishes its current response and closes. A keep-alive client then reconnects, and no response is
+/// truncated.
 pub(super) async fn forward(
     mut client: TcpStream,
     mut target: watch::Receiver<RelayTarget>,
@@ -42,7 +43,7 @@ pub(super) async fn forward(
     to_client.await
 }
 
-/// The gateway counts as busy for as long as the second part lives.
+/// Connects to the serving gateway, with retries. The connection counts as in flight until the returned guard is dropped.
 async fn connect(
     target: &mut watch::Receiver<RelayTarget>,
 ) -> io::Result<(TcpStream, InFlightGuard)> {

@@ -1,24 +1,24 @@
-//! As much of Go's gob encoding as its `net/rpc` needs to speak with KrakenD's filter of revoked tokens.
+//! The subset of Go's gob encoding that is needed for `net/rpc` calls to KrakenD's filter of revoked tokens.
 //!
-//! A stream is a row of messages: their length, a type's number, a value. Numbers below zero define types, in each direction
-//! anew. Both sides of this conversation are known, so definitions are skipped when read and constants when written; a
-//! struct's value holds its fields' distances and values and ends with a zero, whatever its type is called.
+//! A stream is a sequence of messages, each with a length, a type id and a value. Messages with a negative id define types,
+//! separately for each direction. All types of this protocol are known, so definitions are skipped when reading and written from
+//! constants. A struct of any type is encoded as pairs of field number delta and value, terminated by a zero.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// A whole filter of many million tokens has less.
+/// The size limit of a message. Even a whole filter of many million tokens is smaller.
 const MAX_MESSAGE_BYTES: u64 = 256 << 20;
 
-/// Reads the next value: a struct's fields.
+/// Reads the next value, skipping type definitions, and returns its encoded struct fields.
 pub(super) async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     loop {
         let length = read_length(reader).await?;
         if length > MAX_MESSAGE_BYTES {
             return Err(invalid("a message is too long"));
         }
-        // Grows as the bytes come: a length is quickly said.
+        // Grow the buffer as bytes arrive, because the declared length cannot be trusted.
         let mut message = Vec::new();
         reader.take(length).read_to_end(&mut message).await?;
         if message.len() as u64 != length {
@@ -28,7 +28,7 @@ pub(super) async fn read_value(reader: &mut (impl AsyncRead + Unpin)) -> io::Res
         let type_id = rest
             .uint()
             .ok_or_else(|| invalid("a message has no type"))?;
-        // The lowest bit is the sign.
+        // The lowest bit is the sign, and a negative id marks a type definition.
         if type_id & 1 == 0 {
             let header_len = message.len() - rest.0.len();
             message.drain(..header_len);
@@ -49,7 +49,7 @@ async fn read_length(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
     Ok(length)
 }
 
-/// Larger numbers begin with how many bytes they have, negated.
+/// Returns how many bytes follow the first byte of a multi-byte integer, which holds that count negated.
 fn bytes_after(first: u8) -> Option<usize> {
     let count = usize::from(first.wrapping_neg());
     (count <= 8).then_some(count)
@@ -59,7 +59,7 @@ fn invalid(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// What is left of a value.
+/// Decodes a gob value, and holds the bytes that are not yet consumed.
 pub(super) struct GobDecoder<'a>(pub(super) &'a [u8]);
 
 impl<'a> GobDecoder<'a> {
@@ -86,7 +86,7 @@ impl<'a> GobDecoder<'a> {
     }
 }
 
-/// Writes a value.
+/// Builds a gob-encoded value.
 #[derive(Default)]
 pub(super) struct GobEncoder(pub(super) Vec<u8>);
 
@@ -109,7 +109,7 @@ impl GobEncoder {
         value
     }
 
-    /// The message that carries it; `kind` is its type's number in this direction.
+    /// Frames the value as a message. `type_id` is the id of its type in this direction of the stream.
     pub(super) fn message(self, type_id: u64) -> Vec<u8> {
         let type_id = Self::default().uint(type_id << 1).0;
         let length = Self::default()
@@ -142,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn definitions_are_skipped_and_broken_messages_refused() {
-        // As Go writes the first `rpc.Request` of a stream.
+        // These are the bytes that Go writes for the first `rpc.Request` of a stream.
         let stream = b"\x2e\x7f\x03\x01\x01\x07Request\x01\xff\x80\x00\x01\x02\x01\x0dServiceMethod\x01\x0c\x00\x01\x03Seq\x01\x06\x00\x00\x00\
                        \x19\xff\x80\x01\x12BloomfilterRPC.Add\x01\x07\x00";
         let value = read_value(&mut &stream[..]).await.expect("a value");

@@ -1,4 +1,5 @@
-//! The listeners of a configuration, kept open at the addresses that it names while gateways come and go.
+//! Keeps a configuration's extra listeners open at their configured addresses, and relays their connections to the current
+//! KrakenD process.
 
 mod engine;
 mod forward;
@@ -20,13 +21,13 @@ use super::listeners::ExtraListener;
 pub(crate) use engine::EmbeddedRevokerListener;
 use revocations::RevocationLog;
 
-/// Of one listener at a time; more wait in the kernel's queue.
+/// The limit on concurrent connections for each listener. Further ones wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 1_000;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// So many times in the first second.
+/// How many times a failed bind is retried during the first second.
 const FAST_RETRIES: u32 = 20;
 
-/// See the module.
+/// The open relays, one for each extra listener of the configuration.
 pub(crate) struct ListenerRelays {
     open: Mutex<HashMap<ListenAddress, ListenerRelay>>,
     revocations: Arc<RevocationLog>,
@@ -34,14 +35,14 @@ pub(crate) struct ListenerRelays {
 }
 
 type ListenAddress = (String, u16);
-/// The gateway that serves, and its own port for a listener.
+/// The serving KrakenD instance, and its internal port for a listener.
 type RelayTarget = (Arc<KrakendInstance>, u16);
 
 struct ListenerRelay {
     target: watch::Sender<RelayTarget>,
     is_revoker: bool,
     is_bound: watch::Receiver<bool>,
-    /// It has the port.
+    /// The accept loop, which owns the listening socket.
     accept_task: JoinHandle<()>,
     close_guard: DropGuard,
 }
@@ -55,11 +56,11 @@ impl ListenerRelays {
         }
     }
 
-    /// Tells a new gateway which tokens are revoked; nothing when it has no `auth/revoker`. No other is revoked until the
-    /// guard is dropped: time to let that gateway take over.
+    /// Replays the revoked tokens to a new gateway, if it has `auth/revoker`. Further revocations are blocked until the guard is
+    /// dropped, so that the caller can switch to that gateway first.
     ///
     /// # Errors
-    /// Its filter cannot be reached.
+    /// The gateway's revocation filter cannot be reached.
     pub(crate) async fn replay_revocations(
         &self,
         listeners: &[(ExtraListener, u16)],
@@ -74,7 +75,7 @@ impl ListenerRelays {
         }
     }
 
-    /// From now on the listeners of this gateway's configuration lead to it, and no others are open.
+    /// Points the relays at `instance`: opens those that its configuration needs, and closes all others.
     pub(crate) async fn retarget(&self, instance: &Arc<KrakendInstance>) {
         let listeners = &instance.listeners;
         let mut open = self.open.lock().await;
@@ -97,7 +98,7 @@ impl ListenerRelays {
         }
     }
 
-    /// Comes back when all have their ports, or somebody else evidently keeps one.
+    /// Waits until all relays have bound their ports. Times out if another process holds one.
     pub(crate) async fn wait_until_bound(&self) {
         let mut open = self.open.lock().await;
         let binding = async {
@@ -105,11 +106,11 @@ impl ListenerRelays {
                 let _closed = relay.is_bound.wait_for(|it| *it).await.is_err();
             }
         };
-        // `bind_later` tells of it, and goes on trying.
+        // After a timeout, `bind_with_retry` logs the failure and keeps retrying.
         let _result = tokio::time::timeout(RETRY_INTERVAL, binding).await;
     }
 
-    /// Closes all, and comes back when their ports are free.
+    /// Closes all relays, and waits until their ports are free.
     pub(crate) async fn close(&self) {
         for (_, relay) in self.open.lock().await.drain() {
             drop(relay.close_guard);
@@ -145,7 +146,8 @@ impl ListenerRelays {
     }
 }
 
-/// Whoever has the port may be about to close it: the relay of another version does.
+/// Retries until the port is bound. The first retries are fast, because the port's holder, such as the previous version's relay,
+/// may be about to close it.
 async fn bind_with_retry(listener: &ExtraListener) -> TcpListener {
     let mut failures = 1;
     loop {

@@ -1,4 +1,5 @@
-//! The tokens that were revoked, for the gateways to come: KrakenD keeps them in memory, and its filter cannot be read.
+//! Records revoked tokens, to replay them to future KrakenD processes. KrakenD keeps them only in memory, and its filter cannot
+//! be exported.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,43 +12,43 @@ use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use super::gob::{GobDecoder, GobEncoder};
 use super::rpc::{ADD, RevokerClient, UNION};
 
-/// Beyond these a revocation ends with the gateway that was told of it.
+/// The memory limit for recorded revocations. Beyond it, a revocation lasts only as long as the process that received it.
 const MAX_RETAINED_BYTES: usize = 256 << 20;
-/// What a token costs beside its own bytes.
+/// The memory that an entry needs in addition to its own bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 const TOKENS_PER_CALL: usize = 10_000;
-/// For a new gateway's filter to listen.
+/// How long to wait for a new gateway's revocation port to accept connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// See the module.
+/// The revocations that must be replayed to each new KrakenD process.
 #[derive(Default)]
 pub(crate) struct RevocationLog {
     entries: Mutex<RevocationEntries>,
-    /// Written to while one gateway takes over from another.
+    /// Write-locked while one gateway takes over from another.
     handover_lock: RwLock<()>,
 }
 
 #[derive(Default)]
 struct RevocationEntries {
-    /// Single tokens, and when they were last revoked.
+    /// Individual tokens, each with the time of its last revocation.
     tokens: HashMap<Bytes, Instant>,
-    /// Whole filters, as they came.
+    /// Whole Bloom filters, in the encoding in which they were received.
     filters: HashMap<Bytes, Instant>,
     bytes: usize,
-    /// As long as KrakenD's own filter remembers them.
+    /// How long entries are retained, which matches KrakenD's own filter.
     retention: Duration,
-    /// How many bytes are worth looking for those that have ended.
+    /// The total size at which expired entries are next pruned.
     prune_at_bytes: usize,
 }
 
 impl RevocationLog {
-    /// Held while the gateway that serves is told of a revocation.
+    /// Returns a guard that blocks a handover while a revocation is sent to the serving gateway.
     pub(super) async fn block_handover(&self) -> RwLockReadGuard<'_, ()> {
         self.handover_lock.read().await
     }
 
-    /// Remembers what a call revokes.
+    /// Records the tokens or the filter that an RPC call revokes.
     pub(super) fn record(&self, method: &str, input: &[u8]) {
         let mut fields = GobDecoder(input);
         if fields.uint() != Some(1) {
@@ -66,8 +67,8 @@ impl RevocationLog {
         }
     }
 
-    /// Tells the filter of a new gateway everything that is revoked. As long as the guard lives nothing else is: time to let
-    /// that gateway take over. `keep_for` is how long its filter remembers.
+    /// Replays all revocations to a new gateway's filter. The returned guard blocks further revocations, so that the caller can
+    /// switch to that gateway first. `retention` is how long that filter retains tokens.
     pub(crate) async fn replay(
         &self,
         port: u16,
@@ -106,7 +107,8 @@ impl RevocationLog {
             first_error = first_error.or(client.call(UNION, filter).await?.err());
         }
         if let Some(error) = first_error {
-            // Of another size: its sender sends a fitting one.
+            // KrakenD rejects a filter of another size. This is not fatal, because the filter's sender is expected to send a
+            // matching one.
             tracing::warn!(target: "gateway", "cannot copy all revoked tokens to the new gateway's auth/revoker: {error}");
         }
         tracing::info!(target: "gateway", tokens = tokens.len(), filters = filters.len(), "copied the revoked tokens to the new gateway");

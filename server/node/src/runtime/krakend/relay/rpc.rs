@@ -1,4 +1,4 @@
-//! The calls of `auth/revoker`: KrakenD's own server is one of Go's `net/rpc`, and so is who revokes tokens.
+//! The RPC protocol of `auth/revoker`. Both KrakenD's server and the clients that revoke tokens use Go's `net/rpc`.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::RelayTarget;
 use super::gob::{GobDecoder, GobEncoder, read_value};
 use super::revocations::RevocationLog;
 
-/// How long a call waits for its answer, and for a gateway that is starting again.
+/// How long a call waits for its response, or for a gateway that is restarting.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -21,7 +21,7 @@ pub(super) const ADD: &str = "BloomfilterRPC.Add";
 pub(super) const CHECK: &str = "BloomfilterRPC.Check";
 pub(super) const UNION: &str = "BloomfilterRPC.Union";
 
-/// The types that a caller sends, as Go defines them, with the numbers below.
+/// The gob definitions of the request types, as Go encodes them. They declare the type ids used below.
 const REQUEST_TYPE_DEFINITIONS: [&[u8]; 6] = [
     b"\x2e\x7f\x03\x01\x01\x07Request\x01\xff\x80\x00\x01\x02\x01\x0dServiceMethod\x01\x0c\x00\x01\x03Seq\x01\x06\x00\x00\x00",
     b"\x21\xff\x81\x03\x01\x01\x08AddInput\x01\xff\x82\x00\x01\x01\x01\x05Elems\x01\xff\x84\x00\x00\x00",
@@ -31,7 +31,7 @@ const REQUEST_TYPE_DEFINITIONS: [&[u8]; 6] = [
     b"\x0a\xff\x89\x06\x01\x02\xff\x8c\x00\x00\x00",
 ];
 const REQUEST_TYPE_ID: u64 = 64;
-/// The types that come back.
+/// The gob definitions of the response types.
 const RESPONSE_TYPE_DEFINITIONS: [&[u8]; 5] = [
     b"\x3a\xff\x99\x03\x01\x01\x08Response\x01\xff\x9a\x00\x01\x03\x01\x0dServiceMethod\x01\x0c\x00\x01\x03Seq\x01\x06\x00\x01\x05Error\x01\x0c\x00\x00\x00",
     b"\x21\xff\x9b\x03\x01\x01\x09AddOutput\x01\xff\x9c\x00\x01\x01\x01\x05Count\x01\x04\x00\x00\x00",
@@ -41,7 +41,7 @@ const RESPONSE_TYPE_DEFINITIONS: [&[u8]; 5] = [
 ];
 const RESPONSE_TYPE_ID: u64 = 77;
 
-/// The types of what a method takes and gives.
+/// Returns the gob type ids of a method's input and output.
 fn type_ids(method: &str) -> Option<(u64, u64)> {
     match method {
         ADD => Some((65, 78)),
@@ -51,10 +51,10 @@ fn type_ids(method: &str) -> Option<(u64, u64)> {
     }
 }
 
-/// What a method gave: the fields of its answer, or its error in words.
+/// The result of a call: the encoded fields of its output, or its error message.
 pub(super) type RpcResult = Result<Vec<u8>, String>;
 
-/// Asks a gateway's filter, one call after the other.
+/// An RPC client for a gateway's revocation filter. It makes one call at a time.
 pub(super) struct RevokerClient {
     stream: BufReader<TcpStream>,
     port: u16,
@@ -73,7 +73,7 @@ impl RevokerClient {
         })
     }
 
-    /// `input` has the fields of what the method takes. After an error there are no more calls.
+    /// Calls `method` with the encoded fields in `input`. After an I/O error the client must not be used again.
     pub(super) async fn call(&mut self, method: &str, input: &[u8]) -> io::Result<RpcResult> {
         let calling = tokio::time::timeout(CALL_TIMEOUT, self.exchange(method, input));
         calling.await.map_err(|_| io::ErrorKind::TimedOut)?
@@ -99,15 +99,15 @@ impl RevokerClient {
     }
 }
 
-/// Who knows which tokens are revoked.
+/// The filter of revoked tokens to which RPC calls are dispatched.
 pub(super) enum RevocationFilter {
-    /// Whichever gateway serves: a connection outlives them.
+    /// The filter of the KrakenD process that is currently serving. A client's connection can outlive several processes.
     Relayed {
         gateway: Option<RevokerClient>,
         target: watch::Receiver<RelayTarget>,
         revocations: Arc<RevocationLog>,
     },
-    /// The engine in this process.
+    /// The filter of the embedded engine.
     Engine(Engine),
 }
 
@@ -140,7 +140,7 @@ impl RevocationFilter {
     }
 }
 
-/// Waits for the disk.
+/// Executes a call on the embedded engine. It blocks on disk I/O.
 fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
     let mut fields = GobDecoder(input);
     let has_field = fields.uint() == Some(1);
@@ -148,7 +148,7 @@ fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
         let filter = fields.bytes().filter(|_| has_field).unwrap_or_default();
         let fill_ratio = engine.revoke_filter(filter);
         let fill_ratio = fill_ratio.map_err(|error| error.to_string())?;
-        // Go turns the bytes of a float round, and leaves out what is zero.
+        // Gob reverses the bytes of a float, and omits zero-valued fields.
         let bits = fill_ratio.to_bits().swap_bytes();
         let output = match bits {
             0 => GobEncoder::default(),
@@ -162,7 +162,7 @@ fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
         ADD => {
             let added = engine.revoke_all(&claims);
             added.map_err(|error| error.to_string())?;
-            // A signed number: its lowest bit is the sign.
+            // The count is a signed integer, whose lowest bit is the sign.
             vec![(claims.len() as u64) << 1]
         }
         _ => {
@@ -171,7 +171,7 @@ fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
             [&[revoked.len() as u64], &revoked[..]].concat()
         }
     };
-    // Go leaves out what is zero.
+    // Gob omits zero-valued fields.
     let fields = match numbers[0] {
         0 => GobEncoder::default(),
         _ => numbers
@@ -181,7 +181,7 @@ fn call_engine(engine: &Engine, method: &str, input: &[u8]) -> RpcResult {
     Ok(fields.uint(0).0)
 }
 
-/// Answers one connection of somebody who revokes tokens.
+/// Serves one connection from a client that revokes tokens.
 pub(super) async fn serve(
     client: impl AsyncRead + AsyncWrite + Unpin,
     mut filter: RevocationFilter,
@@ -203,7 +203,7 @@ pub(super) async fn serve(
             Err(error) => (error, vec![0]),
         };
         let mut response = GobEncoder::default().uint(1).bytes(method.as_bytes());
-        // Go leaves out what is zero.
+        // Gob omits zero-valued fields.
         let (seq, mut field_delta) = (sequence(&header), 1);
         match seq {
             0 => field_delta += 1,
@@ -212,7 +212,7 @@ pub(super) async fn serve(
         if !error.is_empty() {
             response = response.uint(field_delta).bytes(error.as_bytes());
         }
-        // With an error comes any type.
+        // An error response may have a body of any type, so unknown methods use that of `Add`.
         let output_type = type_ids(&method)
             .or(type_ids(ADD))
             .map_or(0, |(_, output_type)| output_type);
@@ -234,7 +234,8 @@ async fn call_gateway(
     let started = Instant::now();
     loop {
         {
-            // Either the gateway of this moment has it before the next takes over, or that one is given it.
+            // The guard ensures that a revocation is either recorded before a handover and replayed, or sent to the new gateway
+            // after it.
             let _guard = revocations.block_handover().await;
             revocations.record(method, input);
             let port = target.borrow().1;
@@ -255,7 +256,8 @@ async fn call_gateway(
     }
 }
 
-/// A head is text, number, text: the method, the call's number, in answers the error. `field` counts from one.
+/// Reads a string field of an RPC header. The fields, numbered from one, are the method, the sequence number and, in responses,
+/// the error.
 fn text_field(header: &[u8], field: u64) -> Option<String> {
     let (mut fields, mut field_number) = (GobDecoder(header), 0);
     loop {
