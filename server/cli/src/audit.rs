@@ -1,4 +1,4 @@
-//! `audit …`: who did what.
+//! `audit …`: lists, exports and verifies the audit trail.
 
 use std::path::PathBuf;
 
@@ -42,7 +42,7 @@ pub struct AuditFilter {
 }
 
 impl AuditFilter {
-    /// To be asked where nothing was found.
+    /// Fails if the filter names an unknown fleet, actor or action. Call this when a query returned no records.
     async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
         let [fleet, actor, action] = [&self.fleet, &self.actor, &self.action].map(Option::as_deref);
         filter_validation::validate_audit_filter(client, fleet, actor, action).await
@@ -141,7 +141,7 @@ impl AuditCommand {
     }
 }
 
-/// Newest first, page by page.
+/// Fetches all pages of matching records, newest first.
 async fn fetch_all(
     client: &ApiClient,
     filter: &AuditFilter,
@@ -162,7 +162,7 @@ async fn fetch_all(
     }
 }
 
-/// The newest records, then each that is written, once.
+/// Prints the newest records, then polls for new ones and prints each exactly once.
 async fn follow(
     client: &ApiClient,
     filter: &AuditFilter,

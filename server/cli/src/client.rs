@@ -1,3 +1,5 @@
+//! The HTTP client for the managers' API, with failover between managers.
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{io::Read, time::Duration};
 
@@ -23,7 +25,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_PROBLEM_BYTES: usize = 1 << 20;
 
-/// Asks managers over HTTP, the next one when one does not answer.
+/// Sends API requests to a manager, and fails over to the next one if it does not respond.
 pub struct ApiClient {
     servers: Vec<String>,
     /// The index of the server that responded last. It is tried first, so that a frozen one costs a command only one timeout.
@@ -38,9 +40,9 @@ pub struct ApiRequest {
     pub path: String,
     pub headers: Vec<(&'static str, String)>,
     pub body: Vec<u8>,
-    /// For the whole answer.
+    /// The timeout for receiving the whole response.
     pub timeout: Duration,
-    /// A POST that changes nothing.
+    /// Marks a POST that changes nothing, so that a timeout is not reported as a possible write.
     pub read_only: bool,
 }
 
@@ -58,7 +60,7 @@ impl Default for ApiRequest {
 }
 
 impl ApiRequest {
-    /// A POST with a JSON body, done once however often it is sent.
+    /// Builds a POST with a JSON body and an idempotency key, so that it takes effect once however often it is sent.
     pub fn post(path: impl Into<String>, body: &serde_json::Value) -> Self {
         Self {
             method: Method::POST,
@@ -72,8 +74,8 @@ impl ApiRequest {
         }
     }
 
-    /// With a key, where it changes something and has none: the next manager is asked when an answer is lost, and must not do
-    /// it again.
+    /// Adds an idempotency key to a write that has none. If a response is lost, the request goes to the next manager, which must
+    /// not apply it again.
     fn with_idempotency_key(mut self) -> Self {
         const KEY: &str = "idempotency-key";
         let has_key = self.headers.iter().any(|(name, _)| *name == KEY);
@@ -85,7 +87,7 @@ impl ApiRequest {
     }
 }
 
-/// No manager answered.
+/// No manager responded, or none was able to handle the request.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UnreachableError(pub String);
@@ -107,7 +109,7 @@ impl ApiClient {
         })
     }
 
-    /// So that it can be kept out of what is written.
+    /// Returns the API token, so that callers can scrub it from their output.
     pub fn token(&self) -> &str {
         &self.token
     }
@@ -116,7 +118,7 @@ impl ApiClient {
         &self.servers
     }
 
-    /// The same for one server only.
+    /// Returns a copy of this client that uses only `server`.
     pub fn pinned_to(&self, server: &str) -> Self {
         Self {
             servers: vec![server.to_owned()],
@@ -126,7 +128,8 @@ impl ApiClient {
         }
     }
 
-    /// The same for the first server that answers: for what each manager has of its own.
+    /// Returns a copy of this client that uses only the first server to respond. Used for data that is local to a manager, such
+    /// as its log.
     pub async fn pinned_to_first_reachable(&self) -> anyhow::Result<Self> {
         let request = ApiRequest {
             path: "/livez".into(),
@@ -142,7 +145,8 @@ impl ApiClient {
         Err(unreachable_error(&failures))
     }
 
-    /// The answer's body; a problem becomes an error that says what and what to do.
+    /// Sends a request and returns the response body. A problem response becomes an error that says what went wrong and what to
+    /// do.
     pub async fn request(&self, request: ApiRequest) -> anyhow::Result<Vec<u8>> {
         self.send_with_failover(&request.with_idempotency_key())
             .await
@@ -158,7 +162,7 @@ impl ApiClient {
         serde_json::from_slice(&body).with_context(|| format!("reading the answer of {path}"))
     }
 
-    /// Each server once with its index, beginning with the preferred one.
+    /// Yields each server once with its index, beginning with the preferred one.
     fn servers_in_order(&self) -> impl Iterator<Item = (usize, &String)> {
         let servers = self.servers.iter().enumerate().cycle();
         let first = self.preferred.load(Ordering::Relaxed);
@@ -177,7 +181,7 @@ impl ApiClient {
             }
             match response {
                 Ok((status, body)) if status.is_success() => return Ok((status, body)),
-                // Another one may know a leader, or not be stopping.
+                // Another manager may know the leader, or may not be shutting down.
                 Ok((status, body)) if should_fail_over(status, &body) => {
                     failures.push(format!(
                         "{server}: {}",
@@ -193,7 +197,7 @@ impl ApiClient {
         Err(unreachable_error(&failures))
     }
 
-    /// Begins to read what is got, which may be long; the body is the caller's to read.
+    /// Sends a GET whose response may be large or long-lived. The caller reads the body.
     pub async fn open_stream(
         &self,
         api_request: &ApiRequest,
@@ -244,7 +248,7 @@ impl ApiClient {
         Ok(builder.header("authorization", format!("Bearer {}", self.token)))
     }
 
-    /// The status and body of an answer, or why there is none.
+    /// Sends a request to one server. Returns the status and body, or the reason why there was no response.
     async fn send_to(
         &self,
         server: &str,
@@ -279,10 +283,11 @@ impl ApiClient {
     }
 }
 
-/// Whether another manager may give a better answer. A write that may have happened is not sent again without its key.
+/// Whether another manager may be able to handle the request. An indeterminate write is not retried, because it must never be
+/// repeated without its idempotency key.
 fn should_fail_over(status: StatusCode, body: &[u8]) -> bool {
     let problem = serde_json::from_slice::<Problem>(body).unwrap_or_default();
-    // 504 without that is a read: its manager hears no leader, though there may be one.
+    // A 504 that is not indeterminate is a read whose manager cannot reach a leader, although there may be one.
     let retryable = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
     retryable.contains(&status) && !problem.indeterminate
 }
@@ -308,7 +313,7 @@ fn format_timeout(server: &str, request: &ApiRequest) -> String {
 
 fn unreachable_error(failures: &[String]) -> anyhow::Error {
     let mut text = failures.join("\n");
-    // Whoever answered was the right one.
+    // Suggest other addresses only if every connection failed. A server that responded had the right address.
     if failures.iter().all(|it| it.contains(" does not answer: ")) {
         text.push_str("\nName managers with --server, KRAKEND_CM_SERVER or a profile");
     }
@@ -333,7 +338,7 @@ fn load_token(source: Option<TokenSource>) -> anyhow::Result<String> {
     Ok(strip_whitespace(&token.text).to_string())
 }
 
-/// An answer as it was before a manager compressed it.
+/// Decompresses a gzip-encoded response body.
 fn decompress(compressed: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut plain = Vec::new();
     let decoder = GzDecoder::new(compressed);
@@ -372,7 +377,7 @@ mod tests {
         }
     }
 
-    /// A manager that gives everybody the same answer.
+    /// Starts a mock manager that sends the same response to every request.
     async fn mock_manager(status: &'static str, body: impl Into<Vec<u8>>) -> String {
         let body = body.into();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -434,7 +439,7 @@ mod tests {
         assert!(error.contains("it stops"), "{error}");
     }
 
-    /// A manager that passes on what it is asked, and gives this answer.
+    /// Starts a mock manager that forwards each request to `sender` and replies with `response`.
     async fn recording_manager(sender: UnboundedSender<String>, response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");

@@ -1,3 +1,5 @@
+//! `clock …`: shows, confirms or resets the group's time.
+
 use clap::Subcommand;
 use http::Method;
 use krakend_api as api;
@@ -22,7 +24,7 @@ pub enum ClockCommand {
 impl ClockCommand {
     pub async fn run(self, client: &ApiClient, output: OutputFormat) -> anyhow::Result<()> {
         match self {
-            // Also without a leader: a clock may be why there is none.
+            // A stale read works without a leader, and a wrong clock may be the reason why there is none.
             Self::Status(watch) => {
                 let path = "/v1/clock?consistency=stale";
                 let result = watch.show_path::<api::Clock>(client, path, output, format_clock);

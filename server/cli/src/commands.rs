@@ -1,3 +1,5 @@
+//! The top-level commands, their dispatch, and helpers that they share.
+
 use std::path::Path;
 
 use anyhow::Context;

@@ -180,7 +180,7 @@ impl ConfigCommand {
             | Self::Rollback { fleet, .. }
             | Self::Export { fleet, .. }
             | Self::Wait { fleet, .. } => fleet,
-            // The node names it.
+            // The fleet is not known yet: `adopt` takes it from the node.
             Self::Adopt(_) => "",
             Self::Migrate(_) => "",
         }
@@ -335,7 +335,7 @@ impl ConfigCommand {
     }
 }
 
-/// Names the fleets there are when the one that was asked for is not one of them.
+/// If `error` was caused by an unknown fleet, adds a hint that names the existing fleets.
 pub async fn with_fleet_hint(
     client: &ApiClient,
     error: anyhow::Error,
@@ -387,7 +387,8 @@ async fn number_or_newest(
     }
 }
 
-/// Between two versions, or between a version and a file. Without a number the API chooses.
+/// Fetches the diff between two versions, or between a version and a document. The API chooses the default for an omitted version
+/// number.
 async fn fetch_diff(
     client: &ApiClient,
     fleet: &str,
@@ -417,7 +418,7 @@ async fn fetch_diff(
     Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
-/// Who may not have the secrets may see the rest.
+/// Adds a hint to a "forbidden" error: a user who may not read secrets can still see the rest with `config show`.
 fn with_show_hint(error: anyhow::Error) -> anyhow::Error {
     match error.downcast::<ApiResponseError>() {
         Ok(mut api_error) => {

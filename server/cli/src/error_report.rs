@@ -1,4 +1,5 @@
-//! Why a command failed, on standard error: a sentence for people, a problem (RFC 9457) where answers are for programs.
+//! Reports a command's error on standard error: as a sentence for table output, or as a problem document (RFC 9457) for JSON and
+//! YAML.
 
 use std::process::ExitCode;
 
@@ -9,10 +10,10 @@ use super::{
     OutputFormat, client::UnreachableError, output::ExitCodeError, response_error::ApiResponseError,
 };
 
-/// Of a problem that the API does not have.
+/// The problem type for unreachable managers. Only the CLI produces it, never the API.
 const UNREACHABLE_PROBLEM_TYPE: &str = "urn:krakend-cluster-manager:problem:unreachable";
 
-/// The error and its causes in one line. Many name their cause themselves, and then it is not said again.
+/// Formats an error and its causes on one line. A cause that the message already includes is not repeated.
 pub fn format_error_chain(error: &anyhow::Error) -> String {
     error.chain().fold(String::new(), |message, cause| {
         let cause = cause.to_string();
@@ -24,7 +25,7 @@ pub fn format_error_chain(error: &anyhow::Error) -> String {
     })
 }
 
-/// The exit code of a command, with the reason for a failure on standard error.
+/// Converts a command's result to its exit code, and prints any error to standard error.
 pub fn finish(result: anyhow::Result<()>, output: OutputFormat) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -38,7 +39,7 @@ pub fn finish(result: anyhow::Result<()>, output: OutputFormat) -> ExitCode {
     }
 }
 
-/// Says it; nothing where there are no words.
+/// Prints an error to standard error, unless its message is empty.
 pub fn print_error(error: &anyhow::Error, output: OutputFormat) {
     let text = format_error_chain(error);
     if text.is_empty() {
@@ -56,7 +57,7 @@ pub fn print_error(error: &anyhow::Error, output: OutputFormat) {
     }
 }
 
-/// A manager's own problem as it came; else one without a status, because no answer had it.
+/// Returns the manager's problem document unchanged, or else builds one. A locally built document has no HTTP status.
 fn to_problem(error: &anyhow::Error, text: &str) -> Value {
     let api_error = error.downcast_ref::<ApiResponseError>();
     if let Some(api_error) = api_error.filter(|it| !it.problem.kind.is_empty()) {

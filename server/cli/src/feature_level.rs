@@ -1,3 +1,5 @@
+//! `feature-level …`: shows and raises the group's feature level.
+
 use clap::Subcommand;
 use http::Method;
 use krakend_api as api;

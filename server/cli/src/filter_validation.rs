@@ -1,4 +1,4 @@
-//! Filters that name what does not exist: an empty answer would say that there is such a thing, and that all is quiet.
+//! Rejects filters that name something unknown. An empty result would wrongly suggest that it exists and has no activity.
 
 use anyhow::bail;
 use krakend_api as api;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{client::ApiClient, commands::percent_encode, hint::hint, members};
 
-/// What the trail says that was done, as the group's state words it.
+/// The actions of the audit trail, as the group's state machine names them.
 const AUDIT_ACTIONS: [&str; 46] = [
     "abort-rollout",
     "approve-rollout",
@@ -57,7 +57,8 @@ const AUDIT_ACTIONS: [&str; 46] = [
     "write",
 ];
 
-/// Refuses what no record of the trail has and nobody is called. To be asked where a filter found nothing.
+/// Rejects a fleet, actor or action that neither exists nor appears in the audit trail. Call this when a filter matched no
+/// records.
 pub async fn validate_audit_filter(
     client: &ApiClient,
     fleet: Option<&str>,
@@ -93,7 +94,7 @@ async fn has_records(client: &ApiClient, filter: &str, value: &str) -> anyhow::R
     Ok(!list.records.is_empty())
 }
 
-/// Who wrote lately, the managers, and whose tokens there are, where one may know.
+/// Returns the names of recent actors and of the managers, plus the tokens if the caller may list them.
 async fn known_actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
     let trail: api::AuditList = client.get("/v1/audit?limit=1000").await?;
     let managers: api::ManagerList = client.get("/v1/managers").await?;
@@ -110,7 +111,7 @@ async fn known_actors(client: &ApiClient) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// What statistics were asked for.
+/// The filters of a statistics query.
 #[derive(Clone, Debug, Default)]
 pub struct StatisticsFilter {
     pub fleet: Option<String>,
@@ -120,7 +121,8 @@ pub struct StatisticsFilter {
 }
 
 impl StatisticsFilter {
-    /// Refuses what neither the statistics nor the fleet's newest version know. To be asked where nothing was found.
+    /// Rejects filter values that appear neither in the statistics nor in the fleet's newest version. Call this when a query
+    /// returned nothing.
     pub async fn validate(&self, client: &ApiClient) -> anyhow::Result<()> {
         if let Some(fleet) = &self.fleet {
             members::ensure_fleet_exists(client, fleet).await?;
@@ -158,7 +160,7 @@ impl KnownFilterValues {
     async fn fetch(client: &ApiClient, fleet: &str) -> anyhow::Result<Self> {
         let mut known = Self::default();
         let fleet = percent_encode(fleet);
-        // A month, which is as long as statistics are kept.
+        // Query 30 days, the retention period of statistics.
         let path = format!("/v1/statistics?fleet={fleet}&range_s=2592000");
         let statistics: api::Statistics = client.get(&path).await?;
         for row in statistics.endpoints {
@@ -196,7 +198,7 @@ impl KnownFilterValues {
         }
     }
 
-    /// As statistics call it.
+    /// Adds a backend under the names that statistics use: host, URL pattern and both joined, with secrets redacted.
     fn add_backend(&mut self, host: &str, pattern: &str) {
         let (host, pattern) = (without_secrets(host), without_secrets(pattern));
         self.backends.push(format!("{host}{pattern}"));

@@ -179,7 +179,7 @@ pub fn fleet_path(fleet: &str, suffix: &str) -> String {
     format!("/v1/fleets/{}{suffix}", percent_encode(fleet))
 }
 
-/// What a command needs at its end to mean this fleet.
+/// Returns the ` --fleet NAME` suffix for a suggested command. It is empty for the default fleet.
 pub fn fleet_flag(fleet: &str) -> String {
     match fleet {
         "default" => String::new(),
@@ -187,7 +187,7 @@ pub fn fleet_flag(fleet: &str) -> String {
     }
 }
 
-/// `by maria since TIME: REASON`
+/// Formats a freeze as `by maria since TIME: REASON`.
 pub fn format_freeze(freeze: &api::Freeze) -> String {
     let colon = if freeze.reason.is_empty() { "" } else { ": " };
     let api::Freeze { by, reason, since } = freeze;

@@ -1,4 +1,4 @@
-//! `--follow`: what comes, each thing once, also over managers that die.
+//! Support for `--follow`: prints each new item exactly once, even across manager failures.
 
 mod events;
 mod sse;
@@ -11,10 +11,10 @@ use super::{OutputFormat, error_report, output::ExitCodeError, response_error::A
 
 pub use events::events;
 
-/// Between two looks, where nothing tells that there is something new.
+/// The polling interval for sources that do not push updates.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What goes wrong meanwhile: told once, and borne while it may pass.
+/// Handles errors during `--follow`: reports an outage once, and retries as long as the error may be transient.
 pub struct PollRetrier {
     output: OutputFormat,
     reported: bool,
@@ -26,10 +26,10 @@ impl PollRetrier {
         Self { output, reported }
     }
 
-    /// Returns when it is time to try again.
+    /// Reports the first error of an outage, then sleeps until it is time to retry.
     ///
     /// # Errors
-    /// What no other try mends.
+    /// Returns `error` if it is permanent.
     pub async fn back_off(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
         if is_permanent(&error) {
             return Err(error);
@@ -47,7 +47,7 @@ impl PollRetrier {
     }
 }
 
-/// A conflict passes: a node has no session while the leader changes.
+/// Whether retrying cannot help. A 409 Conflict is transient, because a node has no session during a leader change.
 pub fn is_permanent(error: &anyhow::Error) -> bool {
     const TRANSIENT_STATUSES: [StatusCode; 2] =
         [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS];

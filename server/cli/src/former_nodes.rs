@@ -1,10 +1,11 @@
-//! Nodes whose records are gone, as long as there are statistics of them.
+//! Looks up removed nodes whose records are gone but whose statistics are still retained.
 
 use krakend_api as api;
 
 use super::{client::ApiClient, nodes};
 
-/// Those that were removed more than a day ago and have statistics yet. `asked` is more of the query, each part with its `&`.
+/// Fetches the nodes that were removed more than a day ago and still have statistics. Each parameter in `extra_query` must begin
+/// with `&`.
 pub async fn fetch_all(
     client: &ApiClient,
     extra_query: &str,
@@ -14,7 +15,7 @@ pub async fn fetch_all(
     Ok(list.former)
 }
 
-/// The id of a node that has statistics, named as in [`nodes::find`]: it may have been removed.
+/// Resolves a node's name or id like [`nodes::find`], but also finds removed nodes that still have statistics.
 pub async fn find_id(client: &ApiClient, name_or_id: &str) -> anyhow::Result<String> {
     let lookup_error = match nodes::find(client, name_or_id).await {
         Ok(node) => return Ok(node.id),
@@ -23,7 +24,7 @@ pub async fn find_id(client: &ApiClient, name_or_id: &str) -> anyhow::Result<Str
     last_removed(fetch_all(client, "").await?, name_or_id).ok_or(lookup_error)
 }
 
-/// Of several with one name the one that went last.
+/// Returns the id of the matching node. If several share the name, picks the most recently removed.
 fn last_removed(former: Vec<api::FormerNode>, name_or_id: &str) -> Option<String> {
     let bare_id = name_or_id.strip_prefix("krakend_").unwrap_or(name_or_id);
     let matching = former

@@ -1,8 +1,8 @@
-//! Names that were probably meant.
+//! "Did you mean" suggestions for mistyped names.
 
 pub use krakend_settings::nearest;
 
-/// `; did you mean NAME?`, or the names there are when they are few.
+/// Returns a suffix for an error message: `; did you mean NAME?`, or else the known names if there are at most ten.
 pub fn hint<'a>(input: &str, known: impl IntoIterator<Item = &'a str> + Clone) -> String {
     if let Some(suggestion) = nearest(input, known.clone()) {
         return format!("; did you mean {suggestion}?");

@@ -1,3 +1,5 @@
+//! `keyring …`: lists and rotates the keys that authenticate gossip.
+
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
@@ -13,7 +15,7 @@ use super::{
 
 const PATH: &str = "/v1/keyring";
 
-/// A change that waits for nodes is tried again after this long.
+/// The delay before retrying a keyring change that has to wait for nodes.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Subcommand)]
@@ -78,7 +80,8 @@ impl KeyringCommand {
     }
 }
 
-/// Repeats what is refused because nodes have not taken the ring over, each time as a new request.
+/// Sends a keyring change, and retries while it is rejected because nodes have not received the keyring yet. Each attempt has a
+/// new idempotency key.
 async fn send_with_retry(
     client: &ApiClient,
     method: Method,

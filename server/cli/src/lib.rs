@@ -1,6 +1,6 @@
-//! The operator's commands. They know a manager through its HTTP API alone, so a script can do whatever they do.
+//! The operator's commands. They use only the manager's HTTP API, so a script can do everything that they do.
 
-// They panic where nobody reads, and where the disk is full: `krakend_log::console` prints.
+// `println!` and `eprintln!` panic on a closed pipe or a full disk. Print through `krakend_log::console` instead.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod audit;

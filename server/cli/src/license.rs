@@ -1,4 +1,4 @@
-//! The installed licence.
+//! `license …`: installs, shows, verifies and removes the group's licence.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `log` and `log-level`: what managers and nodes write, and how much of it.
+//! `log` and `log-level`: read the logs of managers and nodes, and change their verbosity.
 
 use anyhow::{Context, bail};
 use http::Method;
@@ -14,7 +14,7 @@ use super::{
 };
 
 const PATH: &str = "/v1/log";
-/// More than this nobody keeps.
+/// Managers and nodes retain at most this many log lines.
 const MAX_LINES: u32 = 2_000;
 
 #[derive(clap::Args)]
@@ -39,10 +39,10 @@ pub struct LogLevelArgs {
     reset: bool,
 }
 
-/// An answer of either log.
+/// A response from the log endpoint of a manager or a node.
 #[derive(Deserialize)]
 struct LogPage {
-    /// Absent in a node's.
+    /// The manager that wrote the log. Absent in a node's log.
     manager: Option<String>,
     lines: Vec<api::NodeLogLine>,
     last: Option<String>,
@@ -51,14 +51,14 @@ struct LogPage {
 }
 
 impl LogArgs {
-    /// `log`
+    /// Runs `log`, which prints a manager's log.
     pub async fn show_manager_log(
         self,
         client: &ApiClient,
         output: OutputFormat,
     ) -> anyhow::Result<()> {
         if self.follow {
-            // Each manager has a log of its own.
+            // Stay with one manager, because each has its own log.
             return follow(
                 &client.pinned_to_first_reachable().await?,
                 PATH,
@@ -71,7 +71,7 @@ impl LogArgs {
         output.print(&log, |log| nodes::format_log_lines(&log.lines))
     }
 
-    /// `nodes log`
+    /// Runs `nodes log`, which prints a node's log.
     pub async fn show_node_log(
         self,
         client: &ApiClient,
@@ -87,7 +87,7 @@ impl LogArgs {
     }
 }
 
-/// Each line once. After a restart it goes on with the new program's first line.
+/// Polls the log and prints each line once. After a restart, continues with the first line of the new process.
 async fn follow(
     client: &ApiClient,
     path: &str,

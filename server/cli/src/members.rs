@@ -1,3 +1,5 @@
+//! `managers …`: changes the group's membership. Also has the fleet lookups that other commands share.
+
 use anyhow::bail;
 use clap::Subcommand;
 use krakend_api as api;
@@ -39,7 +41,7 @@ pub enum ManagersCommand {
     },
 }
 
-/// `managers …`
+/// Runs a `managers` subcommand.
 pub async fn run_managers(
     client: &ApiClient,
     command: ManagersCommand,
@@ -94,10 +96,10 @@ pub async fn run_managers(
     }
 }
 
-/// As a manager has them that may have no leader.
+/// The query parameter for reading a manager's local state, which works without a leader.
 pub const STALE_READ: &str = "&consistency=stale";
 
-/// All fleets, page by page. `read` goes into the query, behind other parameters.
+/// Fetches all pages of fleets. `extra_query` is appended to the query string, so it must begin with `&`.
 pub async fn all_fleets(client: &ApiClient, extra_query: &str) -> anyhow::Result<api::FleetList> {
     let mut all = api::FleetList {
         fleets: Vec::new(),
@@ -118,7 +120,7 @@ pub async fn all_fleets(client: &ApiClient, extra_query: &str) -> anyhow::Result
     }
 }
 
-/// One fleet by its name.
+/// Fetches a fleet by name.
 pub async fn find_fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::Fleet> {
     let all = all_fleets(client, "").await?;
     ensure_fleet_listed(&all, name)?;
@@ -126,7 +128,7 @@ pub async fn find_fleet(client: &ApiClient, name: &str) -> anyhow::Result<api::F
     Ok(found.unwrap_or_default())
 }
 
-/// Refuses a name that no fleet has: an empty list would say that there is one.
+/// Rejects an unknown fleet name, because an empty result would suggest that the fleet exists.
 pub async fn ensure_fleet_exists(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
     ensure_fleet_listed(&all_fleets(client, STALE_READ).await?, fleet)
 }

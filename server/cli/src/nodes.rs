@@ -1,4 +1,4 @@
-//! `nodes …`: single nodes by name or id.
+//! `nodes …`: commands for individual nodes, addressed by name or id.
 
 mod details;
 mod labels;
@@ -26,7 +26,7 @@ pub use list::NodeListArgs;
 use remove::RemoveNodesArgs;
 
 const PAGE_SIZE: usize = 1_000;
-/// The new gateway has to become healthy first.
+/// The response to a restart arrives only once the new gateway is healthy.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Subcommand)]
@@ -131,12 +131,12 @@ async fn restart(client: &ApiClient, node: &str, output: OutputFormat) -> anyhow
     })
 }
 
-/// All nodes, page by page.
+/// Fetches all pages of nodes.
 pub async fn fetch_all(client: &ApiClient) -> anyhow::Result<Vec<api::Node>> {
     fetch_pages(client, "").await
 }
 
-/// The same from a manager that has no leader, as it is there.
+/// Like [`fetch_all`], but reads the manager's local state, which works without a leader.
 pub async fn fetch_all_stale(client: &ApiClient) -> anyhow::Result<Vec<api::Node>> {
     fetch_pages(client, "&consistency=stale").await
 }
@@ -156,7 +156,7 @@ async fn fetch_pages(client: &ApiClient, extra_query: &str) -> anyhow::Result<Ve
     }
 }
 
-/// By name, by id, or by the beginning of an id.
+/// Finds a node by name, id or id prefix.
 pub async fn find(client: &ApiClient, name_or_id: &str) -> anyhow::Result<api::Node> {
     resolve(fetch_all(client).await?, name_or_id)
 }
@@ -173,7 +173,7 @@ fn resolve(mut nodes: Vec<api::Node>, name_or_id: &str) -> anyhow::Result<api::N
             .filter(|index| matches_prefix(&nodes[*index]))
             .collect();
     }
-    // A machine that was set up anew has a new id under its old name: the one that lives is meant.
+    // A reinstalled machine has a new id under its old name, so prefer the node that is alive.
     let liveness_rank = |index: &usize| match nodes[*index].state {
         api::NodeState::Active => 0,
         api::NodeState::Unreachable => 1,

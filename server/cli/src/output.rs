@@ -1,4 +1,4 @@
-//! How answers are printed, and how a command ends.
+//! Output formats and exit codes.
 
 use std::{fs::OpenOptions, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
@@ -20,7 +20,7 @@ pub enum OutputFormat {
 }
 
 impl OutputFormat {
-    /// The value as text; `table` says it for people.
+    /// Renders `value` in this format. `format_table` produces the human-readable form.
     pub fn render<T: Serialize + ?Sized>(
         self,
         value: &T,
@@ -41,10 +41,10 @@ impl OutputFormat {
         print_line(&self.render(value, format_table)?).map(drop)
     }
 
-    /// Prints one of many that come over time: a line, with json too, or a document of a stream in YAML.
+    /// Prints one item of a stream: a line for table and JSON output, or a document for YAML.
     ///
     /// # Errors
-    /// An end without words when nobody reads any more.
+    /// Returns a silent [`ExitCodeError`] with code 0 once standard output is closed.
     pub fn print_item<T: Serialize + ?Sized>(
         self,
         value: &T,
@@ -61,20 +61,21 @@ impl OutputFormat {
         }
     }
 
-    /// Says what was done where the API answers without a body: `text` for people, for programs the words of the audit trail.
+    /// Confirms an action whose API response has no body. Table output prints `text`; JSON and YAML print the action and subject
+    /// as the audit trail names them.
     pub fn print_confirmation(self, action: &str, subject: &str, text: &str) -> anyhow::Result<()> {
         let confirmation = serde_json::json!({ "action": action, "subject": subject });
         self.print(&confirmation, |_| text.to_owned())
     }
 }
 
-/// Writes lines to standard output. False when its reader has gone, such as `head`, which has seen enough.
+/// Writes `text` and a newline to standard output. Returns false if the reader has closed the pipe, as `head` does.
 pub fn print_line(text: &str) -> anyhow::Result<bool> {
     Ok(console::print_line(text)?)
 }
 
-/// Writes what a command makes: to a file, which only its owner reads where it is new, or to standard output where no file is
-/// named, or `-`.
+/// Writes a command's output to `file`, or to standard output if `file` is absent or `-`. A new file is readable only by its
+/// owner.
 pub fn write_to(file: Option<&Path>, content: &[u8]) -> anyhow::Result<()> {
     let Some(file) = file.filter(|it| !krakend_settings::is_stdio(it)) else {
         return Ok(console::write(content).map(drop)?);
@@ -85,14 +86,14 @@ pub fn write_to(file: Option<&Path>, content: &[u8]) -> anyhow::Result<()> {
     written.with_context(|| format!("writing {}", file.display()))
 }
 
-/// An end that programs tell apart from other trouble.
+/// Ends a command with a specific exit code, so that scripts can distinguish the outcome from other failures.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ExitCodeError {
     pub code: u8,
-    /// On standard error; nothing where it is empty.
+    /// Printed to standard error, unless it is empty.
     pub message: String,
-    /// The text without its advice, for a caller whose next step outdates that advice.
+    /// The message without its advice, for a caller whose next step makes that advice obsolete.
     pub cause: Option<String>,
 }
 
@@ -108,13 +109,13 @@ impl ExitCodeError {
     }
 }
 
-/// `status`: the group is reached, and something wants an operator.
+/// Exit code of `status` when the group is reachable but needs an operator's attention.
 pub const EXIT_DEGRADED: u8 = 2;
-/// `config wait`: a gateway refuses the version, or its staged rollout is rolled back, halted or aborted.
+/// Exit code of `config wait` when a gateway refuses the version, or its staged rollout is rolled back, halted or aborted.
 pub const EXIT_REFUSED: u8 = 3;
-/// `config wait`: not all nodes have it within the time.
+/// Exit code of `config wait` when not all nodes have the version before the timeout.
 pub const EXIT_TIMEOUT: u8 = 4;
-/// `config wait`: another publication took the place of its staged rollout.
+/// Exit code of `config wait` when another publication superseded the version's staged rollout.
 pub const EXIT_SUPERSEDED: u8 = 5;
-/// The command line is wrong.
+/// Exit code for an invalid command line.
 pub const EXIT_USAGE: u8 = 2;

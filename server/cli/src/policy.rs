@@ -1,4 +1,4 @@
-//! `fleets policy`: how a fleet's rollouts go.
+//! `fleets policy`: shows and changes a fleet's rollout policy.
 
 mod checks;
 mod flags;
@@ -89,7 +89,7 @@ impl FleetPolicyArgs {
     }
 }
 
-/// An older manager would ignore the judge's options.
+/// Fails if the manager is too old for the judge's options, which it would silently ignore.
 pub fn require_judge_support(policy: &api::FleetPolicy) -> anyhow::Result<()> {
     anyhow::ensure!(
         policy.judge.is_some(),
@@ -165,7 +165,7 @@ fn format_policy(fleet_policy: &api::FleetPolicy) -> String {
     )
 }
 
-/// `about 15m`, from the sum of its windows.
+/// Formats a rollout's estimated duration, such as `about 15m`, from the sum of its verification windows.
 pub fn format_estimate(windows_s: u64, rules: &api::RolloutRules) -> String {
     let time = match windows_s {
         0 => "as long as the nodes need to switch".into(),

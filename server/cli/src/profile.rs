@@ -1,5 +1,5 @@
-//! Where commands find their manager and token: what flags say, a profile's name among them, then the environment, then the
-//! profile that `~/.config/krakend-cm/config.yml` calls `current`.
+//! Resolves the managers and the token that a command uses. Flags (including `--profile`) take precedence, then the environment,
+//! then the `current` profile in `~/.config/krakend-cm/config.yml`.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use super::{ClientOptions, hint::hint};
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:9897";
 
-/// The file.
+/// The contents of the profiles file, `config.yml`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct ProfilesFile {
@@ -23,7 +23,7 @@ struct ProfilesFile {
     profiles: BTreeMap<String, ConnectionProfile>,
 }
 
-/// One group of managers, and how to ask them.
+/// The addresses and credentials for one group of managers.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct ConnectionProfile {
@@ -33,7 +33,7 @@ struct ConnectionProfile {
     ca_file: Option<PathBuf>,
 }
 
-/// What holds for one call.
+/// The effective connection settings of one invocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSettings {
     pub servers: Vec<String>,
@@ -48,7 +48,7 @@ pub enum TokenSource {
     File(PathBuf),
 }
 
-/// Which options of a [`Client`] were flags; the others that are there come from the environment.
+/// Records which [`ClientOptions`] were given on the command line. Any others that are set came from the environment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ExplicitFlags {
     pub server: bool,
@@ -58,7 +58,7 @@ pub struct ExplicitFlags {
 }
 
 impl ConnectionSettings {
-    /// Reads the profile file where it is there or was named.
+    /// Resolves the settings from `options` and the profiles file. A missing file is an error only if it was named explicitly.
     pub fn load(options: &ClientOptions) -> anyhow::Result<Self> {
         let (path, is_explicit) = match (&options.config, default_file()) {
             (Some(path), _) => (path.clone(), true),
@@ -128,7 +128,8 @@ impl ConnectionSettings {
     }
 }
 
-/// What was given, and what the profile says; only a profile that a flag names goes before the environment.
+/// Chooses between an option's value and the profile's. A flag always wins; the profile wins over the environment only if it was
+/// selected with `--profile`.
 fn by_precedence<T>(
     (given, is_flag): (Option<T>, bool),
     (from_profile, is_profile_flag): (Option<T>, bool),

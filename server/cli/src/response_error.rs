@@ -1,11 +1,11 @@
-//! A manager's refusal, as the command line tells it.
+//! Parses a manager's error responses and formats them for the command line.
 
 use http::StatusCode;
 use krakend_api::Problem;
 
 use super::tables::findings;
 
-/// A manager answered, and said no.
+/// A manager responded with an error status.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", format_problem(.problem))]
 pub struct ApiResponseError {
@@ -14,7 +14,7 @@ pub struct ApiResponseError {
 }
 
 impl ApiResponseError {
-    /// What the answer says; that it says nothing, where it is no problem.
+    /// Parses an error response. If the body is not a problem document, builds one from the status and any plain text.
     pub fn from_response(status: StatusCode, body: &[u8]) -> Self {
         let problem = serde_json::from_slice(body).unwrap_or_else(|_| Problem {
             detail: match plain_text(body) {
@@ -36,7 +36,7 @@ impl ApiResponseError {
         self.problem.kind.rsplit(':').next().unwrap_or_default()
     }
 
-    /// The API names the header that a publication would need; here it is a flag.
+    /// Rewrites a stale-parent error to suggest the `--parent` flag instead of the `If-Match` header that the API names.
     pub fn with_parent_hint(mut self) -> Self {
         if let Some(newest) = &self.problem.current {
             let (author, number, at) = (&newest.author, newest.number, &newest.published_at);
@@ -48,10 +48,10 @@ impl ApiResponseError {
     }
 }
 
-/// Longest answer in plain words that is repeated, in bytes.
+/// The longest plain-text response body that is quoted in an error.
 const MAX_PLAIN_TEXT_BYTES: usize = 300;
 
-/// An answer in words, as a port with HTTPS gives to whoever speaks HTTP.
+/// Returns the body if it is short plain text, such as an HTTPS port's response to a plain HTTP request.
 fn plain_text(body: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(body).ok()?.trim();
     let starts_with_letter = text.starts_with(char::is_alphabetic);
@@ -60,7 +60,7 @@ fn plain_text(body: &[u8]) -> Option<&str> {
 
 fn format_problem(problem: &Problem) -> String {
     let mut text = match problem.findings.as_slice() {
-        // The detail is the first of them, so a single one is told with it.
+        // `detail` repeats the first finding, so it suffices when there is only one.
         [] | [_] => problem.detail.clone(),
         several => {
             let lines = findings(several, &problem.summary);

@@ -1,4 +1,4 @@
-//! `rollout …`: how far changes are, and what people do to a staged one.
+//! `rollout …`: shows the progress of rollouts, and controls staged ones.
 
 mod by_node;
 pub mod describe;
@@ -27,7 +27,7 @@ pub use follow::{WaitArgs, WaitDeadline};
 use follow::{follow, print_verdict, verdict};
 pub use start::{StartRolloutArgs, format_plan, is_attended, start_without_version};
 
-/// As many as a fleet keeps.
+/// Equals the number of rollouts that a fleet retains.
 const MAX_LISTED_ROLLOUTS: u32 = 50;
 
 #[derive(Subcommand)]
@@ -156,14 +156,14 @@ impl RetryRolloutArgs {
 }
 
 impl RolloutActionArgs {
-    /// The fleet, and how it went.
+    /// Performs the action. Returns the fleet's name and the result.
     async fn run(
         &self,
         client: &ApiClient,
         action: Action,
         output: OutputFormat,
     ) -> (&String, anyhow::Result<()>) {
-        // A person's abort bars the content, and a pipeline's does not.
+        // An abort by a user at a terminal blocks the content from being published again. An abort by a pipeline does not.
         let parameters = Vec::from_iter(is_attended().then(|| "attended=true".to_owned()));
         let result = self
             .which
@@ -173,7 +173,7 @@ impl RolloutActionArgs {
 }
 
 impl RolloutSelector {
-    /// For programs the rollout, however it ends.
+    /// Runs `rollout watch`. With JSON or YAML output, prints the rollout whatever its outcome.
     async fn watch(
         &self,
         client: &ApiClient,
@@ -218,7 +218,7 @@ impl RolloutSelector {
             .request(ApiRequest::post(path, &serde_json::json!({})))
             .await?;
         let updated: api::RolloutSummary = serde_json::from_slice(&updated)?;
-        // A retry of older content begins nothing, so there is nothing to wait for.
+        // Retrying older content starts no rollout, so there is nothing to wait for.
         let can_wait = action != Action::Retry || updated.id != id;
         let deadline = wait.filter(|_| can_wait).and_then(WaitArgs::deadline);
         output.print(&updated, |updated| {
@@ -240,7 +240,7 @@ impl RolloutSelector {
     }
 }
 
-/// Aborts without barring the content, and returns the rollout's last state in words.
+/// Aborts a rollout without blocking its content from being published again, and returns a description of its final state.
 pub async fn abort_and_wait(
     client: &ApiClient,
     fleet: &str,
@@ -255,7 +255,7 @@ pub async fn abort_and_wait(
     Ok(describe::status_line(&last.summary))
 }
 
-/// What an action on rollout `id` did, and what comes next for who does not wait.
+/// Describes the result of an action on rollout `id`. Unless the command waits, adds how to follow the rollout.
 fn format_action_result(
     action: Action,
     id: u64,
@@ -300,7 +300,7 @@ async fn id_or_newest(client: &ApiClient, fleet: &str, id: Option<u64>) -> anyho
     id.with_context(|| details::no_rollouts_message(fleet))
 }
 
-/// Without an id the fleet's newest.
+/// Fetches a staged rollout by id, or the fleet's newest if `id` is `None`.
 pub async fn find(
     client: &ApiClient,
     fleet: &str,
@@ -312,7 +312,7 @@ pub async fn find(
         .await
 }
 
-/// Says so where the manager is too old for staged rollouts, or has no such fleet.
+/// Replaces the error with a clearer one if the manager is too old for staged rollouts, or the fleet does not exist.
 pub async fn explain_error<T>(
     client: &ApiClient,
     fleet: &str,
@@ -327,7 +327,8 @@ pub async fn explain_error<T>(
     }
 }
 
-/// A rollout that does not exist is a problem of the same type, so the words tell them apart.
+/// Whether the manager does not know the API path. A missing rollout has the same problem type, so only the message distinguishes
+/// the two.
 fn is_unknown_route(error: &anyhow::Error) -> bool {
     let api_error = error.downcast_ref::<ApiResponseError>();
     api_error.is_some_and(|it| it.problem.detail.starts_with("there is no such path"))

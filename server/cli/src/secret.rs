@@ -1,3 +1,5 @@
+//! `secret …`: shows and rotates the group secret.
+
 use clap::Subcommand;
 use http::Method;
 use krakend_api as api;

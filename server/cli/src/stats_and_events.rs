@@ -1,4 +1,4 @@
-//! `stats` and `events`: what the API's filters can, and again and again with `--watch`.
+//! `stats` and `events`: query statistics and events with the API's filters, once or repeatedly with `--watch`.
 
 use krakend_api as api;
 
@@ -7,7 +7,7 @@ use super::{
     filter_validation::StatisticsFilter, follow, former_nodes, tables, watch::WatchArgs,
 };
 
-/// Events that the API tells at a time.
+/// The maximum number of events that the API returns per page.
 const PAGE_SIZE: u32 = 1_000;
 
 #[derive(clap::Args)]
@@ -75,7 +75,7 @@ impl StatsArgs {
             None => None,
         };
         let range = self.from.is_none().then(|| self.range_s.to_string());
-        // Rows are told by name unless there is a bound.
+        // The API sorts rows by name unless `top` is set, so `--order` needs a limit.
         let top = self.top.or(self.order.is_some().then_some(2_000));
         let filter = StatisticsFilter {
             fleet: self.fleet,
@@ -149,7 +149,7 @@ impl EventsArgs {
     }
 }
 
-/// So many events, page by page.
+/// Fetches the newest `limit` events, following pagination.
 async fn fetch_newest(
     client: &ApiClient,
     path: &str,

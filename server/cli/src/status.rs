@@ -1,4 +1,4 @@
-//! `status`: the group in one screen, and in the exit code.
+//! `status`: summarises the group's health on one screen and in the exit code.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,10 +18,10 @@ use super::{
 };
 
 const STATUS_PATH: &str = "/v1/status?consistency=stale";
-/// For a manager that may know more than the one that answered.
+/// The timeout for querying each manager after the first one reported no leader.
 const LEADER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How far a fleet's living nodes are with its newest version.
+/// The progress of a fleet's live nodes in applying its newest version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct VersionProgress {
     pub fleet: String,
@@ -31,7 +31,7 @@ pub struct VersionProgress {
     pub refused: u32,
 }
 
-/// The same with its staged rollout.
+/// A fleet's version progress, together with its staged rollout.
 #[derive(Serialize)]
 struct FleetRolloutStatus {
     #[serde(flatten)]
@@ -39,7 +39,7 @@ struct FleetRolloutStatus {
     staged: Option<api::RolloutSummary>,
 }
 
-/// How far the manager is behind the leader that is furthest behind.
+/// The replication lag of the manager that is furthest behind the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct ReplicationLag {
     manager: String,
@@ -47,16 +47,16 @@ struct ReplicationLag {
     ms: Option<u64>,
 }
 
-/// The whole answer.
+/// The complete output of `status`.
 #[derive(Serialize)]
 struct StatusSummary {
     healthy: bool,
-    /// Why not.
+    /// The reasons why the group is not healthy.
     problems: Vec<String>,
     #[serde(flatten)]
     status: api::GroupStatus,
     nodes_draining: u32,
-    /// Absent where no leader says it, or nobody follows.
+    /// The largest replication lag. Absent if no leader reports it, or there are no followers.
     furthest_behind: Option<ReplicationLag>,
     commit_p99_ms: Option<f64>,
     entries_per_s: Option<f64>,
@@ -83,7 +83,8 @@ pub async fn run(client: &ApiClient, watch: WatchArgs, output: OutputFormat) -> 
     }
 }
 
-/// From a manager that knows a leader, else from whichever answers: one that is cut off or was removed sees a group that is down.
+/// Fetches the summary from a manager that knows a leader, or else from any that responds. A partitioned or removed manager would
+/// report the group as down.
 async fn fetch_summary(client: &ApiClient) -> anyhow::Result<StatusSummary> {
     let status: api::GroupStatus = client.get(STATUS_PATH).await?;
     if status.leader_id.is_none()
@@ -103,7 +104,7 @@ async fn build_summary(
     let fleets = all_fleets(client, STALE_READ).await?;
     let nodes = nodes::fetch_all_stale(client).await?;
     let managers: api::ManagerList = client.get("/v1/managers?consistency=stale").await?;
-    // A manager of an earlier version has none.
+    // Older managers do not have the measurements endpoint.
     let measurements = client.get("/v1/measurements?consistency=stale").await;
     let measurements: Option<api::Measurements> = measurements.ok();
     let rollouts = fleets.fleets.iter().map(|it| FleetRolloutStatus {
@@ -187,7 +188,7 @@ pub fn version_progress(fleet: &api::Fleet, nodes: &[api::Node]) -> VersionProgr
         .filter(|it| it.fleet == fleet.name && is_live(it))
     {
         progress.nodes += 1;
-        // A higher number than the fleet's newest is of another group, whose data was lost.
+        // An applied version above the fleet's newest comes from another group, whose data was lost, and does not count.
         if version.is_some() && (version..=fleet.version).contains(&node.applied_version) {
             progress.applied += 1;
         } else if node.refusal.is_some() && node.desired_version == version {
@@ -197,7 +198,8 @@ pub fn version_progress(fleet: &api::Fleet, nodes: &[api::Node]) -> VersionProgr
     progress
 }
 
-/// Each node is measured by its own desired version, which during and after a staged rollout need not be the newest.
+/// Describes the nodes' refusals by fleet and version. Each node is compared with its own desired version, which during and after
+/// a staged rollout need not be the newest.
 fn refusals(nodes: &[api::Node]) -> Vec<String> {
     let mut refusing = BTreeMap::<_, u32>::new();
     for node in nodes
@@ -296,7 +298,7 @@ fn format_summary(summary: &StatusSummary) -> String {
         0 => "no manager can be lost".into(),
         n => format!("can lose {}", plural(n, "manager")),
     };
-    // Only a leader knows who answers.
+    // Only a leader knows which managers are reachable.
     let managers = match status.leader_id {
         Some(_) => format!(
             "{} of {} answer, {fault_tolerance}",
@@ -370,7 +372,8 @@ fn format_summary(summary: &StatusSummary) -> String {
     lines.join("\n")
 }
 
-/// Of a staged rollout that runs, waits or failed its own sentence: nodes without the newest version are then not pending.
+/// Formats a fleet's rollout line. A running, waiting or failed staged rollout shows its own status message, because nodes
+/// without the newest version are then not pending.
 fn fleet_status_line(status: &FleetRolloutStatus) -> String {
     let is_noteworthy =
         |it: &&api::RolloutSummary| it.phase != api::RolloutPhase::Complete || it.reason.is_some();

@@ -1,4 +1,4 @@
-//! What comes on standard input or goes to standard output, where the work on it takes a file.
+//! Buffers standard input or output in a temporary file, for operations that need a real file.
 
 use std::{
     fs::File,
@@ -9,13 +9,13 @@ use std::{
 
 use anyhow::{Context, anyhow, bail};
 
-/// A file without a name, which ends with this process however that ends.
+/// An anonymous temporary file, which disappears however the process exits.
 pub struct StdioTempFile(File);
 
 impl StdioTempFile {
     fn new() -> anyhow::Result<Self> {
         let dir = std::env::temp_dir();
-        // A container with a read-only root has no temporary directory.
+        // Fall back to an in-memory file, because a container with a read-only root has no temporary directory.
         let in_memory = |error| {
             rustix::fs::memfd_create("stream", rustix::fs::MemfdFlags::CLOEXEC)
                 .map(File::from)
@@ -30,14 +30,14 @@ impl StdioTempFile {
         Ok(Self(file))
     }
 
-    /// Everything that comes on standard input.
+    /// Copies all of standard input into a temporary file.
     pub fn from_stdin() -> anyhow::Result<Self> {
         let mut temp_file = Self::new()?;
         io::copy(&mut io::stdin().lock(), &mut temp_file.0).context("reading standard input")?;
         Ok(temp_file)
     }
 
-    /// For what is given to standard output once it is whole.
+    /// Creates a file for binary data that goes to standard output once it is complete. Fails if standard output is a terminal.
     pub fn for_stdout(description: &str) -> anyhow::Result<Self> {
         if io::stdout().is_terminal() {
             bail!("{description} is binary: redirect it with `> FILE`, or name a file");
@@ -49,18 +49,18 @@ impl StdioTempFile {
         &mut self.0
     }
 
-    /// Leads to it in this process.
+    /// Returns a path to the file that is valid only in this process.
     pub fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
 
-    /// An error that speaks of it, in words for people.
+    /// Replaces the file's `/proc` path in an error message with "standard input".
     pub fn replace_path_in(&self, error: &impl ToString) -> anyhow::Error {
         let path = self.path().display().to_string();
         anyhow!(error.to_string().replace(&path, "standard input"))
     }
 
-    /// Writes all of it to standard output. A reader that goes before the end has nothing, so that is an error, too.
+    /// Copies the whole file to standard output. A closed pipe is an error too, because partial output is useless to the reader.
     pub fn copy_to_stdout(mut self) -> anyhow::Result<()> {
         krakend_settings::restrict_stdout_permissions();
         let mut out = io::stdout().lock();

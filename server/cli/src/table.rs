@@ -1,20 +1,20 @@
-//! Tables for people: aligned columns, no lines, cut only where a terminal is too narrow.
+//! Human-readable tables: aligned columns without borders, truncated only when the terminal is too narrow.
 
 use std::fmt;
 use std::io::IsTerminal;
 
-/// Between two columns.
+/// The separator between two columns.
 const COLUMN_GAP: &str = "  ";
-/// A cut column keeps so much.
+/// Columns are never truncated below this width.
 const MIN_COLUMN_WIDTH: usize = 8;
-/// The last column is left out where it would keep less than this, since what is left of an id tells nothing,
+/// The last column is dropped if it would be truncated below this width, because such a short piece of an id is useless.
 const MIN_LAST_COLUMN_WIDTH: usize = 12;
-/// and those before it so much, which is a time.
+/// The width reserved for each earlier column when deciding whether the last one fits. It is the length of a timestamp.
 const RESERVED_COLUMN_WIDTH: usize = 24;
-/// Ends the head where columns are left out.
+/// Appended to the header row when columns are dropped.
 const OMITTED_COLUMNS_MARKER: &str = " …";
 
-/// How a cell stands out on a terminal.
+/// The colour that highlights a cell on a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HighlightColour {
     Good,
@@ -22,14 +22,14 @@ pub enum HighlightColour {
     Bad,
 }
 
-/// Whether standard output is a terminal that shall have colours (https://no-color.org).
+/// Whether standard output is a terminal on which colours are enabled (https://no-color.org).
 pub fn has_colours() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     std::io::stdout().is_terminal() && !is_set("NO_COLOR") && !dumb
 }
 
-/// Columns of standard output, when it is a terminal.
+/// Returns the terminal's width in columns, or `None` if standard output is not a terminal.
 fn terminal_width() -> Option<usize> {
     if !std::io::stdout().is_terminal() {
         return None;
@@ -37,7 +37,7 @@ fn terminal_width() -> Option<usize> {
     terminal_size::terminal_size().map(|(width, _)| usize::from(width.0))
 }
 
-/// The text in the colour of what it means.
+/// Wraps `text` in the ANSI colour of `highlight`, if `colours` is set.
 pub fn highlighted(text: &str, highlight: HighlightColour, colours: bool) -> String {
     if !colours {
         return text.to_owned();
@@ -50,7 +50,7 @@ pub fn highlighted(text: &str, highlight: HighlightColour, colours: bool) -> Str
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
-/// One value.
+/// The text of a table cell, with an optional highlight.
 #[derive(Clone, Debug)]
 pub struct TableCell {
     text: String,
@@ -72,7 +72,7 @@ impl<T: Into<String>> From<T> for TableCell {
     }
 }
 
-/// Rows under a head.
+/// A table with a header row, rendered through `Display`.
 pub struct TextTable {
     header: Vec<String>,
     rows: Vec<Vec<TableCell>>,
@@ -94,7 +94,8 @@ impl TextTable {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
-    /// Of the columns that have room. On a terminal the last ones go, then the widest give: json has all of it.
+    /// Returns the widths of the columns that fit. On a narrow terminal the last columns are dropped, then the widest are
+    /// truncated. JSON output has the full data.
     fn widths(&self) -> Vec<usize> {
         let mut widths: Vec<_> = self.header.iter().map(|title| char_count(title)).collect();
         for row in &self.rows {
@@ -137,7 +138,7 @@ fn char_count(text: &str) -> usize {
     text.chars().count()
 }
 
-/// At most `width` characters, with a mark where something is missing.
+/// Truncates `text` to `width` characters, ending it with an ellipsis if anything was cut.
 fn truncate(text: &str, width: usize) -> String {
     if char_count(text) <= width {
         return text.to_owned();
@@ -156,7 +157,7 @@ impl fmt::Display for TextTable {
             }
             let last = widths.len().saturating_sub(1);
             for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-                // A line of a log or a message may hold others.
+                // Log lines and messages may contain line breaks, which would break the row.
                 let text = truncate(&cell.text.replace(['\n', '\r'], " "), *width);
                 let pad = match column == last {
                     true => 0,

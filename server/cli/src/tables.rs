@@ -1,3 +1,5 @@
+//! Formats API responses and common values as human-readable tables and text.
+
 use krakend_api as api;
 
 use super::{rollout::describe::phase, table::TextTable};
@@ -6,7 +8,7 @@ pub fn table(header: &[&str]) -> TextTable {
     TextTable::new(header)
 }
 
-/// `1 node`, `2 nodes`.
+/// Formats a count with its noun, such as `1 node` or `2 nodes`.
 pub fn plural(count: u32, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),
@@ -14,7 +16,7 @@ pub fn plural(count: u32, noun: &str) -> String {
     }
 }
 
-/// `1h30m`, as flags take it.
+/// Formats a duration in the syntax that flags accept, such as `1h30m`.
 pub fn format_duration(seconds: u64) -> String {
     let parts = [
         (seconds / 3_600, 'h'),
@@ -30,7 +32,7 @@ pub fn format_duration(seconds: u64) -> String {
     }
 }
 
-/// A line for each row, with the labels in a column.
+/// Formats (label, text) rows, one per line, with the labels in an aligned column.
 pub fn format_labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let lines = rows
         .into_iter()
@@ -38,7 +40,7 @@ pub fn format_labelled<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) ->
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// A line for each kind of finding; an older manager tells of places alone.
+/// Formats one line for each kind of finding. An older manager sends no summary, so then each occurrence gets a line.
 pub fn findings(findings: &[api::Finding], summary: &[api::FindingSummary]) -> Vec<String> {
     if summary.is_empty() {
         return findings.iter().map(finding).collect();
@@ -74,12 +76,12 @@ pub fn one_decimal(value: Option<f64>) -> String {
     value.map_or_else(|| "no data".into(), |value| format!("{value:.1}"))
 }
 
-/// `4.6 ms`, or `no data`.
+/// Formats milliseconds, such as `4.6 ms`, or returns `no data`.
 pub fn format_ms(value: Option<f64>) -> String {
     value.map_or_else(|| "no data".into(), |value| format!("{value:.1} ms"))
 }
 
-/// In units of 1,000, as networks count.
+/// Formats a byte count in decimal units (1 kB is 1,000 bytes), as is usual for network traffic.
 pub fn format_bytes(count: u64) -> String {
     let units = ["B", "kB", "MB", "GB", "TB"];
     let mut value = count as f64;
@@ -126,7 +128,8 @@ pub fn managers(list: &api::ManagerList) -> String {
     table.to_string()
 }
 
-/// Nothing while the newest version serves and none has failed.
+/// Returns the suffix that marks a version as refused, rolled back or serving. The serving version is not marked if it is first
+/// in the list.
 fn version_suffix(list: &api::VersionList, version: &api::VersionSummary) -> &'static str {
     let is_first = list
         .versions
@@ -248,7 +251,7 @@ pub fn events(list: &api::EventList) -> String {
     table.to_string()
 }
 
-/// All of it in one line.
+/// Formats the overall request count, error rate, bytes and latency on one line.
 fn format_totals(statistics: &api::Statistics) -> String {
     let (totals, latency) = (&statistics.totals, &statistics.latency);
     if totals.requests == 0 {
@@ -303,7 +306,7 @@ pub fn statistics(statistics: &api::Statistics) -> String {
     format!("{totals}\n\n{endpoints}\n\n{backends}{over_time}")
 }
 
-/// The row that sums the rest has `(other)` in both places.
+/// Joins a backend's host and URL pattern. The row that sums the remaining backends has `(other)` as both, which is shown once.
 fn backend_name(host: &str, url_pattern: &str) -> String {
     match host == url_pattern {
         true => host.to_owned(),

@@ -1,4 +1,4 @@
-//! What tests start from.
+//! Fixtures and a mock manager for unit tests.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{ClientOptions, client::ApiClient};
 
-/// Arguments as somebody types them.
+/// Parses a whitespace-separated command line into `T`.
 pub fn parse_args<T: clap::Args>(line: &str) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("m").no_binary_name(true));
     T::from_arg_matches(&command.try_get_matches_from(line.split_whitespace())?)
@@ -39,7 +39,7 @@ pub fn rules() -> api::RolloutRules {
     }
 }
 
-/// Rollout 7 of fleet `edge`, from v1 to v2.
+/// Returns a sample summary: rollout 7 of fleet `edge`, from v1 to v2.
 pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api::RolloutSummary {
     api::RolloutSummary {
         blocking_nodes: Vec::new(),
@@ -65,7 +65,7 @@ pub fn summary(phase: api::RolloutPhase, actions: &[api::RolloutAction]) -> api:
     }
 }
 
-/// The same over three nodes, one by one, of which the canary has switched.
+/// Returns the rollout of [`summary`] with three batches of one node, of which only the canary has switched.
 pub fn staged(phase: api::RolloutPhase) -> api::StagedRollout {
     let batch = |name: &str, step| api::RolloutBatch {
         nodes: vec![api::RolloutNode {
@@ -96,7 +96,7 @@ pub fn staged(phase: api::RolloutPhase) -> api::StagedRollout {
     }
 }
 
-/// A client whose manager gives these answers in turn, and the first line of each request.
+/// Starts a mock manager that sends `responses` in order. Returns a client for it, and a receiver of each request's first line.
 pub async fn mock_manager(responses: Vec<(&'static str, String)>) -> (ApiClient, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");

@@ -1,4 +1,4 @@
-//! `token …`: tokens for people and programs, and those by which nodes and managers join.
+//! `token …`: manages API tokens, and the join tokens with which nodes and managers join.
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -62,7 +62,8 @@ pub enum TokenCommand {
     },
 }
 
-/// The fleets of `--fleets`. An empty list means all of them, which a variable that nobody has set must not bring about.
+/// Parses `--fleets`. An empty list means all fleets, so a blank value is rejected: an unset shell variable must not grant access
+/// to all of them.
 fn parse_fleet_scope(arguments: &[String]) -> anyhow::Result<Vec<String>> {
     let fleets = krakend_settings::parse_list(arguments);
     if fleets.is_empty() && !arguments.is_empty() {
@@ -133,7 +134,7 @@ impl TokenCommand {
     }
 }
 
-/// A list with all its pages.
+/// Fetches all pages of a list and merges their `key` arrays.
 async fn fetch_all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<Value> {
     let mut list: Value = client.get(path).await?;
     while let Some(cursor) = list["next_cursor"].as_str() {
@@ -147,7 +148,7 @@ async fn fetch_all(client: &ApiClient, path: &str, key: &str) -> anyhow::Result<
     Ok(list)
 }
 
-/// The id of the only API token of that name.
+/// Returns the id of the API token called `name`. Fails unless there is exactly one.
 fn id_by_name(list: &Value, name: &str) -> anyhow::Result<String> {
     let tokens = || list["tokens"].as_array().into_iter().flatten();
     let found: Vec<_> = tokens().filter(|token| token["name"] == name).collect();
@@ -205,7 +206,7 @@ fn join_token_table(list: &api::JoinTokenList) -> String {
         "id",
     ]);
     for token in &list.join_tokens {
-        // One that can be used is what a leak is about.
+        // Highlight usable tokens, because those are the ones that matter after a leak.
         let highlight = token.usable.then_some(HighlightColour::Good);
         table.add_row::<TableCell>([
             variant_name(token.role).into(),

@@ -1,4 +1,4 @@
-//! Answers that are printed again and again, until Ctrl-C.
+//! `--watch`: repeats a request and prints its response until Ctrl-C.
 
 use std::{future::Future, time::Duration};
 
@@ -16,8 +16,8 @@ pub struct WatchArgs {
 }
 
 impl WatchArgs {
-    /// Shows what `ask` gives: once, and then its error is the end; or again and again, and then an error is shown until
-    /// the next answer.
+    /// Prints the text that `fetch` returns. Without `--watch` it runs once, and an error ends the command. With `--watch` it
+    /// repeats, and an error is only displayed until the next response.
     pub async fn show<F>(self, output: OutputFormat, fetch: impl Fn() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = anyhow::Result<String>>,
@@ -51,7 +51,7 @@ impl WatchArgs {
         }
     }
 
-    /// The same for what one path of the API answers.
+    /// Like [`Self::show`], for the response to a GET of `path`.
     pub async fn show_path<T: DeserializeOwned + Serialize>(
         self,
         client: &ApiClient,

@@ -48,7 +48,7 @@ impl ConfigCheckRequest<'_> {
             ..ApiRequest::default()
         };
         let response = client.request(request).await?;
-        // A list: that is all an older manager gives, and what programs read here.
+        // The response is a bare list of findings from an older manager, and when machine-readable output is requested.
         let checked = match serde_json::from_slice(&response) {
             Ok(findings) => api::Checked {
                 findings,

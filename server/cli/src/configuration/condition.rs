@@ -12,13 +12,14 @@ use crate::{
     commands::percent_encode,
 };
 
-/// Such a job starts together with the managers, which then still have to form their group and create its fleet and token.
+/// How long to wait for the fleet. A publishing job starts together with the managers, which still have to form their group and
+/// create the job's fleet and token.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PAGE_SIZE: usize = 1_000;
-/// How many of the newest versions are searched for the content that a job returns to.
+/// How many of the newest versions are searched to detect that a job reverts to earlier content.
 const MAX_REVERT_VERSIONS: usize = 20;
-/// The feature level from which findings can be declared.
+/// The lowest feature level that supports declaring expected findings.
 const DECLARATION_LEVEL: u32 = 12;
 
 /// When to publish.
@@ -34,7 +35,7 @@ pub struct PublishCondition {
 }
 
 impl PublishCondition {
-    /// Waits until the fleet can be read, if there is a condition.
+    /// With `--if-empty` or `--if-changed`, waits until the fleet can be read.
     pub async fn await_fleet(
         self,
         client: &ApiClient,
@@ -58,7 +59,7 @@ impl PublishCondition {
         Ok(())
     }
 
-    /// The version that makes publishing `document` unnecessary.
+    /// Returns the existing version, if any, that makes publishing `document` unnecessary.
     pub async fn existing_version(
         self,
         client: &ApiClient,
@@ -66,7 +67,8 @@ impl PublishCondition {
         document: &[u8],
     ) -> anyhow::Result<Option<api::VersionSummary>> {
         if self.if_empty {
-            // A first version that no node accepts leaves the fleet without a ready node, so only such a job can replace it.
+            // Refused versions do not count. A first version that no node accepts leaves the fleet without a ready node, so only
+            // an `--if-empty` job can replace it.
             let path = format!(
                 "/v1/fleets/{}/versions?limit={PAGE_SIZE}",
                 percent_encode(fleet)
@@ -92,7 +94,8 @@ impl PublishCondition {
         Ok(is_same.then_some(last))
     }
 
-    /// The declarations for a job that returns to content which the fleet has served. `helm rollback` cannot pass any.
+    /// Returns the findings to declare as expected when a job reverts to content that the fleet has served before. `helm
+    /// rollback` cannot pass `--expect` itself.
     pub async fn revert_expectations(
         self,
         client: &ApiClient,
@@ -123,8 +126,8 @@ impl PublishCondition {
         Ok(Vec::new())
     }
 
-    /// `--if-changed` knows its last input only from the history, so even content that somebody else has just published needs a
-    /// version of its own. Otherwise a later run would undo a rollback of it, or miss a revert.
+    /// `--if-changed` finds its previous input only in the version history, so it needs its own version even if another author
+    /// has just published the same content. Otherwise a later run would undo a rollback of that content, or miss a revert.
     pub fn query_parameter(self) -> Option<String> {
         self.if_changed.then(|| "even_if_unchanged=true".to_owned())
     }
@@ -171,7 +174,7 @@ async fn has_content(
     Ok(serde_json::from_slice::<Value>(document).is_ok_and(|it| it == published))
 }
 
-/// Whether `config rollback` left the version. A staged rollout that went back reports that outcome itself.
+/// Whether the version was undone by `config rollback`. A staged rollout that rolled back reports that outcome itself.
 pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
     version.status == Some(api::VersionStatus::RolledBack)
         && version
@@ -179,7 +182,7 @@ pub(super) fn was_rolled_back_by_hand(version: &api::VersionSummary) -> bool {
             .is_none_or(|it| it == api::RolloutPhase::Complete)
 }
 
-/// The version that the fleet serves, if it is a later one.
+/// Returns the version that the fleet serves, if that is later than `version`.
 pub(super) async fn successor(
     client: &ApiClient,
     fleet: &str,

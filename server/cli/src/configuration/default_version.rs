@@ -14,10 +14,11 @@ use crate::{
     tables,
 };
 
-/// Versions that are shown to who has to choose one.
+/// The maximum number of versions listed when the user has to choose one.
 const MAX_LISTED_VERSIONS: u32 = 10;
 
-/// The last version that served well before the newest. `asks`: from one that serves well nobody goes back without naming where to.
+/// Returns the last version before the newest that served well. If `is_interactive` and the newest version also serves well,
+/// fails so that the user names the target explicitly.
 pub async fn last_good(
     client: &ApiClient,
     fleet: &str,
@@ -51,7 +52,8 @@ fn format_choices(fleet: &str, to: u64, versions: &api::VersionList) -> String {
     )
 }
 
-/// Managers of release 0.1 name no serving version.
+/// Returns `number`, or else the serving version. Falls back to the newest, because managers of release 0.1 report no serving
+/// version.
 pub async fn number_or_serving(
     client: &ApiClient,
     fleet: &str,
@@ -64,7 +66,7 @@ pub async fn number_or_serving(
     number_or_newest(client, fleet, named_or_serving).await
 }
 
-/// The newest version, and the number of the serving one.
+/// Fetches the newest version, together with the number of the serving one.
 async fn fetch_newest(client: &ApiClient, fleet: &str) -> anyhow::Result<api::VersionList> {
     client
         .get(&format!(
@@ -74,7 +76,8 @@ async fn fetch_newest(client: &ApiClient, fleet: &str) -> anyhow::Result<api::Ve
         .await
 }
 
-/// Tells the caller who `chose_default` that the fleet does not serve its newest version. No failure here fails the command.
+/// If the command used its default version (`chose_default`), prints a note when the fleet does not serve its newest version.
+/// Errors are ignored.
 pub async fn note_unserved_newest(client: &ApiClient, fleet: &str, chose_default: bool) {
     use api::RolloutPhase::{RolledBack, RollingBack};
     if chose_default

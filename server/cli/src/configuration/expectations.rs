@@ -1,4 +1,5 @@
-//! Declared findings: the file `expect` of a published directory, and the changes that are left undeclared.
+//! Findings that a publisher declares as expected: reads the `expect` file of a published directory, and reports changes that are
+//! not declared.
 
 use std::path::Path;
 
@@ -8,10 +9,11 @@ use super::source::read_limited_text;
 use crate::policy::judge_flags::shell_quote;
 
 const FILES: [&str; 2] = ["expect", "expect.txt"];
-/// Changes that are listed.
+/// The maximum number of undeclared changes that are listed.
 const MAX_LISTED: usize = 20;
 
-/// One `FINDING[:ENDPOINT]` a line, with comments after `#`. A pasted flag counts too.
+/// Reads a directory's `expect` file: one `FINDING[:ENDPOINT]` per line, with comments after `#`. A pasted `--expect` flag is
+/// accepted too.
 pub fn read_from_directory(path: &Path) -> anyhow::Result<Vec<String>> {
     let mut expectations = Vec::new();
     for file in FILES
@@ -66,7 +68,7 @@ fn excuses(declared: &str, candidate: &str) -> bool {
         || as_reported.is_some_and(|it| covers(declared, &format!("client-errors:{it}")))
 }
 
-/// The changes that a staged rollout would take for faults, each with the flag that declares it.
+/// Lists the undeclared changes that a staged rollout would treat as faults, each with the flag that declares it.
 pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> Option<String> {
     let remaining = diff.declarable.iter();
     let remaining: Vec<_> = remaining
@@ -84,7 +86,7 @@ pub fn format_undeclared(diff: &api::ConfigurationDiff, declared: &[String]) -> 
     (!remaining.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
 }
 
-/// The declarations that match no change. One that stays in a repository would excuse a later mistake.
+/// Returns the declarations that match no change. A stale declaration left in a repository would hide a later mistake.
 pub fn unmatched<'d>(diff: &api::ConfigurationDiff, declared: &'d [String]) -> Vec<&'d str> {
     let changed = diff
         .changes
@@ -93,7 +95,7 @@ pub fn unmatched<'d>(diff: &api::ConfigurationDiff, declared: &'d [String]) -> V
     let changed: Vec<_> = changed.collect();
     let is_matched = |declared: &str| {
         let finding = declared.split(':').next().unwrap_or_default();
-        // The other findings have no candidates, so any change of their endpoint will do.
+        // A diff does not list all candidates for the other kinds of finding, so any change to their endpoint counts as a match.
         let is_unlisted = !["removed", "rejections-gone"]
             .iter()
             .any(|it| covers(finding, it));

@@ -22,7 +22,7 @@ pub async fn run(
     number: Option<u64>,
     (file, dir): (Option<&Path>, Option<&Path>),
 ) -> anyhow::Result<()> {
-    // JSON is valid YAML, but no valid TOML.
+    // JSON is valid YAML, but not valid TOML.
     ensure!(
         file.is_none_or(|it| ConfigFormat::from_path(it) != ConfigFormat::Toml),
         "versions are exported as JSON, which cannot be read as TOML: name a .json file"
@@ -45,14 +45,15 @@ pub async fn run(
             write_to(file, &document).map(|()| String::new())?
         }
     };
-    // Beside the document, which is byte for byte what was published.
+    // Print the hint to standard error, so that the exported document stays byte for byte as published.
     print_stderr!(
         "v{number} of fleet {fleet}; publish your edit with `config publish --parent {parent}{flags}` to avoid overwriting a newer version"
     );
     Ok(())
 }
 
-/// Refuses to export a preview alone: a gateway would serve it without the branches that only nodes take.
+/// Rejects exporting a template's preview on its own: a gateway would serve it without the template branches that only nodes
+/// take.
 fn require_standalone(document: &[u8]) -> anyhow::Result<()> {
     let manifest = BundleManifest::from_document(document)
         .ok()
@@ -87,7 +88,7 @@ fn is_edited(document: &[u8], record: &[u8]) -> bool {
         .is_some_and(|it| it != preview_digest(&document))
 }
 
-/// Writes a version as the directory that it could be published from. The flags which that takes.
+/// Writes a version as a directory from which it can be published again. Returns the flags that publishing it needs.
 async fn write_directory(
     client: &ApiClient,
     fleet: &str,

@@ -35,7 +35,7 @@ fn collect_scripts(dir: &Path, value: &Value, scripts: &mut Vec<String>) {
     }
 }
 
-/// The paths in calls with a literal argument.
+/// Returns the paths that `script` passes as string literals to `require`, `dofile` or `loadfile`.
 fn loaded_paths(script: &str) -> Vec<String> {
     let mut paths = Vec::new();
     for line in script.lines() {

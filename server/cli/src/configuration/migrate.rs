@@ -73,7 +73,8 @@ impl MigrateArgs {
     }
 }
 
-/// Whether the file lies in the directory that `FC_SETTINGS` names, or in `settings` or one of its stages.
+/// Whether the file is in the directory that `FC_SETTINGS` names, in `settings`, or in a per-environment subdirectory of
+/// `settings`.
 fn is_settings_file(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else {
         return false;
@@ -105,14 +106,14 @@ fn format_summary(summary: &MigrationSummary) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Replaces the file as a whole or not at all, behind a link too, and keeps its owner and permissions.
+/// Replaces the file atomically, following symlinks, and preserves its owner and permissions.
 fn replace_atomically(path: &Path, text: &str) -> std::io::Result<()> {
     use std::os::unix::fs::{MetadataExt, fchown};
     let path = path.canonicalize()?;
     let metadata = std::fs::metadata(&path)?;
     let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
     new.write_all(text.as_bytes())?;
-    // Only root may give a file away, and only then can the owner differ by accident.
+    // Ignore failure: only root may change a file's owner, and only under root can the owner change by accident.
     let _ = fchown(new.as_file(), Some(metadata.uid()), Some(metadata.gid()));
     new.as_file().set_permissions(metadata.permissions())?;
     new.as_file().sync_all()?;

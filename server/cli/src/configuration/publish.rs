@@ -1,4 +1,4 @@
-//! Publications: what they start from, and what they changed.
+//! Sends the publish request with its parent version, and reports what the new version changed.
 
 use anyhow::bail;
 use http::Method;
@@ -15,7 +15,7 @@ use crate::{
     tables::{self, plural},
 };
 
-/// Changes that a publication lists.
+/// The maximum number of changes that are listed after publishing.
 const MAX_LISTED_CHANGES: usize = 20;
 
 /// What follows a publication.
@@ -36,7 +36,7 @@ impl PostPublishArgs {
         self.wait.deadline().is_some()
     }
 
-    /// For the nodes, where that is wanted.
+    /// With `--wait`, waits until the nodes have applied the version that was just published.
     pub async fn wait(
         self,
         client: &ApiClient,
@@ -57,7 +57,7 @@ impl PostPublishArgs {
         self.abort_if_failed(client, version, result, output).await
     }
 
-    /// The same for a version that was published earlier.
+    /// Like [`Self::wait`], for a version that was published earlier.
     pub async fn wait_for_existing(
         self,
         client: &ApiClient,
@@ -98,7 +98,7 @@ impl PostPublishArgs {
     }
 }
 
-/// How a difference is asked for.
+/// Returns the query parameter that shows or hides secrets in a diff.
 pub fn secrets_parameter(show_secrets: bool) -> &'static str {
     match show_secrets {
         true => "secrets=shown",
@@ -106,7 +106,7 @@ pub fn secrets_parameter(show_secrets: bool) -> &'static str {
     }
 }
 
-/// Publishes a document as the next version after `parent`: a number, a digest, or the newest one.
+/// Publishes a document as the next version after `parent`, which is a number or a digest and defaults to the newest version.
 pub async fn publish(
     client: &ApiClient,
     (body, fleet, message): (Vec<u8>, &str, &str),
@@ -141,7 +141,7 @@ pub async fn publish(
     Ok(serde_json::from_slice(&response?)?)
 }
 
-/// The digest of the version that a publication starts from; none where there is no version yet, which is version 0.
+/// Resolves `parent` to a digest. Returns `None` for version 0, which means that the fleet has no version yet.
 async fn parent_digest(
     client: &ApiClient,
     fleet: &str,
@@ -157,7 +157,7 @@ async fn parent_digest(
         Ok(number) => number,
         Err(_) => return Ok(Some(parent.to_owned())),
     };
-    // Lists know it also when its document was dropped.
+    // Use the version list, which has the digest even after the version's document was pruned.
     let before = number.saturating_add(1);
     let path = format!(
         "/v1/fleets/{}/versions?limit=1&cursor={before}",
@@ -170,15 +170,15 @@ async fn parent_digest(
     }
 }
 
-/// What people were told of a publication. It is done, so what cannot be had is left out.
+/// The details printed after publishing. The publication has already succeeded, so details that cannot be fetched are omitted.
 #[derive(Default)]
 pub struct PublishReport {
     pub staged: Option<api::StagedRollout>,
-    /// Against the version that it replaces on the nodes.
+    /// The diff against the version that the new one replaces on the nodes.
     pub diff: Option<api::ConfigurationDiff>,
 }
 
-/// Prints what was published and, for people, what that changes and what happens next.
+/// Prints the published version. Table output also shows what it changes and what happens next.
 pub async fn print_report(
     client: &ApiClient,
     (fleet, published): (&str, &api::Published),
@@ -208,7 +208,7 @@ pub async fn print_report(
     Ok(report)
 }
 
-/// Against the version that served before; `None` for a fleet's first.
+/// Fetches the diff against the previously serving version. Returns `None` for a fleet's first version.
 async fn diff_against_replaced(
     client: &ApiClient,
     fleet: &str,
@@ -224,7 +224,7 @@ async fn diff_against_replaced(
     (diff.from > 0).then_some(diff)
 }
 
-/// A line for each change, as far as anybody reads them.
+/// Formats one line for each change, up to [`MAX_LISTED_CHANGES`].
 fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
     let mut lines = vec![format!(
         "it replaces v{}: {}",
@@ -246,7 +246,7 @@ fn format_diff_summary(diff: &api::ConfigurationDiff) -> String {
     lines.join("\n")
 }
 
-/// The structural differences, as a person reads them.
+/// Formats the structural differences as human-readable text.
 pub fn format_diff(diff: &api::ConfigurationDiff) -> String {
     let to = match diff.to {
         0 => "the file".into(),

@@ -1,4 +1,4 @@
-//! `config publish` and `config adopt`: a document becomes the next version.
+//! `config publish` and `config adopt`: publish a document as a fleet's next version.
 
 use std::path::PathBuf;
 
@@ -91,7 +91,7 @@ impl PublishArgs {
         let (condition, after) = (self.condition, self.after);
         let report_existing = async |version: api::VersionSummary| {
             condition.report_unchanged(&version, output)?;
-            // An operator's rollback stands, and nodes on a later version must not count as having this one.
+            // Respect an operator's rollback. Also, nodes on a later version must not count as having this one.
             if super::condition::was_rolled_back_by_hand(&version) {
                 return Ok(());
             }
@@ -104,7 +104,8 @@ impl PublishArgs {
                     version.status,
                     Some(api::VersionStatus::Staged | api::VersionStatus::Refused)
                 );
-                // Not the code of its own failure, after which a pipeline would roll the later version back.
+                // Exit as superseded rather than refused, because a pipeline would react to a refusal by rolling back the later
+                // version.
                 if has_failed && after.waits() {
                     return Err(ExitCodeError::with_code(
                         EXIT_SUPERSEDED,
@@ -120,7 +121,7 @@ impl PublishArgs {
                 .wait_for_existing(client, fleet, version.number, output)
                 .await
         };
-        // Read first, so that of several racing jobs only one publishes.
+        // Read the parent before checking the condition, so that only one of several racing jobs publishes.
         let first_parent = if condition.if_empty {
             Some(removed_endpoints::newest_digest(client, fleet).await?)
         } else {
@@ -145,7 +146,7 @@ impl PublishArgs {
         parameters.extend(condition.query_parameter());
         let (mut parent, mut confirmed) = (first_parent.or(self.parent), self.yes);
         if output == OutputFormat::Table {
-            // Whoever thinks about the question must not undo what comes meanwhile.
+            // Pin the parent before prompting, so that a concurrent publication is not overwritten.
             if parent.is_none() {
                 parent = Some(removed_endpoints::newest_digest(client, fleet).await?);
             }
@@ -185,7 +186,7 @@ impl AdoptArgs {
         let fleet = node.fleet.as_str();
         let mut parameters = self.start.prepare(client, fleet).await?;
         parameters.extend(self.yes.then(|| CONFIRM_REMOVALS.to_owned()));
-        // A node without a version already serves its own file.
+        // A node without a version already serves its own file, so warnings do not block adopting it.
         let is_served = node.applied_version.is_none() && node.drift.is_none();
         parameters.extend((self.allow_warnings || is_served).then(|| ALLOW_WARNINGS.to_owned()));
         let request = ApiRequest {
@@ -195,7 +196,7 @@ impl AdoptArgs {
         let body = client.request(request).await?;
         let default_message = || format!("adopted from {}", node.name);
         let message = self.message.unwrap_or_else(default_message);
-        // Its file was made from that one, and knows nothing of what came later.
+        // The default parent is the node's applied version: its file was derived from that, and lacks any later changes.
         let parent = self.parent.as_deref().or(node.applied_digest.as_deref());
         let published =
             publish::publish(client, (body, fleet, &message), parent, &parameters).await?;
@@ -213,7 +214,7 @@ fn print_warning(
     options: (&StartRolloutArgs, bool),
     output: OutputFormat,
 ) {
-    // Programs read problems there, and nothing else.
+    // With JSON or YAML output, standard error is reserved for problem documents.
     if let Some(warning) =
         publish_warning(published, report, options).filter(|_| output == OutputFormat::Table)
     {
@@ -221,7 +222,7 @@ fn print_warning(
     }
 }
 
-/// Where a publication goes otherwise than its publisher may think.
+/// Returns a warning if the publication behaves differently than the publisher may expect.
 fn publish_warning(
     published: &api::Published,
     report: &PublishReport,
@@ -252,7 +253,8 @@ fn publish_warning(
     (staged.rules.verify_s > 0 && !warnings.is_empty()).then(|| warnings.join("\nwarning: "))
 }
 
-/// Whether a job's content failed on a finding, and the job now declares something that it did not then.
+/// Whether the rollout of `version` failed on a finding, and the job now declares an expected finding that it did not declare
+/// then.
 async fn declares_more(
     client: &ApiClient,
     fleet: &str,
@@ -293,7 +295,7 @@ mod tests {
         serde_json::from_value(published).expect("a publication")
     }
 
-    /// How it ended, and what it asked for.
+    /// Runs `config publish` against a mock manager. Returns the result and the request lines that were sent.
     async fn publish(
         flags: &str,
         responses: &[(&'static str, serde_json::Value)],

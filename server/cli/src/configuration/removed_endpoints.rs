@@ -1,4 +1,4 @@
-//! What a publication takes away, said before it is done.
+//! Warns, before publishing, about the endpoints that a new version removes.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
@@ -16,37 +16,38 @@ use crate::{
     tables::plural,
 };
 
-/// Endpoints that are named.
+/// The maximum number of removed endpoints that are listed.
 const MAX_LISTED: usize = 20;
 const SECONDS_PER_DAY: u32 = 86_400;
 
-/// An endpoint that goes, and its requests of the last day.
+/// An endpoint that the new version removes, with its request count of the last day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct RemovedEndpoint {
     name: String,
     requests: u64,
 }
 
-/// The digest of the newest version; of version 0 where there is none.
+/// Returns the digest of the newest version, or "0" if the fleet has no version.
 pub async fn newest_digest(client: &ApiClient, fleet: &str) -> anyhow::Result<String> {
     let newest = newest_version(client, fleet).await?;
     Ok(newest.map_or_else(|| "0".into(), |newest| newest.digest))
 }
 
-/// Whether somebody is there who can answer; programs are never asked.
+/// Whether a user is at a terminal and can be prompted. Scripts are never prompted.
 pub fn can_prompt(output: OutputFormat) -> bool {
     output == OutputFormat::Table
         && std::io::stdin().is_terminal()
         && std::io::stdout().is_terminal()
 }
 
-/// Names the endpoints that the fleet serves and the document has not. Where it `asks`, somebody has to agree; true if one did.
+/// Lists the endpoints that the fleet serves and the document lacks. With `should_prompt`, the user must confirm their removal.
+/// Returns true if the user confirmed.
 pub async fn warn_and_confirm(
     client: &ApiClient,
     (body, fleet): (&[u8], &str),
     should_prompt: bool,
 ) -> anyhow::Result<bool> {
-    // What is wrong with the document says the publication itself.
+    // If the document is invalid, the publish request will report that.
     let Ok(diff) = diff_against_served(client, body, fleet).await else {
         return Ok(false);
     };
@@ -74,7 +75,7 @@ pub(super) async fn diff_against_served(
     body: &[u8],
     fleet: &str,
 ) -> anyhow::Result<api::ConfigurationDiff> {
-    // The newest version may have been rolled back, or be on a canary alone.
+    // Compare with the last completed version: the newest may have been rolled back, or be running only on a canary.
     let served = members::find_fleet(client, fleet).await.ok();
     let served = served.and_then(|it| it.completed_version);
     let from = served.map_or(String::new(), |it| format!("?from={it}"));
@@ -88,7 +89,7 @@ pub(super) async fn diff_against_served(
     Ok(serde_json::from_slice(&client.request(request).await?)?)
 }
 
-/// The most used first.
+/// Returns the endpoints that `diff` removes, busiest first.
 fn find_removed(
     diff: &api::ConfigurationDiff,
     statistics: Option<&api::Statistics>,
@@ -97,7 +98,7 @@ fn find_removed(
     let added = diff.changes.iter();
     let added = added.filter(|it| it.kind == api::ChangeKind::Added);
     let added: BTreeSet<_> = added.map(route_key).collect();
-    // Renaming a parameter removes nothing that a client can call.
+    // Renaming a path parameter removes nothing that a client can call.
     let changes = diff
         .changes
         .iter()

@@ -1,4 +1,4 @@
-//! What is published: a file as it is, or a directory with the files that its configuration names.
+//! Reads the configuration to publish: a single file, or a directory with the files that its configuration references.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::{
     response_error::ApiResponseError,
 };
 
-/// Looked for in a directory, in this order.
+/// The names under which the main configuration file is searched in a directory, in this order.
 pub(super) const MAIN_FILE_NAMES: [&str; 5] = [
     "krakend.tmpl",
     "krakend.json",
@@ -32,8 +32,8 @@ pub(super) const MAIN_FILE_NAMES: [&str; 5] = [
 ];
 const SPECS_DIR: &str = "specs";
 
-/// Compiles the scripts and key sets that a document names, read through the callback, and returns the errors. The program that
-/// has the gateway's code passes it in.
+/// Compiles the scripts and key sets that a document references, read through the callback, and returns the errors. The binary
+/// supplies this function, because this crate does not depend on the gateway.
 pub type BundleFileValidator = fn(&[u8], &dyn Fn(&str) -> std::io::Result<Vec<u8>>) -> Vec<String>;
 
 /// How a configuration is read.
@@ -65,7 +65,7 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
     Ok((name.trim().into(), value.into()))
 }
 
-/// A document, and the contents that it names.
+/// A configuration document, and the contents of the files that it references.
 #[derive(Debug, Default)]
 pub struct ConfigSource {
     pub document: Vec<u8>,
@@ -79,7 +79,7 @@ impl ConfigSource {
         file
     }
 
-    /// Refuses broken scripts and key sets. A manager's check cannot, because it does not get the files.
+    /// Rejects broken scripts and key sets. A manager's check cannot do that, because it does not receive the files.
     pub fn check_files(&self, check: BundleFileValidator) -> anyhow::Result<()> {
         let Ok(Some(manifest)) = BundleManifest::from_document(&self.document) else {
             return Ok(());
@@ -100,12 +100,12 @@ impl ConfigSource {
         Ok(())
     }
 
-    /// Stores the files, which comes before their version.
+    /// Uploads the files. They must be stored before the version that references them is published.
     pub async fn store(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
         self.store_where(client, fleet, &|_| true).await
     }
 
-    /// Stores the files whose lines a diff shows. The manager drops them after an hour, unless a version names them.
+    /// Uploads the files whose contents a diff shows. The manager drops them after an hour, unless a version references them.
     pub async fn store_reviewable(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
         let manifest = BundleManifest::from_document(&self.document)
             .ok()
@@ -168,7 +168,7 @@ impl ConfigSourceArgs {
                 let (dir, main) = split_template_path(path)?;
                 self.read_directory(client, fleet, &dir, &main).await?
             } else {
-                // One that was exported has its manifest, and stays as it is.
+                // An exported document already has its manifest, and is left unchanged.
                 let has_secrets =
                     has_secret(&text) && BundleManifest::from_document(text.as_bytes()) == Ok(None);
                 if !self.has_references()
@@ -197,7 +197,7 @@ impl ConfigSourceArgs {
             );
             require_bundle_support(client, fleet).await?;
         }
-        // Programs read problems there, and nothing else.
+        // With JSON or YAML output, standard error is reserved for problem documents.
         for note in notes.iter().filter(|_| output == OutputFormat::Table) {
             print_stderr!("{note}");
         }
@@ -213,7 +213,7 @@ impl ConfigSourceArgs {
         self.values.iter().cloned().collect()
     }
 
-    /// A file that is no template.
+    /// Builds the draft for a file that is not a template.
     fn plain_draft(
         &self,
         path: &Path,
@@ -356,14 +356,14 @@ fn split_template_path(file: &Path) -> anyhow::Result<(PathBuf, String)> {
     Ok((dir.into(), main.into()))
 }
 
-/// Where the directory has the file that a configuration calls `path`.
+/// Returns the file in `dir` that a configuration references as `path`, if it exists.
 pub(super) fn locate(dir: &Path, path: &str) -> Option<PathBuf> {
     bundle_relative_path(path)
         .map(|it| dir.join(it))
         .filter(|it| it.is_file())
 }
 
-/// A manager of the first release would hand the references to its nodes as they are.
+/// Fails if the manager is of the first release, which would pass references to its nodes unresolved.
 async fn require_bundle_support(client: &ApiClient, fleet: &str) -> anyhow::Result<()> {
     let response = client
         .get::<Value>(&format!("/v1/fleets/{}/policy", percent_encode(fleet)))
@@ -390,15 +390,15 @@ fn read_limited(path: &Path) -> anyhow::Result<Vec<u8>> {
     read_file(path)
 }
 
-/// Without a byte order mark, and in UTF-8.
+/// Reads a text file and decodes it to UTF-8 without a byte order mark.
 pub(super) fn read_limited_text(path: &Path) -> anyhow::Result<String> {
     krakend_settings::decode(&read_limited(path)?)
         .with_context(|| format!("reading {}", path.display()))
 }
 
-/// The files below a directory, relative to `dir` and in order. Hidden ones are an editor's or Git's.
+/// Lists the files under `subdir` recursively, sorted and relative to `dir`. Skips hidden files, which belong to editors or Git.
 pub(super) fn list_files(dir: &Path, subdir: &str) -> anyhow::Result<Vec<String>> {
-    /// Links may lead in a circle.
+    /// Bounds the recursion, because symlinks may form a cycle.
     const MAX_DEPTH: usize = 16;
     ensure!(
         subdir.matches('/').count() < MAX_DEPTH,
@@ -423,7 +423,8 @@ pub(super) fn list_files(dir: &Path, subdir: &str) -> anyhow::Result<Vec<String>
     Ok(names)
 }
 
-/// Those that the document names and the directory has. What is wrong with the document is for the manager's check to say.
+/// Collects the files that the document references and the directory contains. Errors in the document are left to the manager's
+/// check.
 fn referenced_files(
     dir: &Path,
     document: &str,
@@ -474,7 +475,7 @@ fn read_specs(dir: &Path, source: &mut ConfigSource) -> anyhow::Result<BTreeMap<
     Ok(specs)
 }
 
-/// Projects often keep their OpenAPI files in a directory called `specs`.
+/// Whether `text` is an OpenAPI or AsyncAPI document. Projects often keep those in a directory called `specs` too.
 fn is_api_description(text: &str) -> bool {
     let root = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
     let markers = ["openapi", "swagger", "asyncapi"];

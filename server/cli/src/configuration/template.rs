@@ -26,7 +26,7 @@ pub use detection::{is_single_template, may_be_template};
 pub use layout::recorded_layout;
 pub use scripts::{possible_paths, selectable_paths};
 
-/// The feature level from which nodes can be told to render.
+/// The lowest feature level at which nodes can render templates themselves.
 const NODE_RENDERING_LEVEL: u32 = 12;
 
 /// A template that is to be published.
@@ -36,31 +36,31 @@ pub struct TemplateRenderRequest<'r> {
     pub dir: &'r Path,
     pub main: &'r str,
     pub text: &'r str,
-    /// Those of `--var`.
+    /// The variable values given with `--var`.
     pub values: &'r BTreeMap<String, String>,
-    /// Those of `--example`.
+    /// The preview-only values given with `--example`.
     pub examples: &'r BTreeMap<String, String>,
     /// Whether a `${NAME}` in the template's text is a reference.
     pub has_references: bool,
     pub allows_gaps: bool,
 }
 
-/// A rendered template.
+/// The result of rendering a template, with the data for its manifest.
 pub struct RenderedTemplate {
     pub document: String,
-    /// By stored name.
+    /// The template's source files, keyed by their name in the bundle.
     pub sources: BTreeMap<String, String>,
-    /// As in the manifest.
+    /// The variable values to record in the manifest.
     pub variables: Option<BTreeMap<String, String>>,
     pub render: Option<NodeRendering>,
     /// The files that other values of the variables may select.
     pub selectable_paths: BTreeSet<String>,
-    /// For the publisher to read.
+    /// Notes to print for the user who publishes.
     pub notes: Vec<String>,
 }
 
 impl TemplateRenderRequest<'_> {
-    /// `None` where the file turns out to be a plain document.
+    /// Renders the template. Returns `None` if the file turns out to be a plain document.
     pub async fn render(&self) -> anyhow::Result<Option<RenderedTemplate>> {
         layout::require_own_directories(
             self.dir,
@@ -140,7 +140,8 @@ impl TemplateRenderRequest<'_> {
         }))
     }
 
-    /// Like KrakenD, takes a valid document that is no valid template as it is, unless that would leave a variable unfilled or drop an action.
+    /// Whether to use the file as a plain document after it failed to load as a template. KrakenD does that too, but here it must
+    /// not leave a variable unfilled or drop a template action.
     fn falls_back_to_plain(&self, error: &FlexibleConfigError) -> bool {
         error.falls_back_to_raw_file()
             && !is_certainly_template(self.main, self.text)
@@ -148,7 +149,8 @@ impl TemplateRenderRequest<'_> {
             && !has_commented_actions(self.main, self.text)
     }
 
-    /// Nodes render only where they must, so that other bundles stay readable for every node.
+    /// Renders the preview. Rendering is left to the nodes only when necessary, so that other bundles stay readable for every
+    /// node.
     async fn preview(
         &self,
         previewer: &TemplatePreviewer<'_>,
@@ -161,7 +163,8 @@ impl TemplateRenderRequest<'_> {
             .map_or_else(|| previewer.for_nodes(), Ok)
     }
 
-    /// A request that fails counts as yes: publishing then reports the cause.
+    /// Whether the group and all running nodes of the fleet support templates. A failed request counts as yes, because publishing
+    /// then reports the cause.
     async fn nodes_can_render(&self) -> bool {
         let level = self
             .client
@@ -186,7 +189,8 @@ impl TemplateRenderRequest<'_> {
         running.all(|node| node.capabilities.iter().any(|it| it == "templates"))
     }
 
-    /// The template's own files, the includes of every branch, and all partials, which a computed name may select.
+    /// Collects the template's own files, the includes of every branch, and all partials, since a computed name may select any of
+    /// them.
     fn sources(
         &self,
         flexible: &FlexibleConfig,
@@ -198,7 +202,7 @@ impl TemplateRenderRequest<'_> {
         }
         let literal = flexible.literal_includes().into_iter();
         let mut paths: Vec<String> = literal.map(|name| flexible.include_path(&name)).collect();
-        // `.` and `..` hold a whole repository.
+        // Skip a partials directory of `.` or `..`, which would pull in a whole repository.
         let partials = flexible.layout().partials.as_deref();
         if let Some(partials) = partials.filter(|it| !it.ends_with('.')) {
             let dir = files.locate(partials)?;
@@ -210,7 +214,7 @@ impl TemplateRenderRequest<'_> {
             paths.extend(names.iter().map(|name| join(partials, name)));
         }
         for path in paths {
-            // Rendering reports those that it needs and cannot read.
+            // Skip unreadable files. Rendering reports an error if it needs one of them.
             if let Ok(text) = files.read_text(&path) {
                 sources.insert(require_stored_name(&path)?, text);
             }

@@ -1,4 +1,4 @@
-//! Waiting until a fleet's nodes have a version.
+//! Waits until a fleet's nodes have applied a version.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// For a version that goes to all nodes at once, unless another time is named.
+/// The default timeout for a version that goes to all nodes at once.
 const UNSTAGED_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// `config wait`: for programs the rollout, however it ends.
+/// Runs `config wait`. With JSON or YAML output, prints the rollout whatever its outcome.
 pub async fn run(
     client: &ApiClient,
     version: (&str, u64),
@@ -37,7 +37,7 @@ pub async fn run(
     print_verdict(outcome, output)
 }
 
-/// The same after a publication, whose answer is printed already: programs go by the exit code.
+/// Waits like [`run`] after publishing. The publish response is already printed, so scripts get the outcome from the exit code.
 pub async fn after_publishing(
     client: &ApiClient,
     version: (&str, u64),
@@ -51,7 +51,7 @@ pub async fn after_publishing(
     )
 }
 
-/// The verdict; a staged rollout is followed first, and `rollout` brought up to date.
+/// Returns the outcome of the wait. A staged rollout is first followed to its end, and `rollout` is refreshed.
 async fn final_verdict(
     client: &ApiClient,
     rollout: &mut api::Rollout,
@@ -61,7 +61,7 @@ async fn final_verdict(
     let Some(id) = staged_id(rollout) else {
         warn_about_seats(rollout, output);
         if was_rolled_back(client, rollout).await {
-            // Not the code of a refusal, after which a pipeline would roll back once more.
+            // Exit as superseded rather than refused, because a pipeline would react to a refusal with another rollback.
             let text = format!("v{} was replaced by a rollback", rollout.version);
             return Ok(Err(ExitCodeError::with_code(EXIT_SUPERSEDED, text)));
         }
@@ -85,7 +85,8 @@ async fn final_verdict(
     Ok(outcome)
 }
 
-/// Nodes on a later version count as having this one, which is wrong where the later one undoes it.
+/// Whether a rollback replaced this version. Nodes on a later version count as having this one, which is wrong if the later one
+/// undoes it.
 async fn was_rolled_back(client: &ApiClient, rollout: &api::Rollout) -> bool {
     if rollout.superseded_by.is_none() {
         return false;
@@ -113,7 +114,7 @@ pub async fn abort_unfinished(
     }
 }
 
-/// Names the nodes that go on serving an older version because they wait for a seat.
+/// Warns about nodes that keep serving an older version because they are waiting for a seat.
 pub async fn report_nodes_without_seat(
     client: &ApiClient,
     fleet: &str,
@@ -137,7 +138,8 @@ fn warn_about_seats(rollout: &api::Rollout, output: OutputFormat) {
     }
 }
 
-/// Of the staged rollout that brings this version. A restart says nothing about the version.
+/// Returns the id of the staged rollout that deploys this version. A restart rollout is ignored, because it says nothing about
+/// the version.
 fn staged_id(rollout: &api::Rollout) -> Option<u64> {
     let staged = rollout.staged.as_ref()?;
     (staged.change == api::RolloutChange::Version).then_some(staged.id)
@@ -150,7 +152,7 @@ fn rollout_path(fleet: &str, number: u64) -> String {
     )
 }
 
-/// Looks until all nodes have the version, one refuses it, the time is over, or it turns out to be staged.
+/// Polls until all nodes have the version, a node refuses it, the timeout expires, or the rollout turns out to be staged.
 async fn poll(
     client: &ApiClient,
     (fleet, number): (&str, u64),
@@ -170,7 +172,7 @@ async fn poll(
             Ok(rollout) => {
                 let line = progress_line(&rollout);
                 if line != last_printed {
-                    // Programs read problems there, and nothing else.
+                    // With JSON or YAML output, standard error is reserved for problem documents.
                     if output == OutputFormat::Table {
                         krakend_log::print_stderr!("{line}");
                     }
@@ -183,14 +185,14 @@ async fn poll(
                 }
             }
             Err(error) if timed_out || is_permanent(&error) => return Err(error),
-            // A leader that is being elected is no reason to fail a pipeline.
+            // Keep polling: a leader election must not fail a pipeline.
             Err(_) => {}
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Somebody else may be about to publish it.
+/// Whether the version does not exist yet. Another client may be about to publish it.
 fn is_not_published_yet(error: &anyhow::Error) -> bool {
     let api_error = error.downcast_ref::<ApiResponseError>();
     api_error.is_some_and(|it| it.kind() == "not-found")
@@ -201,7 +203,8 @@ fn is_permanent(error: &anyhow::Error) -> bool {
     api_error.is_some_and(|it| it.status.is_client_error())
 }
 
-/// While no node is up nothing is proved, and one may come back.
+/// Whether a node refused the version or all nodes have it. With no node up, the version is untested and a node may still return,
+/// so the outcome is open.
 fn is_decided(rollout: &api::Rollout) -> bool {
     let progress = &rollout.progress;
     let has_nodes = progress.total > 0 || !rollout.sent_without_seat.is_empty();
@@ -229,7 +232,7 @@ fn progress_line(rollout: &api::Rollout) -> String {
     }
 }
 
-/// The last line, or the end that a program tells by its exit code.
+/// Returns the final progress line on success, or an error with the exit code for a refusal or a timeout.
 fn verdict(rollout: &api::Rollout, timeout: Duration) -> anyhow::Result<String> {
     let refusing = rollout.nodes.iter().find_map(|node| {
         let refusal = node.refusal.as_ref()?;

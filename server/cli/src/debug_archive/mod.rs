@@ -1,4 +1,5 @@
-//! `debug bundle`: everything that somebody needs who was not there, and no secret.
+//! `debug bundle`: collects the state, metrics, settings and logs needed to diagnose a problem remotely into a debug archive,
+//! without secrets.
 
 mod scrub;
 
@@ -25,15 +26,16 @@ use super::{
 };
 use scrub::SecretScrubber;
 
-/// For one answer: a manager that hangs must not keep the others' out of the bundle.
+/// The timeout of each request, so that a hung manager does not keep the other managers' data out of the archive.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_LINES: u32 = 2_000;
-/// Nodes whose logs are fetched; the troubled ones first.
+/// The maximum number of nodes whose logs are fetched. Nodes with problems come first.
 const MAX_NODE_LOGS: usize = 50;
-/// A line of a settings file longer than this is cut.
+/// A settings file is truncated to this size.
 const MAX_SETTINGS_BYTES: usize = 256 << 10;
 
-/// What each manager is asked, and the file that the answer goes into. All of it is shown to operators anyway.
+/// The paths requested from each manager, and the file in which each response is stored. Operators can read all of this data
+/// anyway.
 const MANAGER_ENDPOINTS: [(&str, &str); 14] = [
     ("/readyz", "readyz.txt"),
     ("/metrics", "metrics.txt"),
@@ -95,7 +97,7 @@ impl DebugCommand {
         match write_archive(archive, settings_file, client).await {
             Ok(summary) => print_line(&format!("{}: {summary}", file.display())).map(drop),
             Err(error) => {
-                // Half a bundle helps nobody, and its name would be taken.
+                // Remove the partial archive: it is useless, and would block a retry with the same file name.
                 let _ = std::fs::remove_file(&file);
                 Err(error)
             }
@@ -103,14 +105,14 @@ impl DebugCommand {
     }
 }
 
-/// A new file that only its owner reads.
+/// Creates a new file that only its owner can read.
 fn create_private_file(file: &Path) -> anyhow::Result<File> {
     let mut options = std::fs::OpenOptions::new();
     let open = options.write(true).create_new(true).mode(0o600).open(file);
     open.with_context(|| format!("making {}", file.display()))
 }
 
-/// Fills it; what is in it.
+/// Fills and finishes the archive, and returns a one-line summary of its contents.
 async fn write_archive(
     mut archive: DebugArchive,
     settings_file: Vec<PathBuf>,
@@ -130,13 +132,13 @@ async fn write_archive(
     Ok(format!("{files} files; {removed} secrets were removed"))
 }
 
-/// An archive being written.
+/// A debug archive (`.tar.gz`) that is being written.
 struct DebugArchive {
     tar: tar::Builder<GzEncoder<File>>,
     stem: String,
     scrubber: SecretScrubber,
     files: u32,
-    /// What could not be had, and why.
+    /// The items that could not be collected, each with the reason.
     missing: Vec<Value>,
     mtime: u64,
 }
@@ -194,7 +196,7 @@ impl DebugArchive {
         }
     }
 
-    /// How many files are in it, and how many secrets are not.
+    /// Finishes the archive. Returns the number of files written and the number of secrets removed.
     fn finish(mut self) -> anyhow::Result<(u32, u64)> {
         let about = json!({
             "made_at": jiff::Timestamp::now().to_string(),
@@ -249,7 +251,7 @@ async fn collect(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Resu
     collect_group_wide(&manager, archive).await
 }
 
-/// What every manager would answer alike.
+/// Collects the data that is the same on every manager: version lists and node logs.
 async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> anyhow::Result<()> {
     let fleets = all_fleets(client, STALE_READ).await;
     for fleet in fleets.map(|list| list.fleets).unwrap_or_default() {
@@ -264,7 +266,7 @@ async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> a
         .await
         .unwrap_or_default();
     nodes.retain(|node| node.state == api::NodeState::Active);
-    // Those that something is wrong with.
+    // Sort nodes with a problem first.
     nodes.sort_by_key(|node| {
         node.refusal.is_none() && node.ready != Some(false) && node.drift.is_none()
     });
@@ -289,9 +291,9 @@ async fn collect_group_wide(client: &ApiClient, archive: &mut DebugArchive) -> a
     Ok(())
 }
 
-/// Every manager once, as (directory, address): those that were named, and those that they tell of.
+/// Returns each manager once, as (directory, address): the configured servers, plus the group members that they report.
 async fn discover_managers(client: &ApiClient) -> Vec<(String, String)> {
-    // By id: several may have the name of one host.
+    // Keyed by id, because managers on the same host may share a name.
     let mut by_id = BTreeMap::new();
     let scheme = match client.servers().first() {
         Some(server) if server.starts_with("https://") => "https",
@@ -318,7 +320,7 @@ async fn discover_managers(client: &ApiClient) -> Vec<(String, String)> {
     assign_directories(by_id)
 }
 
-/// Managers of one name are told apart by the beginning of their ids.
+/// Names a directory for each manager. Managers that share a name get a prefix of their id appended.
 fn assign_directories(by_id: BTreeMap<String, (String, String)>) -> Vec<(String, String)> {
     let names: Vec<_> = by_id.values().map(|(name, _)| name.clone()).collect();
     let is_duplicate = |name: &String| names.iter().filter(|it| *it == name).count() > 1;
@@ -341,7 +343,7 @@ async fn get(client: &ApiClient, path: &str) -> anyhow::Result<Vec<u8>> {
     client.request(request).await
 }
 
-/// A name that a path may hold.
+/// Turns `name` into a safe path component.
 fn sanitize_file_name(name: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let name: String = name

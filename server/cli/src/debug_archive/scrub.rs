@@ -1,13 +1,13 @@
-//! Takes secrets out of texts: those that are known, and what the rule for configurations and logs knows.
+//! Removes secrets from text: known values, and everything that the redaction rules for configurations and logs match.
 
 use krakend_redact::redact_text;
 use serde_json::Value;
 
 const PLACEHOLDER: &str = "[removed]";
-/// Shorter ones stand in other words.
+/// Shorter known secrets are ignored, because they would also match inside ordinary words.
 const MIN_SECRET_LENGTH: usize = 8;
 
-/// See the module.
+/// Replaces secrets with a placeholder and counts the replacements.
 pub struct SecretScrubber {
     known_secrets: Vec<String>,
     removed: u64,
@@ -28,7 +28,8 @@ impl SecretScrubber {
         self.removed
     }
 
-    /// An answer of a manager. A JSON document stays one: secrets can only be in its texts, because the API gives none away.
+    /// Scrubs a manager's response. JSON stays valid, because only its string values are scrubbed: the API returns no secret
+    /// fields, so secrets can only occur within text.
     pub fn scrub_response(&mut self, text: &str) -> String {
         match serde_json::from_str(text) {
             Ok(mut document @ (Value::Object(_) | Value::Array(_))) => {

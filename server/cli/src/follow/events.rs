@@ -1,3 +1,5 @@
+//! `events --follow`: reads a manager's event stream, and resumes it after a disconnect.
+
 use std::time::Duration;
 
 use http::StatusCode;
@@ -15,10 +17,11 @@ use crate::{
     response_error::ApiResponseError,
 };
 
-/// A manager says something every ten seconds. One that does not is hung, or cut off from here.
+/// A manager writes to the stream every ten seconds. After this much silence it is hung or unreachable.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// `events --follow`: the newest `limit` of the list `history`, then what the stream tells, from whichever manager answers.
+/// Runs `events --follow`: prints the newest `limit` events from `history_path`, then streams new ones from whichever manager
+/// responds.
 pub async fn events(
     client: &ApiClient,
     (history_path, stream_path): (&str, &str),
@@ -40,7 +43,7 @@ pub async fn events(
     };
     loop {
         match reader.read(client, stream_path).await {
-            // It stops, or died: the next one goes on.
+            // The manager shut down or crashed. Resume the stream on the next one.
             Ok(()) => tokio::time::sleep(POLL_INTERVAL / 4).await,
             Err(error) => match oldest_retained_index(&error) {
                 Some(oldest) => reader.skip_to(oldest),
@@ -51,7 +54,7 @@ pub async fn events(
 }
 
 struct EventStreamReader {
-    /// The event that was told last, or a place behind it.
+    /// The position to resume from: the id of the last printed event, or a later position.
     last_event_id: String,
     has_connected: bool,
     retrier: PollRetrier,
@@ -59,7 +62,7 @@ struct EventStreamReader {
 }
 
 impl EventStreamReader {
-    /// Until the stream ends, however it does.
+    /// Prints events until the stream ends, fails or times out.
     async fn read(&mut self, client: &ApiClient, path: &str) -> anyhow::Result<()> {
         let request = ApiRequest {
             path: path.into(),
@@ -85,7 +88,7 @@ impl EventStreamReader {
                 ApiResponseError::from_response(StatusCode::GONE, message.data.as_bytes()).into(),
             );
         }
-        // Without one it is a live figure, of a manager that knows no way to leave them out.
+        // A message without an id carries live metrics, from a manager that does not support omitting them.
         let Some(id) = message.id else {
             return Ok(());
         };
@@ -97,7 +100,8 @@ impl EventStreamReader {
         Ok(())
     }
 
-    /// Nothing is lost at the begin: the list had everything that is kept.
+    /// Skips to the oldest retained event and warns about the gap. Before the first connection there is no gap, because the
+    /// history request covered all retained events.
     fn skip_to(&mut self, oldest: u64) {
         if self.has_connected {
             let last_event_id = &self.last_event_id;

@@ -1,23 +1,25 @@
-/// What came of an event stream (Server-Sent Events) and is not whole yet.
+//! Incremental parsing of Server-Sent Events.
+
+/// Parses a stream of Server-Sent Events, buffering an incomplete message between chunks.
 #[derive(Default)]
 pub struct SseParser {
     buffer: Vec<u8>,
 }
 
-/// One message. Managers write its data in one line.
+/// A message of the event stream. Managers write its data on a single line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SseMessage {
-    /// Where to resume after it.
+    /// The position from which to resume the stream after this message.
     pub id: Option<String>,
     pub kind: String,
-    /// Empty in one that only says where to resume.
+    /// The payload. It is empty if the message only advances the resume position.
     pub data: String,
 }
 
 impl SseParser {
-    /// The messages that are whole with this piece, which may end anywhere.
+    /// Appends a chunk, which may end anywhere, and returns the messages that it completes.
     pub fn feed(&mut self, chunk: &[u8]) -> Vec<SseMessage> {
-        // The end may lie across the border.
+        // Rescan the last byte, because the message terminator may span two chunks.
         let scanned = self.buffer.len().saturating_sub(1);
         self.buffer.extend_from_slice(chunk);
         let ends = self.buffer[scanned..]

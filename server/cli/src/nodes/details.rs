@@ -1,11 +1,11 @@
-//! What `nodes` says of one node.
+//! Formats the output of `nodes` commands for a single node.
 
 use krakend_api as api;
 
 use super::labels;
 use crate::tables::{format_ms, one_decimal, or_dash, variant_name};
 
-/// Everything about one node.
+/// Formats all details of a node, for `nodes show`.
 pub fn format_node(node: &api::Node) -> String {
     let mut lines = vec![
         format!("Node        {} (krakend_{})", node.name, node.id),
@@ -127,7 +127,8 @@ fn format_versions(applied: Option<u64>, desired: Option<u64>) -> String {
     }
 }
 
-/// One that runs is not kept out by this, and whoever removes it should know.
+/// Returns the confirmation for a removed node. It warns if the node is still running, because removal does not stop it from
+/// rejoining.
 pub fn removal_message(node: &api::Node) -> String {
     let name = &node.name;
     match node.state {

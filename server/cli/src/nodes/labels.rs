@@ -1,4 +1,4 @@
-//! Nodes by their labels.
+//! Filters and groups nodes by their labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use krakend_api as api;
 
 use crate::hint::hint;
 
-/// `zone=ams`, or `zone` for any value.
+/// Selects nodes by label: `zone=ams` for one value, or `zone` for any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelSelector {
     key: String,
@@ -35,13 +35,13 @@ impl LabelSelector {
     }
 }
 
-/// `rack=2,zone=ams`, as `--label` takes it; nothing without labels.
+/// Formats a node's labels in the syntax of `--label`, such as `rack=2,zone=ams`. Returns `None` if it has none.
 pub fn format_labels(node: &api::Node) -> Option<String> {
     let pairs = node.labels.iter().map(|(key, it)| format!("{key}={it}"));
     (!node.labels.is_empty()).then(|| pairs.collect::<Vec<_>>().join(","))
 }
 
-/// Refuses a key that no node has: one group of all would look like an answer.
+/// Rejects a label key that no node has, because a single group of all nodes would look like a valid result.
 pub fn ensure_key_exists(nodes: &[api::Node], key: &str) -> anyhow::Result<()> {
     let keys = nodes.iter().flat_map(|it| it.labels.keys());
     let keys: BTreeSet<_> = keys.map(String::as_str).collect();
@@ -52,7 +52,7 @@ pub fn ensure_key_exists(nodes: &[api::Node], key: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Each value with its nodes under a title; those without the label come last.
+/// Groups nodes by the value of label `key`, and gives each group a title. Nodes without the label come last.
 pub fn group_by(nodes: &[api::Node], key: &str) -> Vec<(String, Vec<api::Node>)> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {

@@ -1,4 +1,4 @@
-//! `nodes list`: which nodes, and their table.
+//! `nodes list`: filters the nodes and prints them as a table.
 
 use krakend_api as api;
 
@@ -62,7 +62,7 @@ impl NodeListArgs {
                 .is_none_or(|it| *it == variant_name(node.state));
             in_fleet(&node.fleet) && in_state && self.label.iter().all(|it| it.matches(node))
         });
-        // Their labels are not kept.
+        // The labels of former nodes are not retained, so a label filter excludes those nodes.
         let mut former = match self.state.as_deref() {
             Some("removed") if self.label.is_empty() => {
                 former_nodes::fetch_all(client, &query).await?
@@ -109,7 +109,7 @@ fn format_grouped(nodes: &[api::Node], key: &str) -> String {
     groups.collect::<Vec<_>>().join("\n\n")
 }
 
-/// What is to be known of a node's state, in few words.
+/// Returns the table cell for a node's state, with conditions such as draining or drift.
 fn state_cell(node: &api::Node) -> TableCell {
     let mut words = vec![variant_name(node.state)];
     let is_live = matches!(
@@ -146,7 +146,7 @@ fn format_gateway(node: &api::Node) -> String {
 }
 
 pub fn table(list: &api::NodeList) -> String {
-    /// Before the columns that a narrow terminal leaves out first.
+    /// The labels go before the last columns, which a narrow terminal drops first.
     const LABELS_COLUMN: usize = 7;
     if list.nodes.is_empty() && list.former.is_empty() {
         return "no nodes yet; create a join token with `token create-join`".into();

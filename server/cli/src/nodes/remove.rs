@@ -1,4 +1,4 @@
-//! `nodes remove`: by name, or all nodes in a state.
+//! `nodes remove`: removes the named nodes, or all nodes in a given state.
 
 use std::collections::BTreeSet;
 

@@ -127,7 +127,7 @@ impl SetExternalCheckArgs {
     }
 }
 
-/// `payments: sum(…) at most 0.1, from http://prometheus:9090`
+/// Formats an external check, such as `payments: sum(…) at most 0.1, from http://prometheus:9090`.
 pub fn describe(check: &api::ExternalCheck) -> String {
     let (name, url) = (&check.name, &check.url);
     let Some(query) = &check.query else {

@@ -1,4 +1,4 @@
-//! The parts of a policy as flags: of `fleets policy`, and of whatever starts a rollout.
+//! The flags for a rollout policy, shared by `fleets policy` and every command that starts a rollout.
 
 use krakend_api as api;
 use krakend_settings::parse_duration;
@@ -63,7 +63,7 @@ impl PolicyFlags {
         *self == Self::default()
     }
 
-    /// The policy with what the flags name changed, and the rest kept.
+    /// Returns the policy `base`, overridden by the flags that were given.
     pub fn apply_to(&self, base: api::RolloutPolicy) -> api::RolloutPolicy {
         let on_failure = self.on_failure.map(|it| match it {
             RolloutFailureAction::RollBack => api::OnFailure::RollBack,
@@ -86,7 +86,7 @@ impl PolicyFlags {
         }
     }
 
-    /// As parameters of a query, each `key=value`.
+    /// Returns the given flags as query parameters, each `key=value`.
     pub fn query_parameters(&self) -> Vec<String> {
         let policy = self.apply_to(api::RolloutPolicy::default());
         let number = |seconds: u64| seconds.to_string();
@@ -107,7 +107,7 @@ impl PolicyFlags {
     }
 }
 
-/// What follows `fleets policy` to make this policy, so that it can be copied to another fleet.
+/// Formats a policy as the arguments of `fleets policy` that produce it, so that it can be copied to another fleet.
 pub fn format_as_flags(policy: &api::RolloutPolicy) -> String {
     let policy = policy.clone();
     let flag = |name: &str, value: Option<String>| Some(format!("--{name} {}", value?));

@@ -1,4 +1,4 @@
-//! The judge's settings as flags: of `fleets policy`, and of whatever starts a rollout.
+//! The flags for the rollout judge's settings, shared by `fleets policy` and every command that starts a rollout.
 
 use krakend_api as api;
 use krakend_settings::parse_duration;
@@ -61,7 +61,7 @@ impl RolloutJudgeFlags {
         *self == Self::default()
     }
 
-    /// The settings with what the flags name changed, and the rest kept. `--exclude` replaces the whole list.
+    /// Returns the settings `base`, overridden by the flags that were given. `--exclude` replaces the whole list.
     pub fn apply_to(&self, base: api::JudgeSettings) -> api::JudgeSettings {
         let excluded = self
             .exclude
@@ -82,7 +82,7 @@ impl RolloutJudgeFlags {
         }
     }
 
-    /// As parameters of a query, each `key=value`.
+    /// Returns the given flags as query parameters, each `key=value`.
     pub fn query_parameters(&self) -> Vec<String> {
         let settings = self.apply_to(api::JudgeSettings::default());
         let pairs = [
@@ -108,7 +108,7 @@ fn to_text(value: Option<impl ToString>) -> Option<String> {
     value.map(|it| it.to_string())
 }
 
-/// The flags that make these settings; `None` for the defaults.
+/// Formats the settings as the flags that produce them. Returns `None` for the defaults.
 pub fn format_as_flags(settings: &api::JudgeSettings) -> Option<String> {
     let values = [
         ("error-margin", to_text(settings.error_margin)),
@@ -128,7 +128,7 @@ pub fn format_as_flags(settings: &api::JudgeSettings) -> Option<String> {
     Some(values.chain(excluded).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())
 }
 
-/// For a shell, into which people paste it.
+/// Quotes `text` so that users can paste it into a shell.
 pub fn shell_quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -1,4 +1,4 @@
-//! `rollout` alone: how far each node is.
+//! `rollout` without a subcommand: shows each node's progress.
 
 use krakend_api as api;
 

@@ -1,4 +1,4 @@
-//! What people read of a staged rollout, wherever it is told.
+//! Human-readable descriptions of a staged rollout, shared by all commands that print one.
 
 use krakend_api::{self as api, RolloutAction as Action, RolloutPhase as Phase};
 
@@ -9,7 +9,7 @@ use crate::{
     tables::{format_duration, plural, variant_name},
 };
 
-/// `rolled back`
+/// Formats a rollout phase, such as `rolled back`.
 pub fn phase(phase: Phase) -> String {
     variant_name(phase).replace('_', " ")
 }
@@ -25,7 +25,7 @@ pub fn phase_highlight(phase: Phase) -> Option<HighlightColour> {
     }
 }
 
-/// `v2`, `restart`, `gateway krakend`
+/// Describes what a rollout changes, such as `v2`, `restart` or `gateway krakend`.
 pub fn change(rollout: &api::RolloutSummary) -> String {
     match (rollout.change, rollout.gateway) {
         (api::RolloutChange::Version, _) => format!("v{}", rollout.version),
@@ -36,12 +36,12 @@ pub fn change(rollout: &api::RolloutSummary) -> String {
     }
 }
 
-/// `rollout 7 (v2)`
+/// Returns a rollout's display name, such as `rollout 7 (v2)`.
 pub fn name(rollout: &api::RolloutSummary) -> String {
     format!("rollout {} ({})", rollout.id, change(rollout))
 }
 
-/// The manager's sentence, with the reason where it does not have it.
+/// Returns the manager's status message, with the rollout's reason appended unless the message already includes it.
 pub fn status_message(rollout: &api::RolloutSummary) -> String {
     let message = &rollout.message;
     match &rollout.reason {
@@ -52,12 +52,12 @@ pub fn status_message(rollout: &api::RolloutSummary) -> String {
     }
 }
 
-/// `rollout 7: SENTENCE`, which names the change.
+/// Formats `rollout 7: MESSAGE`. The status message already names the change.
 pub fn status_line(rollout: &api::RolloutSummary) -> String {
     format!("rollout {}: {}", rollout.id, status_message(rollout))
 }
 
-/// `rollout approve 7 --fleet edge`, in backticks.
+/// Formats a command to suggest, such as `rollout approve 7 --fleet edge`, in backticks.
 pub fn suggested_command(verb: &str, rollout: &api::RolloutSummary) -> String {
     format!(
         "`rollout {verb} {}{}`",
@@ -66,9 +66,10 @@ pub fn suggested_command(verb: &str, rollout: &api::RolloutSummary) -> String {
     )
 }
 
-/// What somebody can do about a rollout that waits or failed; nothing while it goes on by itself or ended well.
+/// Suggests what the operator can do about a waiting or failed rollout. Returns `None` while it progresses on its own, or after
+/// it succeeded.
 pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
-    // These are possible earlier, but something else comes first.
+    // The API allows retry and approve earlier, but they are suggested only once they are the next step.
     let is_relevant = |action| match action {
         Action::Retry => {
             rollout.phase == Phase::RolledBack || rollout.change == api::RolloutChange::Restart
@@ -108,7 +109,7 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     let mut suggestions: Vec<_> = suggestions.collect();
     if rollout.phase == Phase::RolledBack && rollout.change == api::RolloutChange::Version {
         suggestions.insert(0, "publish a corrected version".into());
-        // A finding about a backend or about requests without a route has no declaration, but can be accepted.
+        // A finding about a backend or about requests without a route cannot be declared with `--expect`, but can be accepted.
         let is_finding = |kind: &str| {
             [
                 "errors",
@@ -133,12 +134,12 @@ pub fn advice(rollout: &api::RolloutSummary) -> Option<String> {
     (!suggestions.is_empty()).then(|| suggestions.join(", or "))
 }
 
-/// Whether its window is over, and too few requests came in it.
+/// Whether the rollout's verification window has ended with too few requests to judge.
 pub fn waits_for_traffic(rollout: &api::RolloutSummary) -> bool {
     rollout.phase == Phase::Verifying && rollout.actions.contains(&Action::Approve)
 }
 
-/// The text, and below it the judge's notes.
+/// Appends the judge's notes to `text`, one per line.
 pub fn with_notes(text: String, rollout: &api::RolloutSummary) -> String {
     let notes = rollout
         .notes
@@ -147,7 +148,7 @@ pub fn with_notes(text: String, rollout: &api::RolloutSummary) -> String {
     text + &notes.collect::<String>()
 }
 
-/// The text, and below it what to do.
+/// Appends the suggested next steps, if any, to `text` on a new line.
 pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
     match advice(rollout) {
         Some(advice) => format!("{text}\n{advice}"),
@@ -155,7 +156,7 @@ pub fn with_advice(text: String, rollout: &api::RolloutSummary) -> String {
     }
 }
 
-/// `a canary of 1 node, then 2 batches of 1 node`
+/// Describes the batch sizes, such as `a canary of 1 node, then 2 batches of 1 node`.
 pub fn batches(sizes: &[u32], rules: &api::RolloutRules) -> String {
     let steps = steps(sizes, rules.has_canary);
     match sizes.iter().any(|it| *it > rules.max_unavailable) {
@@ -180,7 +181,7 @@ fn steps(sizes: &[u32], has_canary: bool) -> String {
     steps.join(", then ")
 }
 
-/// Each rule with its label.
+/// Describes the rules of a rollout as (label, text) rows.
 pub fn rules(rules: &api::RolloutRules) -> Vec<(&'static str, String)> {
     let quiet = match rules.when_quiet {
         api::WhenQuiet::Wait => "waits for more",

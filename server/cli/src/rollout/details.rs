@@ -1,4 +1,4 @@
-//! A staged rollout at length: its batches, its nodes, and new against old.
+//! Formats a staged rollout in detail: its batches, its nodes, and the comparison of the new version with the old.
 
 use krakend_api::{self as api, RolloutPhase as Phase, RolloutStep as Step};
 
@@ -9,12 +9,12 @@ use crate::{
     tables::{format_labelled, or_dash, variant_name},
 };
 
-/// Nodes that are named in the row of their batch.
+/// The maximum number of node names in a batch's row.
 const MAX_NAMES_PER_BATCH: usize = 6;
-/// Endpoints that are compared; the manager puts first what matters.
+/// The maximum number of endpoints in the comparison table. The manager sorts the most relevant ones first.
 const MAX_COMPARED_ENDPOINTS: usize = 10;
 
-/// `rollout show`
+/// Formats the output of `rollout show`.
 pub fn format_rollout(staged: &api::StagedRollout) -> String {
     let rollout = &staged.summary;
     let (id, change, fleet) = (rollout.id, describe::change(rollout), &rollout.fleet);
@@ -58,7 +58,7 @@ pub fn format_rollout(staged: &api::StagedRollout) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
 }
 
-/// `rollout list`
+/// Formats the output of `rollout list`.
 pub fn list(fleet: &str, list: &api::RolloutList) -> String {
     if list.rollouts.is_empty() {
         return no_rollouts_message(fleet);
@@ -134,7 +134,7 @@ fn passed_cell(staged: &api::StagedRollout, index: usize) -> TableCell {
     }
 }
 
-/// A row for each batch.
+/// Formats a table with a row for each batch, or returns `None` if there are no batches.
 pub fn batch_table(staged: &api::StagedRollout) -> Option<String> {
     let mut table = TextTable::new(&["batch", "state", "switched", "nodes"]);
     for (index, batch) in staged.batches.iter().enumerate() {
@@ -158,7 +158,7 @@ pub fn batch_table(staged: &api::StagedRollout) -> Option<String> {
     (!staged.batches.is_empty()).then(|| table.to_string())
 }
 
-/// A row for each node.
+/// Formats a table with a row for each node of the rollout.
 fn node_table(staged: &api::StagedRollout) -> Option<String> {
     let mut table = TextTable::new(&[
         "node", "batch", "state", "step", "ordered", "took ms", "says",
@@ -185,7 +185,7 @@ fn node_table(staged: &api::StagedRollout) -> Option<String> {
     (!staged.batches.is_empty()).then(|| table.to_string())
 }
 
-/// The newest comparison.
+/// Formats the most recent comparison of traffic on the new and the old version.
 pub fn format_comparison(staged: &api::StagedRollout) -> Option<String> {
     let mut newest_first = staged.batches.iter().rev();
     let comparison = newest_first.find_map(|it| it.comparison.as_ref())?;
@@ -234,7 +234,7 @@ pub fn format_comparison(staged: &api::StagedRollout) -> Option<String> {
 }
 
 fn side(endpoint: String, name: &str, side: &api::ComparedSide) -> [String; 7] {
-    // The sides differ in size, so counts alone do not compare.
+    // Add percentages, because the new and old sides have different request totals.
     let share = |count: u64| match count {
         0 => "0".to_owned(),
         _ => {

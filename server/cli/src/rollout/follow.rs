@@ -1,4 +1,4 @@
-//! Following a staged rollout to its end.
+//! Follows a staged rollout until it ends.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,8 @@ use crate::{
 
 const TIME_FORMAT: &str = "%H:%M:%SZ";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Elections and restarts are over long before; a pipeline must not hang on managers that are gone.
+/// How long to keep polling while no manager responds. Elections and restarts take far less, and a pipeline must not hang on
+/// managers that are gone.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `--wait` of whatever starts a rollout or moves it on.
@@ -34,11 +35,11 @@ pub struct WaitArgs {
     timeout: Option<u64>,
 }
 
-/// How long somebody waits.
+/// The start time and optional timeout of a wait for a rollout.
 #[derive(Clone, Copy, Debug)]
 pub struct WaitDeadline {
     pub started: Instant,
-    /// As it was asked for.
+    /// The value of `--timeout`, if it was given.
     pub timeout: Option<Duration>,
 }
 
@@ -60,12 +61,13 @@ impl WaitArgs {
         self.wait
     }
 
-    /// Nothing without `--wait`.
+    /// Returns a deadline counted from now, or `None` without `--wait`.
     pub fn deadline(self) -> Option<WaitDeadline> {
         self.wait.then(|| WaitDeadline::from_now(self.timeout))
     }
 
-    /// Where that is wanted. The command's answer is printed already, so programs go by the exit code.
+    /// With `--wait`, follows the rollout to its end. The command's response is already printed, so scripts get the outcome from
+    /// the exit code.
     pub async fn follow(
         self,
         client: &ApiClient,
@@ -80,7 +82,7 @@ impl WaitArgs {
     }
 }
 
-/// Looks until it has ended or the time is over, and tells people each new sentence.
+/// Polls until the rollout ends or the deadline expires. With table output, prints each new status message.
 pub async fn follow(
     client: &ApiClient,
     (fleet, id): (&str, u64),
@@ -114,10 +116,10 @@ pub async fn follow(
                     "no answer for {outage}; `rollout watch {id}{fleet}` follows the rollout again"
                 ));
             }
-            // A leader that is being elected is no reason to fail a pipeline.
+            // Keep polling: a leader election must not fail a pipeline.
             Err(_) => "no manager answers at the moment; still waiting".into(),
         };
-        // Programs read problems there, and nothing else.
+        // With JSON or YAML output, standard error is reserved for problem documents.
         if status != last_printed && output == OutputFormat::Table {
             let now = jiff::Timestamp::now().strftime(TIME_FORMAT);
             print_stderr!("{now}  {}{window}", status.replace('\n', "\n           "));
@@ -127,7 +129,7 @@ pub async fn follow(
     }
 }
 
-/// `, until 10:05:00Z` while a window runs, so that nobody wonders at the silence.
+/// Returns a suffix such as `, until 10:05:00Z` during a verification window, to explain why no progress is printed.
 fn window_end_suffix(staged: &api::StagedRollout) -> Option<String> {
     let is_running = !describe::waits_for_traffic(&staged.summary);
     let until: jiff::Timestamp = staged.verifying_until.as_ref()?.parse().ok()?;
@@ -135,12 +137,12 @@ fn window_end_suffix(staged: &api::StagedRollout) -> Option<String> {
         .then(|| format!(", until {}", until.strftime(TIME_FORMAT)))
 }
 
-/// A halted one may be resumed, but no pipeline should wait for that.
+/// Whether to stop waiting. A halted rollout may still be resumed, but a pipeline should not wait for that.
 fn has_ended(phase: Phase) -> bool {
     phase.is_over() || phase == Phase::Halted
 }
 
-/// The last words, or the end that a program tells by its exit code.
+/// Returns the final message of a complete rollout, or else an error with the exit code for its phase.
 pub fn verdict(rollout: &api::RolloutSummary, deadline: WaitDeadline) -> anyhow::Result<String> {
     let mut cause = describe::with_notes(describe::status_line(rollout), rollout);
     let text = describe::with_advice(cause.clone(), rollout);
@@ -173,7 +175,7 @@ pub fn verdict(rollout: &api::RolloutSummary, deadline: WaitDeadline) -> anyhow:
     .into())
 }
 
-/// The way back, while a rollout without findings is watched.
+/// Explains how to roll back a complete rollout that has no findings and is still being watched.
 fn watch_period_hint(rollout: &api::RolloutSummary) -> Option<String> {
     let until: jiff::Timestamp = rollout.watched_until.as_ref()?.parse().ok()?;
     let can_abort = rollout.actions.contains(&api::RolloutAction::Abort);
@@ -186,7 +188,7 @@ fn watch_period_hint(rollout: &api::RolloutSummary) -> Option<String> {
     })
 }
 
-/// Ends as the verdict says; its words are for people.
+/// Prints the message of a successful verdict (table output only), or returns its error.
 pub fn print_verdict(verdict: anyhow::Result<String>, output: OutputFormat) -> anyhow::Result<()> {
     let text = verdict?;
     if output == OutputFormat::Table {

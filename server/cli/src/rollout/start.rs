@@ -1,4 +1,4 @@
-//! What whoever starts a rollout asks for, and is told.
+//! The flags and the output shared by all commands that start a rollout.
 
 use std::io::IsTerminal;
 
@@ -15,7 +15,7 @@ use crate::{
     policy::{self, HEADING, PolicyFlags, RolloutJudgeFlags},
 };
 
-/// From this feature level on every manager of the group knows staged rollouts.
+/// From this feature level on, every manager of the group supports staged rollouts.
 const STAGED_ROLLOUT_LEVEL: u32 = 11;
 
 /// How one rollout differs from its fleet's policy.
@@ -57,7 +57,8 @@ impl StartRolloutArgs {
         self.now || self.overrides_policy() || self.has_judge_flags()
     }
 
-    /// Makes sure that the flags will be obeyed, and tells a person of a freeze. Gives the parameters for the query.
+    /// Checks that the managers support the given flags, and warns a user at a terminal if the fleet is frozen. Returns the query
+    /// parameters.
     pub async fn prepare(&self, client: &ApiClient, fleet: &str) -> anyhow::Result<Vec<String>> {
         let attended = is_attended();
         let fleet_policy = match (self.has_flags(), attended) {
@@ -92,24 +93,26 @@ impl StartRolloutArgs {
     }
 }
 
-/// Whether a person is at a terminal, whom a freeze does not stop.
+/// Whether a user is running the command at a terminal. A fleet's freeze does not block such a user.
 pub fn is_attended() -> bool {
     let has_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     is_interactive(has_terminal, std::env::var_os("CI").as_deref())
 }
 
-/// Runners of pipelines may give a terminal, and say `CI`.
+/// A terminal alone is not enough: CI runners may provide one, but they also set `CI`.
 fn is_interactive(has_terminal: bool, ci: Option<&std::ffi::OsStr>) -> bool {
     has_terminal && ci.is_none_or(|it| it.is_empty())
 }
 
-/// A manager without staged rollouts ignores their parameters, and would send the version to all nodes at once.
+/// Fetches the fleet's policy, and fails if staged rollouts are unsupported. An older manager would ignore their parameters and
+/// send the version to all nodes at once.
 async fn require_staged_support(
     client: &ApiClient,
     fleet: &str,
 ) -> anyhow::Result<api::FleetPolicy> {
     let fleet_policy = explain_error(client, fleet, policy::fetch(client, fleet).await).await?;
-    // During an upgrade the next request may reach another manager. A token that is bound to fleets may not ask this.
+    // Check the feature level too, because during an upgrade the next request may reach another manager. Errors are ignored,
+    // since a fleet-scoped token may not read the level.
     let level = client.get::<api::FeatureLevel>("/v1/feature-level").await;
     if let Some(level) = level.ok().filter(|it| it.level < STAGED_ROLLOUT_LEVEL) {
         bail!(
@@ -120,7 +123,7 @@ async fn require_staged_support(
     Ok(fleet_policy)
 }
 
-/// Starts a rollout that publishes nothing: to another gateway, or without one a restart.
+/// Starts a rollout that publishes no version: a switch to `gateway`, or a restart if that is `None`.
 pub async fn start_without_version(
     client: &ApiClient,
     (fleet, gateway): (&str, Option<api::GatewayKind>),
@@ -140,7 +143,7 @@ pub async fn start_without_version(
     wait.follow(client, (fleet, started.id), output).await
 }
 
-/// What happens next, and how to watch it for who does not wait.
+/// Describes a new rollout's batches and estimated duration. Without `--wait`, adds how to follow it.
 pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
     let sizes: Vec<_> = staged
         .batches
@@ -153,7 +156,7 @@ pub fn format_plan(staged: &api::StagedRollout, wait: WaitArgs) -> String {
             describe::name(&staged.summary)
         );
     }
-    // After a verified batch the last one is watched instead.
+    // With several batches, the last has no verification window: it is watched after completion instead.
     let windows = (sizes.len() - usize::from(sizes.len() > 1)) as u64;
     let warm_up_s = staged.judge.warm_up_s.filter(|_| staged.rules.verify_s > 0);
     let window_s = staged.rules.verify_s.max(warm_up_s.unwrap_or(0));

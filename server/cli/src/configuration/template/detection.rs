@@ -1,4 +1,4 @@
-//! Tells a template from a plain document, which may hold `{{` for other reasons, such as Lua tables.
+//! Distinguishes a template from a plain document, which may contain `{{` for other reasons, such as Lua tables.
 
 use std::path::Path;
 
@@ -7,11 +7,11 @@ use krakend_document::ConfigFormat;
 
 use super::layout::has_usual_directories;
 
-/// The words that begin an action which decides what the document contains.
+/// The keywords of template actions that decide what the document contains.
 const STRUCTURAL_KEYWORDS: [&str; 7] =
     ["if", "else", "range", "with", "end", "template", "include"];
 
-/// The text of each action, without its trim marker.
+/// Yields the text of each template action (`{{ … }}`), without its leading trim marker.
 fn actions(text: &str) -> impl Iterator<Item = &str> {
     let starts = text.split("{{").skip(1);
     starts.filter_map(|it| Some(it.split_once("}}")?.0.trim_start_matches(['-', ' '])))
@@ -29,7 +29,8 @@ pub(super) fn reads_variables(text: &str) -> bool {
     actions(text).any(|it| prints_variable(it) || has_call(it))
 }
 
-/// Authors put actions into comments to keep the file valid for their editor. A conversion to JSON would drop them.
+/// Whether a YAML or TOML file has template actions in comments. Authors put them there to keep the file valid for their editor,
+/// and a conversion to JSON would drop them.
 pub(super) fn has_commented_actions(main: &str, text: &str) -> bool {
     let comments = text.lines().filter_map(|it| Some(it.split_once('#')?.1));
     let mut words = comments
@@ -56,7 +57,7 @@ pub fn is_single_template(main: &str, text: &str) -> bool {
         || (TemplateLayout::is_enabled() && actions(text).next().is_some())
 }
 
-/// Whether the main file of a directory is rendered.
+/// Whether the main file of a directory should be rendered as a template.
 pub fn may_be_template(main: &str, text: &str, dir: &Path) -> bool {
     let has_indicator = TemplateLayout::is_enabled()
         || TemplateLayout::from_environment("") != TemplateLayout::default()

@@ -1,4 +1,4 @@
-//! Refuses a template that asked for includes, settings or values which do not exist, and finds the variable that would help.
+//! Rejects a template with gaps, which are includes, settings or values that do not exist, and suggests the variable to set.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +10,10 @@ use krakend_bundle::{MissingInputKind, TemplatePreview, TemplatePreviewer, is_se
 use super::TemplateRenderRequest;
 use crate::configuration::source::list_files;
 
-/// A refusal lists at most this many gaps.
+/// The maximum number of gaps (missing template inputs) that are listed.
 const MAX_LISTED: usize = 10;
 
-/// Returns the gaps as warnings if the publisher allows them.
+/// Fails if the template has missing inputs. With `--allow-warnings`, returns them as warnings instead.
 pub fn check(
     preview: &TemplatePreview,
     previewer: &TemplatePreviewer<'_>,
@@ -55,7 +55,7 @@ pub fn check(
     )
 }
 
-/// Names the directories below `dir` that have the missing files.
+/// Suggests `FC_*` values that point to the directories below `dir` which contain the missing files.
 fn hints<'k>(kinds: impl Iterator<Item = &'k MissingInputKind>, dir: &Path) -> BTreeSet<String> {
     let files = list_files(dir, ".").unwrap_or_default();
     let hint = |kind: &MissingInputKind| {

@@ -6,13 +6,13 @@ use krakend_bundle::files::{FileSource, PublishedDirectory, join};
 
 use crate::configuration::source::list_files;
 
-/// The texts of the files that fit `patterns`, by path. A `*` stands for a part of one name.
+/// Returns the contents of the files that match `patterns`, by path. A `*` matches within one path segment.
 pub fn matching_files(
     files: &PublishedDirectory,
     patterns: &BTreeSet<String>,
 ) -> BTreeMap<String, String> {
     let paths = patterns.iter().flat_map(|it| expand(files, it));
-    // Rendering reports those that it needs and cannot read.
+    // Skip unreadable files. Rendering reports an error if it needs one of them.
     let texts = paths.filter_map(|path| Some((path.clone(), files.read_text(&path).ok()?)));
     texts.collect()
 }
@@ -22,7 +22,7 @@ fn expand(files: &PublishedDirectory, pattern: &str) -> Vec<String> {
         return vec![pattern.to_owned()];
     };
     let (parent, rest) = pattern.split_at(prefix.rfind('/').map_or(0, |slash| slash + 1));
-    // Any file of a repository's root could be a secret.
+    // Do not expand a bare wildcard at the root of a repository, where any file could be a secret.
     let is_root = parent.chars().all(|it| it == '.' || it == '/');
     let name = rest.rsplit('/').next().unwrap_or_default();
     if is_root && rest.starts_with('*') && name.starts_with('*') {

@@ -26,7 +26,8 @@ pub fn recorded_layout(dir: &Path) -> anyhow::Result<Option<TemplateLayout>> {
     layout.with_context(|| format!("reading {}", path.display()))
 }
 
-/// Refuses a variable that leads out of an export: it is most likely left from the checkout, whose files would replace the edited ones.
+/// Rejects an `FC_*` variable that points outside an exported directory. It is most likely left over from the checkout, whose
+/// files would replace the edited ones.
 pub fn require_own_directories(dir: &Path, given: &TemplateLayout) -> anyhow::Result<()> {
     let Some(recorded) = recorded_layout(dir)? else {
         return Ok(());
@@ -58,12 +59,12 @@ pub fn load(
 ) -> Result<FlexibleConfig, FlexibleConfigError> {
     let dir = files.0.as_path();
     let given = TemplateLayout::from_environment(main);
-    // A record that cannot be read has been reported when the main file was chosen.
+    // An unreadable layout record was already reported when the main file was chosen.
     let recorded = recorded_layout(dir).ok().flatten();
     let guesses_partials = recorded.is_none() && given.partials.is_none();
     let fallback = recorded.unwrap_or_else(|| usual_layout(dir, main));
     let pick = |given: Option<String>, fallback| given.map(|it| relative_to(dir, &it)).or(fallback);
-    // A directory without such files is not recorded, because an export would not have it.
+    // A directory without settings or template files is not recorded, because an export would not contain it.
     let lacks = |dir: &str, suffix: &str| {
         files
             .list(dir)
@@ -96,7 +97,7 @@ pub fn load(
     }
 }
 
-/// Directories with the usual names, in the published directory or beside the main file.
+/// Returns the layout formed by directories with the usual names, in the published directory or next to the main file.
 fn usual_layout(dir: &Path, main: &str) -> TemplateLayout {
     let beside_main = join(main, "..");
     let find = |name: &str| {

@@ -10,7 +10,7 @@ use crate::configuration::source::{list_files, locate};
 
 const SCRIPT_SUFFIXES: [&str; 3] = [".lua", ".graphql", ".gql"];
 const KEY_SET_OPTION: &str = "jwk_local_path";
-/// Stands for one action while a template's text is split at its quotes.
+/// The placeholder that replaces each template action before the text is split at its quotes.
 const ACTION_MARKER: &str = "\0";
 
 /// The files of `dir` that the template source `text` may name, each spelt as the configuration would.
@@ -20,7 +20,7 @@ pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
         .map(|(path, _)| path.to_owned());
     let mut paths: BTreeSet<String> = literal.collect();
     let has_key_set = text.contains(KEY_SET_OPTION);
-    // A key set's default stands inside an action, apart from its option.
+    // The default path of a key set appears inside a template action, not directly after `jwk_local_path`.
     let json_files = text.split(['"', '`']).filter(|it| it.ends_with(".json"));
     paths.extend(
         json_files
@@ -35,7 +35,8 @@ pub fn possible_paths(dir: &Path, text: &str) -> BTreeSet<String> {
     paths
 }
 
-/// The files of `dir` that the paths with references in a rendered `document` may become. `values` are those of `--var`.
+/// Returns the files of `dir` to which paths with `${NAME}` references in a rendered `document` may resolve. `values` come from
+/// `--var`.
 pub fn selectable_paths(
     dir: &Path,
     document: &str,
@@ -62,7 +63,7 @@ pub fn selectable_paths(
     paths
 }
 
-/// The paths that fit `pattern`, in which each [`ACTION`] stands for part of a name.
+/// Returns the paths that match `pattern`, in which each [`ACTION_MARKER`] is a wildcard for part of a name.
 fn matching_paths(dir: &Path, pattern: &str, is_key_set: bool) -> Vec<String> {
     let Some((prefix, _)) = pattern.split_once(ACTION_MARKER) else {
         return Vec::new();
@@ -108,7 +109,7 @@ fn is_key_set_file(dir: &Path, path: &str) -> bool {
     document.is_some_and(|it| it["keys"].is_array())
 }
 
-/// The quoted texts that look like paths, and whether each is that of a key set.
+/// Returns the quoted strings that look like paths, each with whether it names a key set.
 fn quoted_paths(text: &str) -> Vec<(&str, bool)> {
     let pieces: Vec<&str> = text.split('"').collect();
     let paths = pieces.iter().enumerate().filter_map(|(index, piece)| {

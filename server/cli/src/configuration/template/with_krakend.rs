@@ -1,4 +1,5 @@
-//! Has a real KrakenD render a template that calls functions which the built-in renderer lacks: this machine's, or else a node's.
+//! Renders a template with a real KrakenD when it calls functions that the built-in renderer lacks. Uses this machine's KrakenD,
+//! or else a node's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use krakend_bundle::{FlexibleConfig, TemplatePreview, TemplatePreviewer};
 use super::TemplateRenderRequest;
 use crate::{client::ApiRequest, commands::percent_encode};
 
-/// Three nodes may be asked in turn.
+/// Long enough for the manager to try rendering on three nodes, one after another.
 const NODE_RENDER_TIMEOUT: Duration = Duration::from_secs(90);
 const RENDERS_ONCE_MESSAGE: &str = "a real KrakenD could render it, but only once for all nodes";
 
@@ -27,7 +28,7 @@ pub async fn render(
         previewer.knows_all_computed(),
         "{RENDERS_ONCE_MESSAGE}: give each variable that the template computes with as --var NAME=VALUE, and compute no names"
     );
-    // KrakenD reports no gaps, so they are looked for from outside.
+    // KrakenD does not report missing includes, so check for them here.
     for name in flexible
         .literal_includes()
         .iter()
